@@ -49,7 +49,7 @@ func newBulkUse(c *conn) *bulkUse {
 	return &bulkUse{unused: time.AfterFunc(bulkLinger, func() { c.close(&Error{Code: CodeOK, Message: "no longer needed"}) })}
 }
 
-// hold keeps the connection open until release is first called.
+// hold keeps the connection open until the returned function is first called.
 func (b *bulkUse) hold() (release func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -22,7 +22,8 @@ type conn struct {
 	dialled     string    // the address that was dialled; empty for an incoming connection
 	notAfter    time.Time // when the peer's certificate expires
 	idleStreams idleStreams
-	verified    pki.Revision // the version of the trust settings that last verified the peer; only recheckLoop uses it after registration
+	// The version of the certificates and revocations against which the peer was last verified; after registration only recheckLoop uses it.
+	verified pki.Revision
 
 	bulk          *bulkUse    // nil unless this side dialled the connection for file transfers
 	probeAnswered atomic.Bool // set when the peer has echoed a full-size probe packet; see checkPath
@@ -218,7 +219,8 @@ func (e *Endpoint) run(c *conn) {
 			e.tasks.Go(c.checkPath)
 		}
 	}
-	if withAgents(e.cfg.Accept, e.cfg.Identity.Subject().Kind) { // Backpressure pauses the socket's reader, so the socket for Raft never uses it.
+	// Only sockets for agents use backpressure. It pauses the socket's reader, which must never happen to Raft's traffic.
+	if withAgents(e.cfg.Accept, e.cfg.Identity.Subject().Kind) {
 		untrack := e.backlog.track(c.peer.Remote, c.distant(), func() uint64 { return c.qc.ConnectionStats().PacketsReceived })
 		defer untrack()
 	}

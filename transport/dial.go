@@ -135,15 +135,15 @@ func (e *Endpoint) dial(ctx context.Context, k dialKey) (*conn, error) {
 	}
 }
 
-// join returns the attempt for k, or else the time to wait before one may start. Both are zero if the endpoint is
-// closed.
+// join returns the dial attempt for the target k, or else the time to wait before a
+// new one may start. Both are zero if the endpoint is closed.
 func (d *dialer) join(k dialKey, e *Endpoint) (a *attempt, wait time.Duration, last *Error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if a := d.running[k]; a != nil {
 		return a, 0, nil
 	}
-	if c := e.connected(k); c != nil { // It was established after the caller checked.
+	if c := e.connected(k); c != nil { // Another caller may have connected since our caller checked.
 		a = &attempt{done: make(chan struct{}), c: c}
 		close(a.done)
 		return a, 0, nil
@@ -196,7 +196,7 @@ func (e *Endpoint) attempt(k dialKey, a *attempt) {
 }
 
 func (e *Endpoint) connect(k dialKey) (*conn, *Error) {
-	addr, err := e.dials.resolveAddr(e.ctx, k.addr, e.dials.failed(k)) // A lookup has its own time limit.
+	addr, err := e.dials.resolveAddr(e.ctx, k.addr, e.dials.failed(k)) // The DNS lookup has its own timeout, separate from the handshake's.
 	if err != nil {
 		return nil, &Error{Code: CodeNetwork, Message: "address " + k.addr, Err: err}
 	}

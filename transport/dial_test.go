@@ -28,7 +28,7 @@ func TestDialTriesEachAddressOfAHostNameInTurn(t *testing.T) {
 	require.Zero(t, d.failed(k), "an attempt that succeeds begins anew")
 }
 
-// A lookup that takes longer than a handshake may must not use up the handshake's time.
+// A DNS lookup that takes longer than the handshake timeout must not count against that timeout.
 func TestSlowDNSLookupDoesNotUseUpTheHandshakeTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &Endpoint{ctx: t.Context(), limits: Limits{Handshake: 2 * time.Second}}

@@ -1,4 +1,4 @@
-// This file defines Endpoint, which carries every message family over one UDP socket with one identity.
+// This file defines Endpoint, which carries every kind of traffic over one UDP socket with one identity.
 
 package transport
 
@@ -47,8 +47,8 @@ type Config struct {
 	AcceptHosts bool
 	// Hello returns this side's current description of itself.
 	Hello func() Hello
-	// Admit decides whether a peer may use a family. It is called for every incoming call and stream, after the peer's
-	// kind has been checked against the family. For a stream, method is empty. If it returns an *Error, the peer
+	// Admit decides whether a peer may use a message family (a kind of traffic, such as Raft). It is called for every incoming call and
+	// stream, after the peer's kind has been checked against the family. For a stream, method is empty. If it returns an *Error, the peer
 	// receives that code, and CodeRemoved also closes the connection. Admit is required unless Accept is empty.
 	Admit func(p Peer, fam Family, method string) error
 	// Rejected is called when this side refuses a peer, or a peer refuses this side. It must not block.
@@ -139,7 +139,7 @@ func Listen(cfg Config) (*Endpoint, error) {
 		ConnectionIDLength: 8,
 		StatelessResetKey:  &key,
 		ConnContext:        e.enter,
-		// Under load, a client must prove its address before it may start a handshake.
+		// Under load, a client must prove that its source address is not spoofed before it may start a handshake.
 		VerifySourceAddress: func(net.Addr) bool { return e.gate.count() > limits.Handshakes/2 },
 	}
 	if cfg.Accept != "" {
@@ -215,9 +215,10 @@ func (e *Endpoint) rejected(remote net.Addr, peer pki.Subject, err *Error) {
 
 func (e *Endpoint) baseTLS() *tls.Config {
 	return &tls.Config{
-		MinVersion:             tls.VersionTLS13,
-		NextProtos:             []string{alpn},
-		SessionTicketsDisabled: true, // A resumed session would skip the verification of the current chain.
+		MinVersion: tls.VersionTLS13,
+		NextProtos: []string{alpn},
+		// Disable session resumption, because a resumed session would skip the verification of the peer's current certificate.
+		SessionTicketsDisabled: true,
 		Time:                   e.cfg.Now,
 	}
 }

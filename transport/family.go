@@ -25,7 +25,7 @@ const (
 // familyVersion is the framing version that this build uses for every family.
 const familyVersion = 1
 
-// familyRule holds the fixed properties of a family.
+// familyRule holds the name and the frame size limit of a message family.
 type familyRule struct {
 	name     string
 	maxFrame int // the maximum payload in bytes, checked before anything is allocated

@@ -49,7 +49,7 @@ func readHeader(r io.Reader) (Family, int, error) {
 	return fam, int(n), nil
 }
 
-// readFrame reads one frame, which must belong to the family want and have at most the given number of bytes.
+// readFrame reads one frame, which must belong to the given message family and have at most the given number of bytes.
 func readFrame(r io.Reader, want Family, most int) ([]byte, error) {
 	fam, n, err := readHeader(r)
 	if err != nil {

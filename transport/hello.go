@@ -21,9 +21,9 @@ type Hello struct {
 	Endpoint    string            `cbor:"7,keyasint,omitempty"` // the host:port at which the sender can be dialled; at most fsm.MaxEndpoint bytes
 }
 
-// greeting is the first frame that the dialling side sends. It holds either its hello, or its reason for refusing the
-// other side. Closing the connection would not convey that reason, because QUIC removes it from a close that is sent
-// before the handshake is confirmed (RFC 9000, section 10.2.3).
+// greeting is the first frame that the dialling side sends. It holds either its hello, or its reason for refusing
+// the other side. Closing the connection would not convey that reason, because QUIC omits the reason when a
+// connection is closed before the handshake is confirmed (RFC 9000, section 10.2.3).
 type greeting struct {
 	Hello   Hello    `cbor:"1,keyasint,omitzero"`
 	Refused *refusal `cbor:"2,keyasint,omitempty"`

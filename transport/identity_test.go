@@ -50,7 +50,7 @@ func TestInvalidCertificateIsRefusedWithAReason(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			raw, err := dialRaw(t, server.Addr(), c.cert)
 			mine := server.refused.next(t)
-			if err == nil { // Otherwise the refusal arrived before the dial finished.
+			if err == nil { // If there is an error, the refusal arrived before the dial finished.
 				<-raw.Context().Done()
 				err = context.Cause(raw.Context())
 			}
@@ -121,7 +121,7 @@ func TestClientRefusesAServerWithAnInvalidCertificate(t *testing.T) {
 			require.Equal(t, c.want, client.refused.next(t).Code)
 			theirs := server.refused.next(t)
 			require.Equal(t, c.want, theirs.Code)
-			if name != "other cluster" { // In that case each side refuses the other independently.
+			if name != "other cluster" { // For a certificate of another cluster, each side refuses the other independently.
 				require.True(t, theirs.Remote)
 			}
 		})

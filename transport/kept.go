@@ -16,7 +16,7 @@ type idleStreams struct {
 	idle []*Stream
 }
 
-// take removes and returns an idle stream of the family, or returns nil if there is none.
+// take removes and returns an idle stream of the given message family, or returns nil if there is none.
 func (k *idleStreams) take(fam Family) *Stream {
 	k.mu.Lock()
 	defer k.mu.Unlock()

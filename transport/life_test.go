@@ -112,7 +112,7 @@ func TestConnectionClosesWhenItsCertificateExpires(t *testing.T) {
 	})
 }
 
-// await is like refusals.next, with a longer timeout.
+// await waits for a refusal like refusals.next, but with a longer timeout.
 func await(t *testing.T, r *refusals, d time.Duration) *transport.Error {
 	t.Helper()
 	select {
@@ -228,7 +228,7 @@ func TestDisconnectedPeersLeakNoGoroutines(t *testing.T) {
 			require.NoError(t, client.Close())
 		}
 		require.NoError(t, server.Close())
-		// The bubble finishes only when all of its goroutines have exited.
+		// The synctest bubble finishes only when all of its goroutines have exited, so a leak would fail the test.
 	})
 }
 

@@ -16,7 +16,7 @@ const packetSize = 1200
 const (
 	// pathProbeSize is the largest datagram that quic-go puts into a packet of packetSize.
 	pathProbeSize = packetSize - 37
-	// pathProbeEvery is the number of seconds from an answered probe to the next one.
+	// pathProbeEvery is the number of seconds between an answered full-size probe packet and the next probe.
 	pathProbeEvery = 5
 	// maxLostPathProbes is how many probes in a row may stay unanswered, while other packets arrive, before the connection is closed.
 	maxLostPathProbes = 8
@@ -50,7 +50,7 @@ func (c *conn) checkPath() {
 	}
 }
 
-// sendProbe sends a probe or its echo, with this end's counts of packets.
+// sendProbe sends a full-size probe packet, or the reply to one. It carries this end's counts of sent and received packets.
 func (c *conn) sendProbe(probe []byte, from connectionEnd) error {
 	c.counts().put(probe, from)
 	return c.qc.SendDatagram(probe)

@@ -36,7 +36,7 @@ const (
 	tunnelPayload = 1280 - 40 - 8 // the UDP payload over IPv6 with the minimum MTU
 )
 
-// tunnel is an agent together with a daemon that writes to every stream for as long as the agent reads it.
+// tunnel is a connected agent and daemon. The daemon writes to every stream for as long as the agent reads it.
 type tunnel struct {
 	*netsim.Network
 	agent, daemon *side

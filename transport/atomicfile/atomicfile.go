@@ -21,7 +21,7 @@ func Write(path string, content []byte, mode fs.FileMode) error {
 	})
 }
 
-// WriteFrom is Write for content that is streamed. If write fails, the file stays as it was.
+// WriteFrom is like Write, but streams the content through a function. If that function fails, the file is left unchanged.
 func WriteFrom(path string, mode fs.FileMode, write func(io.Writer) error) error {
 	f, err := os.CreateTemp(filepath.Dir(path), temporaryPrefix)
 	if err != nil {
@@ -39,8 +39,8 @@ func WriteFrom(path string, mode fs.FileMode, write func(io.Writer) error) error
 // IsTemporary reports whether a directory entry is a temporary file of Write, which a killed process leaves behind.
 func IsTemporary(name string) bool { return strings.HasPrefix(name, temporaryPrefix) }
 
-// WriteOwned is Write for a private file that has a single writer. Its temporary file is always PATH.new, so crashes
-// do not pile them up.
+// WriteOwned is like Write, for a private file that has a single writer. Its temporary file is always
+// PATH.new, so repeated crashes do not leave more and more temporary files.
 func WriteOwned(path string, content []byte) error {
 	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {

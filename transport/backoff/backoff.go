@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Delay returns first, doubled once for each earlier failure and capped at limit.
+// Delay returns the pause before a retry. It starts at the duration first, doubles with each earlier failure, and is capped at limit.
 func Delay(failures int, first, limit time.Duration) time.Duration {
 	d := first
 	for ; failures > 0 && d > 0 && d < limit; failures-- {
@@ -41,8 +41,8 @@ func (p *Pause) Next() time.Duration {
 	return Delay(p.failures-1, p.First, p.Limit)
 }
 
-// Sleep waits for the Next pause.
+// Sleep counts one more failure, and waits for the pause that Next returns.
 func (p *Pause) Sleep(ctx context.Context) error { return Sleep(ctx, p.Next()) }
 
-// Reset makes First the next pause again.
+// Reset forgets the failures, so that the next pause is First again.
 func (p *Pause) Reset() { p.failures = 0 }

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Probes and replies have the same size, so the port cannot be used to amplify a flood.
+// Probes and replies have the same size, so that an attacker cannot use the port to amplify traffic.
 const (
 	magic   = "\x1eForgeyard echo 1"
 	askKind = 1
@@ -28,10 +28,11 @@ const (
 // Dial opens a connected datagram socket to a host:port. Only such a socket gets an error when a port is closed.
 type Dial func(addr string) (net.Conn, error)
 
-// DialUDP is the Dial of a real network.
+// DialUDP implements Dial with a real UDP socket.
 func DialUDP(addr string) (net.Conn, error) { return net.Dial("udp", addr) }
 
-// Answer returns the reply of the process with this incarnation to a packet, or false if the packet is not a probe.
+// Answer returns the reply to a probe packet. The reply identifies this process by the given
+// incarnation. Answer returns false if the packet is not a probe.
 func Answer(packet []byte, of fsm.IncarnationID) ([]byte, bool) {
 	if len(packet) != size || string(packet[:kindAt]) != magic || packet[kindAt] != askKind {
 		return nil, false

@@ -1,4 +1,5 @@
-// Lifelines are idle TCP connections. The kernel closes one as soon as the process at either end dies.
+// This file implements lifelines, which are idle TCP connections that reveal a process's death.
+// The kernel closes one as soon as the process at either end dies.
 
 package echo
 
@@ -16,28 +17,29 @@ import (
 )
 
 const (
-	// greeting and the incarnation are all that is ever sent on a lifeline.
+	// greeting, followed by the process's incarnation id, is the only data that is ever sent on a lifeline connection.
 	greeting = "Forgeyard lifeline 1"
-	// maxLifelines is far above the number of voters. A connection beyond it resets the oldest.
+	// maxLifelines limits the accepted lifeline connections, and is far above the number of
+	// voters. When it is exceeded, the oldest connection is reset.
 	maxLifelines = 64
 	greetWait    = 2 * time.Second
 	acceptPause  = 100 * time.Millisecond // the pause after an error, such as a lack of file descriptors
 )
 
-// keepAlive keeps a firewall's connection state alive, and detects a lifeline that is blocked. It wakes only the
-// kernel.
+// keepAlive configures TCP keep-alives. They keep a firewall's connection state alive, and detect a
+// connection that is blocked. The kernel sends them without waking this process.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: time.Second, Count: 3}
 
 // DialLifeline opens a TCP connection to a host:port.
 type DialLifeline func(ctx context.Context, addr string) (net.Conn, error)
 
-// DialTCP is the DialLifeline of a real network.
+// DialTCP implements DialLifeline with a real TCP connection.
 func DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return (&net.Dialer{Timeout: greetWait, KeepAliveConfig: keepAlive}).DialContext(ctx, "tcp", addr)
 }
 
-// ServeLifelines accepts lifelines to the process with this incarnation until the listener is closed. It resets every
-// connection that it drops itself, because an orderly close means that the process has died.
+// ServeLifelines accepts lifeline connections, and answers each with this process's incarnation, until the listener is closed. It
+// resets every connection that it drops itself, because an orderly close means that the process has died.
 func ServeLifelines(l net.Listener, of fsm.IncarnationID) {
 	var open lifelines
 	var readers sync.WaitGroup
@@ -57,7 +59,7 @@ func ServeLifelines(l net.Listener, of fsm.IncarnationID) {
 		readers.Go(func() {
 			defer open.remove(conn)
 			if _, err := conn.Write(append([]byte(greeting), of[:]...)); err == nil {
-				_, _ = conn.Read(make([]byte, 1)) // a voter sends nothing, so any result ends the lifeline
+				_, _ = conn.Read(make([]byte, 1)) // The peer never sends data, so the read returns only when the connection ends.
 			}
 		})
 	}
@@ -82,7 +84,7 @@ func (l *lifelines) remove(conn net.Conn) {
 	reset(conn)
 }
 
-// keep resets all but the newest n.
+// keep resets all but the newest n connections.
 func (l *lifelines) keep(n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -94,14 +96,14 @@ func (l *lifelines) keep(n int) {
 
 func reset(conn net.Conn) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0) // fails only when it is closed already
+		_ = tcp.SetLinger(0) // This fails only if the connection is already closed.
 	}
 	_ = conn.Close()
 }
 
-// HoldLifeline calls held with the incarnation at the other end, and waits until the lifeline or ctx ends. It closes conn.
-// It returns nil only after an orderly close, which is what the kernel does when that process dies. A reset or
-// a timeout is an error, because a firewall can cause either.
+// HoldLifeline reads the peer's incarnation from a TCP connection, passes it to the function held, and waits until the
+// connection closes or ctx is done. It closes conn. It returns nil only after an orderly close, which is what the kernel does
+// when that process dies. A reset or a timeout is an error, because a firewall can cause either.
 func HoldLifeline(ctx context.Context, conn net.Conn, held func(fsm.IncarnationID)) error {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()

@@ -28,7 +28,7 @@ func serveLifelines(t *testing.T) net.Listener {
 	return l
 }
 
-// hold returns once a lifeline is held; the channel tells how it ended.
+// hold opens a lifeline connection and returns once it is established. The returned channel receives the result when the connection ends.
 func hold(ctx context.Context, t *testing.T, l net.Listener) <-chan error {
 	conn, err := DialTCP(ctx, l.Addr().String())
 	require.NoError(t, err)

@@ -16,7 +16,7 @@ import (
 // Outcome is the result of a probe.
 type Outcome uint8
 
-// Silence proves nothing: the packet or its answer may be lost, or filtered.
+// These are the outcomes. Getting no answer proves nothing, because the probe or its reply may have been lost or filtered.
 const (
 	Silent Outcome = iota
 	Echoed
@@ -45,7 +45,7 @@ func NewSocket(conn net.Conn, now func() time.Time) *Socket { return &Socket{con
 // Close closes the socket.
 func (s *Socket) Close() error { return s.conn.Close() }
 
-// Ask sends a probe and waits up to wait for the reply. An error means that the socket can no longer be used.
+// Ask sends a probe and waits for the reply, for at most the given time. An error means that the socket can no longer be used.
 func (s *Socket) Ask(wait time.Duration) (Reply, error) {
 	var nonce [nonceSize]byte
 	if _, err := rand.Read(nonce[:]); err != nil {
@@ -62,7 +62,7 @@ func (s *Socket) Ask(wait time.Duration) (Reply, error) {
 		n, err := s.conn.Read(s.buf[:])
 		switch {
 		case err != nil && s.now().Sub(reply.Sent) > 2*wait:
-			return reply, ignoreLoss(err) // This process was paused, so the time of the refusal is unknown.
+			return reply, ignoreLoss(err) // This process was paused, so the refusal may be old. Count it as no answer.
 		case errors.Is(err, syscall.ECONNREFUSED):
 			reply.Outcome = Refused
 			return reply, nil

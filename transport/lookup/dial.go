@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// nextAfter is how long an attempt runs alone before the next address is tried too, as in RFC 8305.
+// nextAfter is how long one connection attempt runs before the next address is tried in parallel, as in RFC 8305.
 const nextAfter = 300 * time.Millisecond
 
-// Dial resolves the host of a host:port, and returns the first connection that dial makes to one of its addresses.
-// The lookup does not count toward dial's timeout. If all attempts fail, Dial returns the error of the first that failed.
+// Dial resolves the host of a host:port, and returns the first connection that the function dial makes to one of its addresses. The lookup does
+// not count toward that function's timeout. If all attempts fail, Dial returns the error of the first that failed.
 func (c *Cache) Dial(ctx context.Context, address string, dial func(ctx context.Context, address string) (net.Conn, error)) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || host == "" {
@@ -29,7 +29,7 @@ func (c *Cache) Dial(ctx context.Context, address string, dial func(ctx context.
 	return race(ctx, alternate(ips), func(ctx context.Context, ip string) (net.Conn, error) { return dial(ctx, net.JoinHostPort(ip, port)) })
 }
 
-// race starts the attempts one after the other, and returns when all that it has started have finished.
+// race starts a connection attempt to each address in turn, and returns once all started attempts have finished.
 func race(ctx context.Context, ips []string, dial func(context.Context, string) (net.Conn, error)) (winner net.Conn, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -56,7 +56,7 @@ func race(ctx context.Context, ips []string, dial func(context.Context, string) 
 				winner, ips = r.conn, nil
 				cancel()
 			case r.err == nil:
-				_ = r.conn.Close() // It was never used.
+				_ = r.conn.Close() // Close a surplus connection. It was never used, so the error does not matter.
 			case err == nil:
 				err = r.err
 			}
@@ -68,7 +68,7 @@ func race(ctx context.Context, ips []string, dial func(context.Context, string) 
 	return nil, err
 }
 
-// alternate interleaves IPv4 and IPv6 addresses, so that a family without a route delays the other only once.
+// alternate interleaves IPv4 and IPv6 addresses, so that if one IP version has no route, it delays the other only once.
 func alternate(ips []string) (mixed []string) {
 	var preferred, others []string
 	for _, ip := range ips {

@@ -17,9 +17,9 @@ import (
 const (
 	// timeout limits one lookup. It allows for two dead name servers and a search domain.
 	timeout = 30 * time.Second
-	// reuseFor is how long an answer is used without asking again.
+	// reuseFor is how long a cached DNS answer is used without a new lookup.
 	reuseFor = time.Second
-	// patience is how long a new lookup may take before the last answer is used in its place.
+	// patience is how long a caller waits for a new DNS lookup before it uses the cached answer instead.
 	patience = 250 * time.Millisecond
 )
 
@@ -85,7 +85,7 @@ func (c *Cache) refresh(ctx context.Context, host string) (running <-chan struct
 	}
 	if e.running == nil {
 		e.running, e.began = make(chan struct{}), time.Now()
-		go c.ask(context.WithoutCancel(ctx), host, e) // Nobody waits for it, but the timeout stops it.
+		go c.ask(context.WithoutCancel(ctx), host, e) // No caller waits for this goroutine, but the lookup's timeout ends it.
 	}
 	if e.addresses != nil {
 		fallBack = time.After(patience - time.Since(e.began))
@@ -110,7 +110,7 @@ func (c *Cache) ask(ctx context.Context, host string, e *entry) {
 	if e.err = err; err == nil {
 		e.addresses, e.answered = addresses, time.Now()
 	} else if failure, ok := errors.AsType[*net.DNSError](err); ok && failure.IsNotFound {
-		e.addresses = nil // The name was removed, and its address may now be somebody else's.
+		e.addresses = nil // The name no longer exists, so forget its address, which may now belong to another machine.
 	}
 	close(e.running)
 	e.running = nil

@@ -24,7 +24,7 @@ type nameServer struct {
 }
 
 func (s *nameServer) set(delay time.Duration, err error, addresses ...string) {
-	<-time.After(timeout) // The last lookup finishes, and its answer becomes old.
+	<-time.After(timeout) // Wait until the last lookup has finished and its cached answer has become stale.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.delay, s.err, s.addresses = delay, err, addresses

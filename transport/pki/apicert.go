@@ -41,7 +41,7 @@ type apiCertificate struct {
 	cert  *tls.Certificate
 }
 
-// ServeAPICertificate makes ServerTLS show this certificate to every client but
+// ServeAPICertificate makes ServerTLS present this certificate to every client but
 // Forgeyard's own, and returns its DNS names. Errors match ErrFiles.
 func (i *Identity) ServeAPICertificate(certFile, keyFile string) ([]string, error) {
 	api := &apiCertificate{certFile: certFile, keyFile: keyFile}
@@ -130,7 +130,8 @@ func IssueAPI(dir string, hosts []string, v Validity) (*Issued, error) {
 	if err != nil {
 		return nil, err
 	}
-	issued.CertPEM = append(issued.CertPEM, encodeCert(ca.Leaf)...) // a daemon has no other way to learn when this authority expires
+	// Append the authority's certificate, because a daemon has no other way to learn when that authority expires.
+	issued.CertPEM = append(issued.CertPEM, encodeCert(ca.Leaf)...)
 	return issued, nil
 }
 

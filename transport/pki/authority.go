@@ -56,7 +56,7 @@ type Authority struct {
 	cluster fsm.ClusterID
 	cert    *x509.Certificate
 	key     ed25519.PrivateKey
-	bundle  []*x509.Certificate // all of ca.crt: during a rotation the old and the new authority
+	bundle  []*x509.Certificate // all certificates in ca.crt; during a rotation, those of the old and the new authority
 }
 
 // AuthorityOptions configure a new authority. The zero value generates a cluster id and lasts AuthorityLifetime.

@@ -23,7 +23,7 @@ func (e *Error) Error() string {
 // Unwrap gives the local cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is matches by code.
+// Is reports whether the target is an Error with the same code.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	return ok && t.Code == e.Code
@@ -39,7 +39,7 @@ func (e *Error) Hinted(format string, args ...any) *Error {
 	return &c
 }
 
-// Wrap is Because with a cause.
+// Wrap is like Because, but also records an underlying error.
 func (e *Error) Wrap(err error, format string, args ...any) *Error {
 	c := *e
 	c.Message, c.Err = fmt.Sprintf(format, args...), err

@@ -1,4 +1,5 @@
-// This file extends the authorities: new certificates for their existing keys. Unlike a rotation, this needs no running fleet.
+// This file extends the validity of the certificate authorities, by issuing new certificates for
+// their existing keys. Unlike a rotation, this needs no running fleet.
 
 package pki
 

@@ -24,9 +24,9 @@ type Identity struct {
 	cur     atomic.Pointer[material]
 	lastErr atomic.Pointer[Error]
 	revoked atomic.Pointer[revokedSet]
-	api     atomic.Pointer[apiCertificate] // nil: the API shows the node certificate
+	api     atomic.Pointer[apiCertificate] // if nil, the API presents the node certificate
 
-	mu    sync.Mutex // one reload at a time
+	mu    sync.Mutex // allows one reload at a time
 	stamp [3]fileStamp
 }
 
@@ -35,7 +35,7 @@ type material struct {
 	cert        tls.Certificate
 	subject     Subject
 	roots       *x509.CertPool
-	authorities []*x509.Certificate // the certificates of roots
+	authorities []*x509.Certificate // the same certificates as in the pool roots
 }
 
 type fileStamp struct {
@@ -65,7 +65,7 @@ func NewIdentity(certPEM, keyPEM, caPEM []byte) (*Identity, error) {
 	return i, nil
 }
 
-// Identity is the issued certificate as an identity that trusts ca.
+// Identity returns an Identity that presents the issued certificate and trusts the given authority.
 func (i *Issued) Identity(ca *Authority) (*Identity, error) {
 	return NewIdentity(i.CertPEM, i.KeyPEM, ca.CertPEM())
 }
@@ -92,8 +92,8 @@ func (i *Identity) GetClientCertificate(*tls.CertificateRequestInfo) (*tls.Certi
 	return &i.fresh().cert, nil
 }
 
-// ResetKey is derived from the private key and the socket's label, so that a restarted process on the
-// same port can tell its peers at once that their old connections are dead.
+// ResetKey returns the key for QUIC's stateless resets. It is derived from the private key and the socket's label, so that a
+// restarted process on the same port can immediately tell its peers that their old connections are dead.
 func (i *Identity) ResetKey(label string) [32]byte {
 	key := i.cur.Load().cert.PrivateKey.(ed25519.PrivateKey)
 	mac := hmac.New(sha256.New, key.Seed())
@@ -119,14 +119,14 @@ func (i *Identity) Reload() error {
 	return i.read()
 }
 
-// fresh returns the newest usable material. A handshake is rare and three stat
-// calls are cheap, so no watcher goroutine is needed.
+// fresh returns the newest usable certificate, key and authorities, and reloads them if their files have changed.
+// Handshakes are rare and three stat calls are cheap, so no watcher goroutine is needed.
 func (i *Identity) fresh() *material {
 	if i.certFile != "" {
 		i.mu.Lock()
 		if now, err := i.stamps(); err == nil && now != i.stamp {
 			if err := i.read(); err != nil {
-				// The pair may be half replaced: look again at the next handshake.
+				// Only one of the certificate and the key may have been replaced so far, so reload at the next handshake.
 				i.stamp = [3]fileStamp{}
 			}
 		}
@@ -160,7 +160,7 @@ func (i *Identity) read() error {
 }
 
 func (i *Identity) readFiles() (*material, [3]fileStamp, *Error) {
-	// Stamps are taken before the bytes: a change in between is seen next time.
+	// Stat the files before reading them, so that a change in between is noticed at the next check.
 	stamp, err := i.stamps()
 	if err != nil {
 		return nil, stamp, ErrFiles.Wrap(err, "a file cannot be read")

@@ -117,7 +117,7 @@ func TestCertificateNeverOutlivesItsAuthority(t *testing.T) {
 	require.Equal(t, end, issue(t, a, pki.Node(a.Cluster(), nodeID())).Certificate.NotAfter)
 }
 
-// TestCertBindsNodeID: the id in the certificate is the only id of its holder.
+// A certificate must be accepted only for the node id that it contains.
 func TestCertBindsNodeID(t *testing.T) {
 	a := authority(t, "")
 	i := issue(t, a, pki.Node(a.Cluster(), nodeID()))
@@ -132,7 +132,7 @@ func TestCertBindsNodeID(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestCertPurposeSeparated: each kind is accepted only for its own purpose.
+// Each kind of certificate must be accepted only for its own purpose.
 func TestCertPurposeSeparated(t *testing.T) {
 	a := authority(t, "")
 	certs := map[pki.Kind]*pki.Issued{
@@ -176,8 +176,8 @@ func TestValidityIsCheckedAtTheGivenTime(t *testing.T) {
 	}
 }
 
-// TestCertificatesAreRotatedWithoutARestart: replaced files are used by the next handshake, and old and
-// new authority are trusted side by side until the operator ends the overlap.
+// The next handshake must use replaced certificate files. The old and the new authority
+// are both trusted until the operator removes the old one.
 func TestCertificatesAreRotatedWithoutARestart(t *testing.T) {
 	dir := t.TempDir()
 	old := authority(t, "")
@@ -214,7 +214,7 @@ func TestCertificatesAreRotatedWithoutARestart(t *testing.T) {
 	require.NoError(t, accepts(next))
 
 	second := issue(t, next, pki.Node(old.Cluster(), n))
-	write(certFile, second.CertPEM) // half replaced: the pair does not fit
+	write(certFile, second.CertPEM) // Replace only the certificate, so that it does not match the key.
 	require.Equal(t, pki.Fingerprint(first.Certificate), shown())
 	require.ErrorIs(t, id.LastError(), pki.ErrFiles)
 	write(keyFile, second.KeyPEM)

@@ -50,7 +50,7 @@ func (i *Issued) Record(dir string) error {
 
 // IssuedTo returns the certificates of one holder that the subdirectories of the authority's directory contain.
 func IssuedTo(dir string, kind Kind, id string) []*x509.Certificate {
-	files, _ := fs.Glob(os.DirFS(dir), "*/*.crt") // the pattern is valid
+	files, _ := fs.Glob(os.DirFS(dir), "*/*.crt") // Glob fails only for an invalid pattern.
 	var out []*x509.Certificate
 	for _, file := range files {
 		c, err := ReadCertificate(filepath.Join(dir, file))
@@ -64,7 +64,7 @@ func IssuedTo(dir string, kind Kind, id string) []*x509.Certificate {
 	return out
 }
 
-// KeyFileOf is the key that belongs to a certificate file: NAME.key beside NAME.crt.
+// KeyFileOf returns the path of a certificate's key file, which is NAME.key beside NAME.crt.
 func KeyFileOf(certFile string) string {
 	return strings.TrimSuffix(certFile, filepath.Ext(certFile)) + ".key"
 }
@@ -140,7 +140,7 @@ type replacement struct {
 // that a failure changes nothing and a reader never sees half a file.
 func replaceFiles(files ...replacement) error {
 	for _, f := range files {
-		defer os.Remove(f.path + ".new") // gone already after a rename
+		defer os.Remove(f.path + ".new") // Clean up after a failure. After a successful rename the file no longer exists.
 		if err := f.stage(); err != nil {
 			return err
 		}

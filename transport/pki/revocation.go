@@ -14,8 +14,8 @@ import (
 // ExpiryCode is the code of the warning that a certificate expires soon.
 const ExpiryCode = "FY-CERT-003"
 
-// SerialOf names a certificate by its serial number. A serial of another
-// issuer that is longer than 16 bytes is replaced by its digest.
+// SerialOf returns a certificate's id, which is its serial number. Another issuer may use a
+// serial longer than 16 bytes, in which case the id is its digest.
 func SerialOf(c *x509.Certificate) (id fsm.CertificateID) {
 	if c.SerialNumber.BitLen() > 8*len(id) {
 		return digest(c.SerialNumber.Bytes())
@@ -24,7 +24,7 @@ func SerialOf(c *x509.Certificate) (id fsm.CertificateID) {
 	return id
 }
 
-// AuthorityID names an authority by its public key.
+// AuthorityID returns the id of a certificate authority, which is derived from its public key.
 func AuthorityID(ca *x509.Certificate) fsm.CertificateID { return digest(ca.RawSubjectPublicKeyInfo) }
 
 func digest(b []byte) (id fsm.CertificateID) {
@@ -134,7 +134,8 @@ func (i *Identity) Expiries() []Expiry {
 		chain := api.current()
 		out = append(out, Expiry{APICertificate, chain.Leaf.NotAfter})
 		for _, der := range chain.Certificate[1:] {
-			// An intermediate of a public authority is left out: it changes with the certificate, and the user cannot extend it.
+			// Leave out a public authority's intermediate certificate, because it is replaced
+			// together with the API certificate and the user cannot extend it.
 			if ca, err := x509.ParseCertificate(der); err == nil && ca.CheckSignatureFrom(ca) == nil && chain.Leaf.CheckSignatureFrom(ca) == nil {
 				out = append(out, Expiry{APIAuthority, ca.NotAfter})
 			}

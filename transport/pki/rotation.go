@@ -21,7 +21,7 @@ const nextKeyFile = "ca-next.key"
 // Rotation is a rotation that was started in an authority's directory.
 type Rotation struct {
 	From, To *x509.Certificate
-	Switched bool // the new authority signs
+	Switched bool // whether the new authority now signs certificates
 	dir      string
 }
 

@@ -35,10 +35,10 @@ const (
 type Subject struct {
 	Cluster fsm.ClusterID
 	Kind    Kind
-	ID      string // node: the text of a fsm.NodeID; agent, admin: 1 to 64 of [A-Za-z0-9._-]
+	ID      string // for a node, its fsm.NodeID as text; for an agent or admin, 1 to 64 characters of [A-Za-z0-9._-]
 }
 
-// Node is the subject of a daemon.
+// Node returns the certificate subject of a daemon.
 func Node(c fsm.ClusterID, n fsm.NodeID) Subject {
 	return Subject{Cluster: c, Kind: KindNode, ID: n.String()}
 }

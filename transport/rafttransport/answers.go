@@ -12,8 +12,7 @@ import (
 // maxErrorText bounds the text of an error in an answer, in bytes.
 const maxErrorText = 1024
 
-// encodeAnswer writes what raft answered to a request. Raft leaves the header
-// of some answers empty; on the wire each carries this node's id.
+// encodeAnswer encodes Raft's response to a request. Raft leaves the header of some responses empty, so this node's id is added to each.
 func encodeAnswer(a raft.RPCResponse, self raft.ServerAddress) ([]byte, error) {
 	w := &writer{}
 	header := func(h raft.RPCHeader) {

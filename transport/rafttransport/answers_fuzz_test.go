@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// decoded is every kind of answer that the bytes can be read as.
+// decoded returns every kind of response that the bytes can be decoded as.
 func decoded(b []byte) (answers []any, errs []error) {
 	note := func(p any, _ raft.RPCHeader, err error) {
 		if err != nil {

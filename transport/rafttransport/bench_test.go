@@ -23,15 +23,15 @@ import (
 
 const (
 	benchRounds    = 12
-	benchOps       = 200 // one after the other, in each round
+	benchOps       = 200 // the number of sequential proposals in each round
 	benchProposers = 64
 	benchBurst     = 2000 // the number of proposals by all proposers together, in each round
-	benchCommand   = 200  // bytes
+	benchCommand   = 200  // the size of each command, in bytes
 	benchTimer     = time.Second
 )
 
-// BenchmarkRaftAgainstTCP prints the latency of a single proposer and the
-// throughput of 64, and the median over the rounds of QUIC's to TCP's.
+// BenchmarkRaftAgainstTCP prints the latency of a single proposer and the throughput of 64 proposers.
+// For each, it also prints the median ratio of QUIC to TCP over all rounds.
 func BenchmarkRaftAgainstTCP(b *testing.B) {
 	for range b.N {
 		quic, tcp := quicTrio(b), tcpTrio(b)
@@ -44,7 +44,7 @@ func BenchmarkRaftAgainstTCP(b *testing.B) {
 			for _, i := range trios {
 				lead := benchLeader(b, []*benchTrio{quic, tcp}[i])
 				p50, rate := benchSequence(b, lead), benchBursts(b, lead)
-				if round > 0 { // the first one warms up
+				if round > 0 { // The first round only warms up.
 					latency[i], throughput[i] = append(latency[i], p50), append(throughput[i], rate)
 				}
 			}
@@ -73,7 +73,7 @@ func medianRatio(a, b []float64) float64 {
 	return median(out)
 }
 
-// benchTrio is three nodes that differ from another trio in their transport alone.
+// benchTrio is a cluster of three nodes. The benchmark's clusters differ only in their transport.
 type benchTrio struct{ nodes []*raft.Raft }
 
 func quicTrio(b *testing.B) *benchTrio {
@@ -117,7 +117,7 @@ type tlsLayer struct {
 	client *tls.Config
 
 	mu    sync.Mutex
-	conns []net.Conn // the library leaves some of them open
+	conns []net.Conn // kept for closing, because the Raft library leaves some connections open
 }
 
 func listenTLS(b *testing.B, identity *pki.Identity) *tlsLayer {
@@ -201,7 +201,7 @@ func benchLeader(b *testing.B, trio *benchTrio) (lead *raft.Raft) {
 	return lead
 }
 
-// benchSequence is the median of one proposer's commits, in µs.
+// benchSequence returns the median commit latency of a single proposer, in µs.
 func benchSequence(b *testing.B, lead *raft.Raft) float64 {
 	var took []float64
 	for range benchOps {
@@ -212,7 +212,7 @@ func benchSequence(b *testing.B, lead *raft.Raft) float64 {
 	return median(took)
 }
 
-// benchBursts is how many commits a second many proposers reach together.
+// benchBursts returns the commits per second that many concurrent proposers reach.
 func benchBursts(b *testing.B, lead *raft.Raft) float64 {
 	var wg sync.WaitGroup
 	failed := make(chan error, benchProposers)

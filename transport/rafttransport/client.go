@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// streamKind separates traffic, so that none waits behind another's.
+// streamKind selects a separate stream for each kind of Raft traffic, so that one kind never waits behind another.
 type streamKind uint8
 
 const (
@@ -22,7 +22,7 @@ const (
 	appendStream
 )
 
-// Priorities of the streams: heartbeats and votes before entries before snapshots.
+// These are the streams' priorities. Heartbeats and votes are sent first, then log entries, then snapshots.
 const (
 	priorityUrgent   = 0
 	priorityAppend   = 2
@@ -41,11 +41,10 @@ type streamKey struct {
 	kind streamKind
 }
 
-// peerStream is the stream to one node for one kind of traffic. The token in turn is
-// held by the request in progress.
+// peerStream is the stream to one node for one kind of traffic. The channel turn is a lock, which the request in progress holds.
 type peerStream struct {
 	turn   chan struct{}
-	stream *transport.Stream // nil when it must be opened; owned by the holder of turn
+	stream *transport.Stream // nil until it is opened; guarded by the lock turn
 }
 
 // drop closes the stream; the next request opens another.
@@ -56,7 +55,7 @@ func (l *peerStream) drop() {
 	}
 }
 
-// maxStreams bounds the streams; a cluster has few voters, and a removed node's stream is cheap.
+// maxStreams limits the number of open streams. A cluster has few voters, and a stream that is left over from a removed node costs little.
 const maxStreams = 1024
 
 func (t *Transport) peerStream(k streamKey) (*peerStream, error) {
@@ -76,9 +75,8 @@ func (t *Transport) peerStream(k streamKey) (*peerStream, error) {
 	return l, nil
 }
 
-// roundTrip sends a request and reads its answer within wait. sent is taken
-// before the first byte of the answered attempt leaves. Raft's requests are
-// harmless when repeated, so a stream that died unnoticed is replaced once.
+// roundTrip sends a request and reads its response, within the given timeout. The result sent is the time just before the successful attempt was
+// sent. Repeating a Raft request is harmless, so if the stream has died unnoticed, roundTrip retries once on a new one.
 func (t *Transport) roundTrip(
 	id raft.ServerID, kind streamKind, wait time.Duration, req []byte, decode func([]byte) (raft.RPCHeader, error),
 ) (sent time.Time, err error) {

@@ -31,8 +31,8 @@ const (
 // The limits of a message.
 const (
 	maxEntries = 1024    // the library's own maximum of MaxAppendEntries
-	maxID      = 64      // bytes of a server id or address
-	maxBlob    = 1 << 20 // bytes of an encoded peer set
+	maxID      = 64      // the maximum length of a server id or address, in bytes
+	maxBlob    = 1 << 20 // the maximum size of an encoded set of peers, in bytes
 )
 
 var errMalformed = errors.New("malformed raft message")
@@ -167,7 +167,7 @@ func decodeAppend(r *reader) (*raft.AppendEntriesRequest, error) {
 	for range n {
 		l := &raft.Log{Index: r.uint(), Term: r.uint(), Type: raft.LogType(r.byte()), Data: r.bytes(len(r.b)), Extensions: r.bytes(len(r.b))}
 		if l.Type > raft.LogConfiguration {
-			r.fail("unknown type of entry") // raft would panic when it applies one
+			r.fail("unknown type of entry") // Reject the entry, because Raft would panic when applying an unknown type.
 		}
 		if l.Type == raft.LogConfiguration && !readable(l.Data) {
 			r.fail("unreadable configuration")

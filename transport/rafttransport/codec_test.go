@@ -20,7 +20,7 @@ func header() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n1"), Addr: []byte("n1")}
 }
 
-// configuration is what an entry or a snapshot may carry as one.
+// configuration returns an encoded Raft configuration, as a log entry or a snapshot contains it.
 var configuration = raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: "n1", Address: "n1"}}})
 
 func requests() map[raft.WithRPCHeader][]byte {
@@ -85,7 +85,7 @@ func TestAnswersRoundTrip(t *testing.T) {
 	round(&raft.InstallSnapshotResponse{RPCHeader: header(), Term: 1, Success: true}, s,
 		func(b []byte) (raft.RPCHeader, error) { return decodeSnapshotResponse(b, s) })
 
-	// An answer whose header raft left empty leaves with this node's id.
+	// If Raft has left a response's header empty, the encoding must contain this node's id.
 	b, err := encodeAnswer(raft.RPCResponse{Response: &raft.InstallSnapshotResponse{}}, "self")
 	require.NoError(t, err)
 	h, err := decodeSnapshotResponse(b, s)
@@ -165,7 +165,7 @@ func FuzzDecodeRequest(f *testing.F) {
 			again = encodeAppend(q)
 			for _, l := range q.Entries {
 				if l.Type == raft.LogConfiguration {
-					raft.DecodeConfiguration(l.Data) // as raft does: it panics on what it cannot read
+					raft.DecodeConfiguration(l.Data) // Decode it as Raft does, which panics on an invalid configuration.
 				}
 			}
 		case *raft.RequestVoteRequest:

@@ -22,10 +22,10 @@ type follower struct {
 	done  chan struct{}
 }
 
-// answerer decides the answer to an append; it may wait.
+// answerer returns a fake follower's response to an append. It may block.
 type answerer func(q *raft.AppendEntriesRequest) *raft.AppendEntriesResponse
 
-// follow serves a transport without raft until its transport closes.
+// follow answers a transport's requests in place of Raft, until the transport is closed.
 func follow(p *peer, h answerer) *follower {
 	f := &follower{peer: p, done: make(chan struct{})}
 	f.trans = rafttransport.New(rafttransport.Config{Endpoint: p.Endpoint, Self: p.id})
@@ -81,7 +81,7 @@ func (l *lead) stop(t *testing.T) {
 	require.NoError(t, l.Endpoint.Close())
 }
 
-// append sends an append of term; prev 0 and no entries make a heartbeat.
+// append sends an AppendEntries request in the given term. With prev 0 and no entries, it is a heartbeat.
 func (l *lead) append(to fsm.NodeID, term, prev uint64, entries int) error {
 	q := &raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(l.id.String()), Addr: []byte(l.id.String())},
@@ -103,7 +103,7 @@ func TestFencingClockConfirmedCountsFromTheSendTime(t *testing.T) {
 		thaw := make(chan struct{})
 		quick := follow(node("10.0.0.2:1"), agree)
 		paused := follow(node("10.0.0.3:1"), func(q *raft.AppendEntriesRequest) *raft.AppendEntriesResponse {
-			<-thaw // as a stopped process does: the request waits in its buffers
+			<-thaw // Block like a paused process, whose requests wait in its buffers.
 			return agree(q)
 		})
 		denies := follow(node("10.0.0.4:1"), func(q *raft.AppendEntriesRequest) *raft.AppendEntriesResponse {
@@ -121,7 +121,7 @@ func TestFencingClockConfirmedCountsFromTheSendTime(t *testing.T) {
 		require.WithinDuration(t, time.Now(), l.trans.Confirmed(1, []fsm.NodeID{l.id}), 0, "a single voter confirms itself")
 		require.True(t, l.trans.Confirmed(1, nil).IsZero())
 
-		require.NoError(t, l.append(quick.id, 1, 0, 0)) // connects
+		require.NoError(t, l.append(quick.id, 1, 0, 0)) // The first append establishes the connection.
 		before := time.Now()
 		require.NoError(t, l.append(quick.id, 1, 0, 0))
 		require.Equal(t, 2*time.Millisecond, time.Since(before))
@@ -129,7 +129,7 @@ func TestFencingClockConfirmedCountsFromTheSendTime(t *testing.T) {
 
 		// With five voters, one response is not a majority.
 		require.True(t, l.trans.Confirmed(1, append(three, newID(), newID())).IsZero())
-		// Votes of nodes outside the voters do not count.
+		// Acknowledgements from nodes that are not voters do not count.
 		require.True(t, l.trans.Confirmed(1, []fsm.NodeID{l.id, paused.id, newID()}).IsZero())
 		// A node that is not a voter does not count itself.
 		require.True(t, before.Equal(l.trans.Confirmed(1, []fsm.NodeID{quick.id})))
@@ -147,7 +147,7 @@ func TestFencingClockConfirmedCountsFromTheSendTime(t *testing.T) {
 		require.WithinDuration(t, sent, confirmed, 100*time.Millisecond, "connecting took what is above zero")
 		require.Greater(t, time.Since(confirmed), 9*time.Second)
 
-		// A refusal, and a success of another term, prove nothing.
+		// Neither a rejected append nor a successful one from another term confirms leadership.
 		require.NoError(t, l.append(denies.id, 1, 0, 0))
 		require.True(t, l.trans.Confirmed(1, []fsm.NodeID{l.id, denies.id}).IsZero())
 		require.True(t, l.trans.Confirmed(2, two).IsZero())
@@ -164,7 +164,7 @@ func TestFencingClockConfirmedCountsFromTheSendTime(t *testing.T) {
 			}
 		}
 
-		// A new term starts from nothing, and an old one is never counted again.
+		// A new term starts without acknowledgements, and those of an old term never count again.
 		require.NoError(t, l.append(quick.id, 2, 0, 0))
 		require.Len(t, l.trans.Peers(), 1)
 		require.Zero(t, l.trans.Peers()[0].MatchIndex)
@@ -207,7 +207,7 @@ func TestEachRequestTimesOutAtItsOwnDeadline(t *testing.T) {
 		ca, dir := authority(t), &directory{addr: map[fsm.NodeID]string{}}
 		l := leading(open(t, ca, dir, newID(), sim.Listen("10.0.0.1:1")), 400*time.Millisecond)
 		defer l.stop(t)
-		// A node whose raft never looks at its requests.
+		// This node never reads its Raft requests.
 		p := open(t, ca, dir, newID(), sim.Listen("10.0.0.2:1"))
 		deaf := rafttransport.New(rafttransport.Config{Endpoint: p.Endpoint, Self: p.id})
 		defer func() {

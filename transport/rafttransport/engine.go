@@ -8,8 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Engine tells the transport enough of Raft's state to avoid two races that slow disks make likely. Its methods must
-// not block.
+// Engine tells the transport enough about Raft's state to avoid two races that slow disks make likely. Its methods must not block.
 type Engine interface {
 	// Follows reports whether this node is a follower in exactly this term.
 	Follows(term uint64) bool

@@ -43,7 +43,7 @@ func loopback(t testing.TB) net.PacketConn {
 	return c
 }
 
-// directory says where nodes are.
+// directory maps node ids to addresses.
 type directory struct {
 	mu   sync.Mutex
 	addr map[fsm.NodeID]string
@@ -56,7 +56,7 @@ func (d *directory) find(n fsm.NodeID) (string, bool) {
 	return a, ok
 }
 
-// refusal is what an endpoint reported.
+// refusal is a refused connection that an endpoint has reported.
 type refusal struct {
 	peer pki.Subject
 	err  *transport.Error

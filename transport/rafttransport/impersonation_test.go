@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// heard waits for a refusal of an identity that was seen.
+// heard waits until an endpoint reports that it has refused an impersonating node.
 func heard(t *testing.T, p *peer) refusal {
 	t.Helper()
 	select {

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// progress forgets everything when the term changes: an answer of an older
-// term proves nothing about this one.
+// progress tracks the followers' acknowledgements. It is reset when the term changes, because a
+// response from an older term proves nothing about the current one.
 type progress struct {
 	mu   sync.Mutex
 	term uint64
@@ -51,10 +51,9 @@ func (p *progress) acknowledged(n fsm.NodeID, req *raft.AppendEntriesRequest, se
 	p.by[n] = a
 }
 
-// confirmed is the newest time at which a majority of the voters, counted by
-// the send times of acknowledged appends, still followed this node. Counting
-// from the reading of an answer would let answers buffered across a pause renew
-// a leadership that is long over.
+// confirmed returns the latest time at which a majority of the voters certainly followed this node. It uses the
+// send times of the acknowledged appends. With the times at which the responses were read, responses that were
+// buffered during a process pause could renew a leadership that ended long ago.
 func (p *progress) confirmed(term uint64, voters []fsm.NodeID, self fsm.NodeID, now time.Time) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

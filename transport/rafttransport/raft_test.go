@@ -26,7 +26,7 @@ func TestRaftOverQUIC(t *testing.T) {
 		require.Eventually(t, func() bool { return m.fsm.count() == 50 }, 30*time.Second, 5*time.Millisecond)
 	}
 
-	// The transport knows each follower's log, and since when a majority follows.
+	// The transport must know how far each follower's log matches, and when a majority last confirmed the leader.
 	require.Eventually(t, func() bool {
 		peers := lead.trans.Peers()
 		return len(peers) == 2 && peers[0].MatchIndex == lead.raft.LastIndex() && peers[1].MatchIndex == lead.raft.LastIndex()
@@ -60,7 +60,7 @@ func TestRaftInBubble(t *testing.T) {
 		sim.Isolate(lead.Addr().String())
 		last := lead.trans.Confirmed(term, ids(ms))
 		require.WithinDuration(t, at, last, bubbleTimer)
-		<-time.After(5 * time.Second) // virtual
+		<-time.After(5 * time.Second) // This waits in virtual time.
 		stopped := lead.trans.Confirmed(term, ids(ms))
 		require.False(t, stopped.After(at), "an append sent after the cut was confirmed")
 		require.NotEqual(t, raft.Leader, lead.raft.State())

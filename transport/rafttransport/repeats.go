@@ -11,24 +11,24 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// repeatEvery is the longest that a repeat waits. It is how a follower that has restarted learns the commit index of an idle log.
+// repeatEvery is the longest delay of a redundant empty append. Such appends must still be sent,
+// because a restarted follower learns the commit index of an idle log from them.
 const repeatEvery = 2 * time.Second
 
-// repeats holds back the commit index that the library sends to every follower each CommitTimeout. A repeat is only
-// delayed, never answered here: the library counts every answer as contact with the follower.
+// repeats delays the empty appends with which the Raft library resends the commit index to every follower once per CommitTimeout. They are
+// only delayed, and never answered locally, because the library counts every response as contact with the follower.
 type repeats struct {
 	mu      sync.Mutex
-	last    uint64                  // the newest entry of this node's log; 0 holds nothing back
-	changed chan struct{}           // closed when last is set
+	last    uint64                  // the index of this node's newest log entry; 0 turns the delay off
+	changed chan struct{}           // closed when the field last is set
 	settled map[raft.ServerID]point // what each follower has stored and knows to be committed
 }
 
 // point is an index in the log of the leader of a term.
 type point struct{ term, index uint64 }
 
-// Appending tells the transport that this node's log is about to end at index. From then on, an empty append that a
-// follower has acknowledged before waits until the next call, or two seconds. Index 0 holds nothing back: use it when
-// leadership ends.
+// Appending tells the transport that this node's log is about to end at index. From then on, an empty append that a follower has already
+// acknowledged is delayed until the next call, or for two seconds. Index 0 turns the delay off; use it when leadership ends.
 func (t *Transport) Appending(index uint64) {
 	r := &t.repeats
 	r.mu.Lock()
@@ -40,7 +40,7 @@ func (t *Transport) Appending(index uint64) {
 	}
 }
 
-// settles returns the point that a request declares committed, if it carries no entries and leaves none uncommitted.
+// settles returns the log position that a request declares committed, provided that the request has no entries and leaves none uncommitted.
 func settles(req *raft.AppendEntriesRequest) point {
 	if len(req.Entries) > 0 || req.PrevLogEntry != req.LeaderCommitIndex {
 		return point{}
@@ -48,12 +48,12 @@ func settles(req *raft.AppendEntriesRequest) point {
 	return point{req.Term, req.PrevLogEntry}
 }
 
-// wait delays a request if it is a repeat.
+// wait delays a request if it is an empty append that tells the follower nothing new.
 func (r *repeats) wait(closed <-chan struct{}, id raft.ServerID, req *raft.AppendEntriesRequest) {
 	at := settles(req)
 	r.mu.Lock()
 	repeat := at.index != 0 && at.index == r.last && at == r.settled[id]
-	delete(r.settled, id) // until it is acknowledged again
+	delete(r.settled, id) // Do not delay requests to this follower until it acknowledges one again.
 	if repeat && r.changed == nil {
 		r.changed = make(chan struct{})
 	}

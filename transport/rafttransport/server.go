@@ -69,7 +69,7 @@ func (t *Transport) request(ctx context.Context, from transport.Peer, s *transpo
 	a := t.ask(ctx, rpc, answers)
 	t.refuseLatePreVote(a)
 	if data != nil && a.Error == nil {
-		// Raft may answer without reading to the end; what is left would be taken for the next request.
+		// Raft may respond without reading the whole snapshot. Discard the rest, which would otherwise be mistaken for the next request.
 		if err := data.drain(); err != nil {
 			return err
 		}
@@ -77,7 +77,7 @@ func (t *Transport) request(ctx context.Context, from transport.Peer, s *transpo
 	return t.answer(ctx, s, a)
 }
 
-// beat answers a heartbeat off raft's main loop, which may wait for a disk.
+// beat answers a heartbeat outside Raft's main loop, because that loop may be waiting for the disk.
 func (t *Transport) beat(ctx context.Context, term uint64, rpc raft.RPC, answers <-chan raft.RPCResponse) raft.RPCResponse {
 	t.mu.Lock()
 	fast := t.heartbeat

@@ -18,8 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// joinBySnapshot adds a node that must be sent a snapshot of size bytes, and
-// calls watch until the node has it.
+// joinBySnapshot adds a node that must be sent a snapshot of size bytes, and calls the function watch until the node has received it.
 func joinBySnapshot(t *testing.T, size int, timer time.Duration, socket func(int) net.PacketConn, slow func(), watch func(l *member, term uint64, voters []fsm.NodeID)) {
 	t.Helper()
 	ms, dir, ca := trio(t, size, timer, socket)
@@ -30,7 +29,7 @@ func joinBySnapshot(t *testing.T, size int, timer time.Duration, socket func(int
 	}()
 	l := leader(t, ms)
 	apply(t, l, 40)
-	require.NoError(t, l.raft.Snapshot().Error()) // the entries before it are gone from the log
+	require.NoError(t, l.raft.Snapshot().Error()) // The snapshot removes the earlier entries from the log.
 	term := l.raft.CurrentTerm()
 
 	late := start(t, open(t, ca, dir, newID(), socket(3)), nil, 0, timer)
@@ -50,8 +49,7 @@ func TestSnapshotOverLoopback(t *testing.T) {
 	joinBySnapshot(t, 1<<20, realTimer, func(int) net.PacketConn { return loopback(t) }, func() {}, func(*member, uint64, []fsm.NodeID) {})
 }
 
-// On a link that the snapshot fills for
-// seconds, the node that receives it still hears its leader in time.
+// While a snapshot saturates the link for seconds, the receiving node must still get the leader's heartbeats in time.
 func TestSnapshotDoesNotStallHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size, rate = 4 << 20, 1 << 20
@@ -76,7 +74,7 @@ func TestSnapshotDoesNotStallHeartbeat(t *testing.T) {
 	})
 }
 
-// slowly yields its bytes one chunk at a time with pauses.
+// slowly is a reader that returns one chunk at a time, with pauses in between.
 type slowly struct {
 	r     io.Reader
 	pause time.Duration
@@ -87,7 +85,7 @@ func (s slowly) Read(p []byte) (int, error) {
 	return s.r.Read(p[:min(len(p), 32<<10)])
 }
 
-// sink is a raft that only takes snapshots.
+// sink is a fake Raft that only receives snapshots.
 type sink struct {
 	trans *rafttransport.Transport
 	got   chan error
@@ -103,7 +101,7 @@ func TestReplicationSnapshotIsBoundedByProgress(t *testing.T) {
 		from, to := open(t, ca, dir, newID(), sim.Listen("10.0.0.1:1")), open(t, ca, dir, newID(), sim.Listen("10.0.0.2:1"))
 		sender := rafttransport.New(rafttransport.Config{Endpoint: from.Endpoint, Self: from.id, SnapshotIdle: idle})
 		s := &sink{rafttransport.New(rafttransport.Config{Endpoint: to.Endpoint, Self: to.id, SnapshotIdle: idle}), make(chan error, 1), make(chan int, 1)}
-		limit := -1 // how much of the next snapshot raft reads; -1 all
+		limit := -1 // how many bytes of the next snapshot the fake Raft reads; -1 means all
 		stop := make(chan struct{})
 		go func() {
 			for {
@@ -147,7 +145,7 @@ func TestReplicationSnapshotIsBoundedByProgress(t *testing.T) {
 		}
 		bytesOf := func(n int) io.Reader { return bytes.NewReader(bytes.Repeat([]byte{1}, n)) }
 
-		// Minutes in total are fine as long as something moves.
+		// A transfer may take minutes, as long as it keeps making progress.
 		began := time.Now()
 		require.NoError(t, send(1<<20, slowly{bytesOf(1 << 20), idle / 3}))
 		require.Greater(t, time.Since(began), time.Minute)
@@ -170,7 +168,7 @@ func TestReplicationSnapshotIsBoundedByProgress(t *testing.T) {
 		<-s.size
 		require.Error(t, <-s.got)
 
-		// The link dies in the middle: both sides give up, neither waits for ever.
+		// The link fails during the transfer. Both sides must time out instead of waiting forever.
 		cut := slowly{bytesOf(1 << 20), time.Second}
 		go func() {
 			<-time.After(5 * time.Second)
@@ -184,7 +182,8 @@ func TestReplicationSnapshotIsBoundedByProgress(t *testing.T) {
 	})
 }
 
-// The leader's streams lead to a dead process. A new process on the same port must be reached within the time limit.
+// The leader's streams are still connected to a follower's dead process. The leader must
+// reach the new process on the same port before the request times out.
 func TestRestartedFollowerIsServedAtOnce(t *testing.T) {
 	ca, dir := authority(t), &directory{addr: map[fsm.NodeID]string{}}
 	l := leading(open(t, ca, dir, newID(), loopback(t)), 5*time.Second)

@@ -1,4 +1,4 @@
-// Package rafttransport carries hashicorp/raft over the raft family of a transport.Endpoint.
+// Package rafttransport sends hashicorp/raft's messages over a transport.Endpoint.
 package rafttransport
 
 import (
@@ -33,8 +33,8 @@ type Config struct {
 	ElectionTimeout  time.Duration
 	// AppendTimeout bounds one AppendEntries (5 s); it must outlast a slow fsync of the follower.
 	AppendTimeout time.Duration
-	// SnapshotIdle is how long a snapshot may make no progress (10 s). Its whole
-	// transfer has no bound, so that a slow link still completes one.
+	// SnapshotIdle is how long a snapshot transfer may make no progress (10 s). There is no limit on
+	// the total time, so that a transfer over a slow link still completes.
 	SnapshotIdle time.Duration
 	// SnapshotRestore bounds the wait for the follower to restore what it received (60 s).
 	SnapshotRestore time.Duration
@@ -121,9 +121,8 @@ func (t *Transport) SetHeartbeatHandler(cb func(raft.RPC)) {
 	t.mu.Unlock()
 }
 
-// AppendEntriesPipeline is not offered: with the library's defaults a pipeline
-// can deadlock after a follower's disk stalls, and then replicates nothing while
-// heartbeats continue. One request at a time costs a round trip per batch.
+// AppendEntriesPipeline reports that pipelining is not supported. With the library's defaults a pipeline can deadlock after a follower's disk
+// stalls, and then replicates nothing while heartbeats continue. One request at a time costs a round trip per batch.
 func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
@@ -188,9 +187,8 @@ func (t *Transport) TimeoutNow(id raft.ServerID, _ raft.ServerAddress, req *raft
 	return err
 }
 
-// Confirmed is the send time of the newest append that a majority of the voters
-// acknowledged in this term; this node counts as acknowledging at every time.
-// Zero when there is none. It is meaningful on the leader of the term only.
+// Confirmed returns the send time of the newest append that a majority of the voters acknowledged in this term, or zero if there is
+// none. This node always counts as having acknowledged. The result is meaningful only on the term's leader.
 func (t *Transport) Confirmed(term uint64, voters []fsm.NodeID) time.Time {
 	return t.progress.confirmed(term, voters, t.cfg.Self, t.cfg.Now())
 }
@@ -198,7 +196,7 @@ func (t *Transport) Confirmed(term uint64, voters []fsm.NodeID) time.Time {
 // Peer is what this node, as the leader, knows of another node's log.
 type Peer struct {
 	Node        fsm.NodeID
-	MatchIndex  uint64    // highest index known to equal the leader's
+	MatchIndex  uint64    // the highest index up to which the node's log is known to match the leader's
 	LastContact time.Time // when its last acknowledgement was read (monotonic)
 }
 
@@ -226,8 +224,7 @@ var errClosed = errors.New("raft transport closed")
 // parseNode reads the node id that raft uses as server id and address.
 func parseNode(id raft.ServerID) (fsm.NodeID, error) { return fsm.ParseNodeID(string(id)) }
 
-// InstallSnapshot streams a snapshot on a stream of its own, after all other
-// traffic in priority. It fails when no progress is made for SnapshotIdle.
+// InstallSnapshot sends a snapshot on its own stream, with the lowest priority. It fails if it makes no progress for SnapshotIdle.
 func (t *Transport) InstallSnapshot(
 	id raft.ServerID, _ raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {

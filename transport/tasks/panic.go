@@ -19,7 +19,7 @@ type Panic struct {
 
 func (p *Panic) Error() string { return fmt.Sprintf("panic: %v", p.Value) }
 
-// Unlogged returns true to its first caller only, so that a panic is logged once on its way through several owners.
+// Unlogged returns true only on its first call, so that a panic is logged just once although it is passed up through several goroutines.
 func (p *Panic) Unlogged() bool { return p.logged.CompareAndSwap(false, true) }
 
 // Protect calls f, and returns a panic of f as a *Panic.
@@ -36,10 +36,10 @@ func Protect(f func() error) (err error) {
 	return f()
 }
 
-// Children are the goroutines of one owner. They are used like a sync.WaitGroup, and Wait passes their first panic on to
-// the owner. The zero value is ready.
+// Children is like a sync.WaitGroup for the goroutines that one parent starts. If one of
+// them panics, Wait panics in the parent. The zero value is ready.
 type Children struct {
-	// Abort is called when a child panics. Set it if the owner or another child could otherwise wait for that child for ever.
+	// Abort is called when a child panics. Set it if the parent or another child could otherwise wait forever for that child.
 	Abort func(error)
 
 	wg    sync.WaitGroup

@@ -1,4 +1,4 @@
-// This file tests that a goroutine's panic reaches its owner, with the stack on which it began.
+// This file tests that a goroutine's panic reaches the goroutine that waits for it, with the original stack trace.
 
 package tasks_test
 

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Aligned is the time until the next multiple of period. A multiple that is less than a hundredth of the period away
-// is skipped, because the caller has just been woken for it.
+// Aligned returns the time until the wall clock reaches the next multiple of period. A multiple that is less than a hundredth
+// of the period away is skipped, because the caller's timer has just fired slightly early for it.
 func Aligned(period time.Duration) time.Duration {
 	wait := period - time.Duration(time.Now().UnixNano())%period
 	if wait < period/100 {
@@ -17,7 +17,7 @@ func Aligned(period time.Duration) time.Duration {
 	return wait
 }
 
-// Ticker is a time.Ticker whose ticks are aligned. The first may come at any time within one period.
+// Ticker is like a time.Ticker, but ticks at multiples of its period on the wall clock. The first tick may come at any time within one period.
 type Ticker struct {
 	C <-chan struct{}
 

@@ -1,4 +1,4 @@
-// This file tests that tickers tick together whenever they were started.
+// This file tests that tickers tick at the same moments, no matter when they were started.
 
 package tasks
 
