@@ -38,7 +38,7 @@ func TestCrashedRoleRestartsWithANewGuard(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// Once the budget is exhausted, the role is released with the reason. A later grant works again.
+// Once the restart budget is exhausted, the role must be released with the reason. A later grant must work again.
 func TestRoleIsReleasedWhenItsRestartBudgetIsExhausted(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
@@ -83,8 +83,7 @@ func TestPanicDuringRoleStartupRestartsTheRoleUnderANewEpoch(t *testing.T) {
 	}
 }
 
-// Without our middleware, the engine would restart an actor that panics in Stopping, and block the parent of one that
-// panics in Stopped.
+// Without our middleware, the actor engine would restart an actor that panics in Stopping, and block the parent of one that panics in Stopped.
 func TestPanicWhileStoppingDoesNotReviveAnActor(t *testing.T) {
 	for name, meanwhile := range map[string]string{
 		"alone": "", "while its supervisor restarts": rolePath(role), "while everything restarts": pathCoordination,
@@ -124,7 +123,7 @@ func TestWatcherRecoversFromLostNotifications(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// deaf is a service that loses all of its notifications.
+// deaf is a cluster.Service whose change notifications are all lost.
 type deaf struct{ cluster.Trees }
 
 func (deaf) Changes() (<-chan struct{}, func()) { return make(chan struct{}), func() {} }
@@ -172,7 +171,7 @@ func TestRootFailureExitsTheProcess(t *testing.T) {
 	})
 }
 
-// A watcher that exhausts its budget fails the coordination supervisor, which in turn makes the process exit.
+// A watcher that exhausts its restart budget fails the coordination supervisor, which in turn makes the process exit.
 func TestRepeatedWatcherFailuresExitTheProcess(t *testing.T) {
 	for _, path := range []string{pathWatcher, pathLeader, pathCoordination} {
 		t.Run(path, func(t *testing.T) {
@@ -190,7 +189,7 @@ func TestRepeatedWatcherFailuresExitTheProcess(t *testing.T) {
 	}
 }
 
-// When a role supervisor exhausts its budget, its role pauses and the other roles are unaffected.
+// When a role supervisor exhausts its restart budget, its role pauses and the other roles are unaffected.
 func TestFailingRoleSupervisorPausesOnlyItsRole(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)

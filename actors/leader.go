@@ -95,7 +95,7 @@ func (v *leaderSupervisor) spawn(c actor.Context, term uint64) {
 	v.child = pid
 }
 
-// HandleFailure stops the failed leader actor. Its Terminated message causes the next one to be spawned.
+// HandleFailure stops the failed leader actor. That actor's Terminated message then causes a new one to be spawned.
 func (v *leaderSupervisor) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	now := v.sys.cfg.Now()
 	again := v.crashes.add(now)

@@ -137,9 +137,9 @@ func (l *leadership) propose(p fsm.Proposal) (cluster.Commit, bool) {
 	return commit, err == nil
 }
 
-// wait blocks until the next wake-up or until pace has elapsed, and then until the view has reached index. A view
-// before that log index lacks the commands that were just committed, so planning from it would propose them again. It
-// returns false if the leadership is cancelled.
+// wait blocks until the next wake-up or until the duration pace has elapsed, and then until the view has reached the
+// given log index. A view before that log index lacks the commands that were just committed, so planning from it
+// would propose them again. It returns false if the leadership is cancelled.
 func (l *leadership) wait(index uint64, pace time.Duration) bool {
 	again := tasks.NewTicker(pace)
 	defer again.Stop()

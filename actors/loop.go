@@ -65,7 +65,8 @@ type Retained interface{ Close() }
 // Retain returns the value that an earlier run of the loop retained in this epoch. If there is none, it calls create
 // and retains the result. A loop can retain one value, which is closed when the loop stops permanently.
 //
-// Call release when the run returns. If e is not a loop's Entry, nothing is retained, and release closes the value.
+// Call the function release when the loop's current run returns. If e is not a loop's
+// Entry, nothing is retained, and release closes the value.
 func (e Entry) Retain(create func() Retained) (value Retained, release func()) {
 	if e.rec == nil || e.rec.kind != KindLoop {
 		value = create()

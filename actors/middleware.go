@@ -42,7 +42,8 @@ func (s *System) receive(rec *record, next actor.ReceiverFunc, c actor.ReceiverC
 	if rec.done.Load() {
 		return // A Restart that was in flight when the actor stopped would otherwise revive it.
 	}
-	pprof.SetGoroutineLabels(rec.labels) // The engine starts this goroutine, so it would otherwise keep the sender's label.
+	// Set the pprof labels, because the actor engine starts this goroutine, and it would otherwise inherit the labels of the message's sender.
+	pprof.SetGoroutineLabels(rec.labels)
 	msg := env.Message
 	queued := fromMailbox(msg)
 	if queued {

@@ -32,7 +32,7 @@ type fakeService struct {
 // views counts the irregularities in the delivery of views, so that the test can check that they occurred.
 type views struct {
 	back    int // results that were older than one already delivered
-	lower   int // how many of them have an epoch below one that had been wanted
+	lower   int // how many of those results have a lower epoch than an earlier result
 	merged  int // results that covered several changes
 	doubled int // results that the watcher received twice
 }
@@ -98,7 +98,7 @@ type supervision struct {
 	mailbox     []any // the watcher's messages, and the instanceEnded messages
 	running     []*roleInstance
 	started     map[fsm.Epoch]int
-	stops       map[fsm.Epoch]int // how often each epoch was poisoned
+	stops       map[fsm.Epoch]int // how often each epoch's instance was told to stop
 }
 
 // look runs one tick of the watcher.
@@ -149,7 +149,7 @@ func TestOneInstancePerEpochUnderRandomMessageFaults(t *testing.T) {
 		}
 		drop := func(i int) { d.mailbox = append(d.mailbox[:i:i], d.mailbox[i+1:]...) }
 		wants := func(e fsm.Epoch) {
-			// The Service mints the next guard only after the previous instance has stopped.
+			// The Service creates the next guard only after the previous instance has stopped.
 			if e != 0 && len(d.fakeService.owed) > 0 {
 				return
 			}

@@ -1,4 +1,4 @@
-// This file tests when consecutive failures are reported to the operator, and when a row counts as stalled.
+// This file tests when consecutive failures are reported to the operator, and when a loop or worker counts as stalled.
 
 package actors
 
@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// entryAt returns the entry of a row that reads its time from *now.
+// entryAt returns the Entry of a loop or worker whose clock is *now.
 func entryAt(kind Kind, now *time.Time) (context.Context, Entry) {
 	sys := &System{log: slog.New(slog.DiscardHandler)}
 	sys.cfg.Now = func() time.Time { return *now }
@@ -24,7 +24,7 @@ func TestRepeatedFailuresMarkAServiceOrWorkerAsFailing(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind   Kind
 		period time.Duration
-		needed int // the number of failures after which the row is reported as failing
+		needed int // the number of failures after which it is reported as failing
 	}{
 		"a service that retries often": {KindService, time.Second, 61},
 		"a part of a service":          {KindWorker, 30 * time.Second, 5},

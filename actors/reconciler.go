@@ -20,7 +20,7 @@ type Reconciler interface {
 	Sweep(ctx context.Context) (reconcile.Report, error)
 }
 
-// These constants set the timing of sweeps.
+// These constants set the timing of sweeps, which are runs of all consistency checks.
 const (
 	// recheck is the delay before the next sweep, if the last one failed or found a problem.
 	recheck = 5 * time.Second

@@ -1,5 +1,5 @@
-// This file tests that the reconciler sweeps after each change of leadership and periodically, and only while this node
-// leads.
+// This file tests that the reconciler runs its consistency checks after each change of
+// leadership and periodically, and only while this node leads.
 
 package actors
 

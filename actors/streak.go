@@ -14,8 +14,8 @@ const (
 	failingCount, failingFor = 5, time.Minute
 	// Work that is rarely attempted is also reported once its consecutive failures span failingLong.
 	failingLong = 30 * time.Minute
-	// streakExpiry is the time without a failure after which a service's or loop's count of consecutive failures is
-	// reset. The count has to expire, because they are not required to report a success.
+	// streakExpiry is the time without a failure after which a service's or loop's count of consecutive failures is reset.
+	// The count has to expire, because services and loops are not required to report a success.
 	streakExpiry = time.Minute
 )
 

@@ -1,4 +1,4 @@
-// This file tests the messages that an embedder gets when its role cannot be assigned.
+// This file tests the messages that a program embedding Forgeyard gets when its custom role cannot be assigned.
 
 package actors
 
@@ -58,7 +58,7 @@ func TestWarningIsLoggedWhenARoleCanNeverBeAssigned(t *testing.T) {
 				require.NoError(t, service.Close(t.Context()))
 				require.NoError(t, sys.Stop(t.Context()))
 				require.NoError(t, backend.Close())
-				<-time.After(time.Minute) // Let the goroutine of the engine's dead-letter throttle exit.
+				<-time.After(time.Minute) // Let the goroutine that rate-limits the actor engine's logging of undeliverable messages exit.
 
 				log, err := os.ReadFile(file.Name())
 				require.NoError(t, err)

@@ -57,7 +57,7 @@ func TestDoFailsUntilTheRoleIsActive(t *testing.T) {
 	}, p)
 }
 
-// A poisoned actor stops after its queued messages, and refuses queued work with ErrFenced.
+// An actor that was told to stop first handles its queued messages, and refuses queued work with ErrFenced.
 func TestQueuedCallsFailWhenTheRoleIsRevoked(t *testing.T) {
 	for name, stuck := range map[string]time.Duration{"drained": 200 * time.Millisecond, "stopped after the grace": 3 * time.Second} {
 		t.Run(name, func(t *testing.T) {
