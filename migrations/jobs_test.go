@@ -1,4 +1,5 @@
-// This file tests the jobs module: its replacement for two foreign keys, and applying it while daemons run.
+// This file tests the migrations of the jobs module: that deletions leave no orphans without the two
+// foreign keys that it removes, and that it can be applied while daemons run.
 
 package migrations_test
 
@@ -28,7 +29,7 @@ func TestDeletionLeavesNoOrphans(t *testing.T) {
 	require.NoError(t, fenced("DELETE FROM forge.dispatch; DELETE FROM forge.leases; DELETE FROM forge.jobs; DELETE FROM forge.runs"))
 }
 
-// undoJobsSQL takes a migrated database far enough back for the module to be applied again.
+// undoJobsSQL reverts enough of the jobs module in a migrated database that the module can be applied again.
 const undoJobsSQL = `
 	DROP FUNCTION forge.refuse_orphans CASCADE;
 	ALTER TABLE forge.jobs ADD FOREIGN KEY (run_id) REFERENCES forge.runs;
@@ -67,7 +68,7 @@ func TestJobsMigrationCancelsAnAutovacuum(t *testing.T) {
 	sample.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	dir, err := os.MkdirTemp("", "fypg") // the server's user cannot enter t.TempDir
+	dir, err := os.MkdirTemp("", "fypg") // Do not use t.TempDir, which the PostgreSQL server's user cannot enter.
 	require.NoError(t, err)
 	srv, err := postgres.Start(ctx, postgres.Options{Dir: dir, Remove: true, Extra: []string{"autovacuum_naptime=1"}})
 	require.NoError(t, err)

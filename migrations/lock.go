@@ -1,5 +1,5 @@
-// This file implements the migration lock: a session lock on a connection of its own, so that it can neither be taken on one session
-// and released on another nor outlive the process.
+// This file implements the migration lock. It is a session lock on a dedicated connection, so that it
+// is taken and released in the same session, and cannot outlive the process.
 
 package migrations
 
@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// lockKey is the advisory lock of migrations ("FY", 2).
+// lockKey is the key of the PostgreSQL advisory lock that migrations hold. It encodes ("FY", 2).
 const lockKey int64 = 0x46590002
 
 // LockedError says that another migrator held the lock, or that a dump ran, for the whole wait.
@@ -44,7 +44,7 @@ func acquire(ctx context.Context, c Config) (*lock, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect for the migration lock: %w", err)
 	}
-	// Not as a startup parameter, which poolers refuse or drop.
+	// Set the timeout with a statement, because connection poolers refuse or drop startup parameters.
 	if _, err = conn.Exec(ctx, "SET lock_timeout = "+strconv.FormatInt(c.Wait.Milliseconds(), 10)); err == nil {
 		_, err = conn.Exec(ctx, "SELECT pg_advisory_lock($1)", lockKey)
 	}
@@ -78,8 +78,8 @@ func holder(ctx context.Context, conn *pgx.Conn) string {
 	return s
 }
 
-// release unlocks and closes; an unlock that released nothing is an error,
-// because then the migration ran without the lock.
+// release releases the migration lock and closes its connection. It returns an error if the
+// lock was not held, because then the migration ran without it.
 func (l *lock) release(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()

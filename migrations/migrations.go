@@ -25,7 +25,7 @@ var rolesSQL string
 // The two database roles.
 const (
 	OwnerRole = "forgeyard_owner" // owns the objects, runs migrations
-	AppRole   = "forgeyard_app"   // what daemons write with; owns nothing
+	AppRole   = "forgeyard_app"   // the role with which daemons write; it owns no objects
 )
 
 // VersionTable records which migrations a database has.
@@ -62,7 +62,7 @@ func (e *NewerSchemaError) Error() string {
 // *TooOldError when this binary may not run on the database.
 func Up(ctx context.Context, c Config) (ran int, err error) { return UpWith(ctx, c) }
 
-// UpWith is Up, followed by the migrations of further modules.
+// UpWith is like Up, but then also applies the migrations of the given modules.
 func UpWith(ctx context.Context, c Config, extra ...Module) (ran int, err error) {
 	l, err := acquire(ctx, c)
 	if err != nil {

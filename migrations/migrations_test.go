@@ -1,4 +1,4 @@
-// This file tests that migrations are repeatable, locked and never reversed, and tests of the app role's limited privileges.
+// This file tests that migrations are repeatable, locked and never reversed, and that the app role has only limited privileges.
 
 package migrations_test
 
@@ -107,7 +107,7 @@ func TestNewerSchemaIsRefused(t *testing.T) {
 	require.EqualValues(t, 9999, newer.Database)
 }
 
-// The app role owns nothing, so it can neither disable nor bypass a guard.
+// The app role owns no tables, so it can neither disable nor bypass the triggers that protect them.
 func TestAppRoleCannotDisableOrBypassGuards(t *testing.T) {
 	db := pgtest.New(t)
 	c := session(t, db.App)
@@ -127,7 +127,7 @@ func TestAppRoleCannotDisableOrBypassGuards(t *testing.T) {
 		_, err := c.Exec(t.Context(), sql)
 		require.Equal(t, "42501", sqlstate(err), "%s: %v", sql, err)
 	}
-	// What retention prunes may be deleted by the fenced leader and by nobody else.
+	// Only the current leader, inside a fenced transaction, may delete the rows that retention prunes.
 	for _, table := range []string{
 		"forge.log_chunks", "forge.artifacts", "forge.outbox", "forge.dispatch", "forge.leases", "forge.jobs", "forge.runs", "forge.collections", "coordination.events",
 	} {
@@ -136,8 +136,8 @@ func TestAppRoleCannotDisableOrBypassGuards(t *testing.T) {
 	}
 }
 
-// Privileged functions run as their owner, on a search path that no caller can change. Those of the write path run as
-// their caller and name every object with its schema.
+// Privileged functions must run as their owner, with a search path that no caller can change. The functions that
+// ordinary writes call must run as their caller, and qualify every object with its schema.
 func TestPrivilegedFunctionsHaveAFixedSearchPath(t *testing.T) {
 	db := pgtest.New(t)
 	rows, err := session(t, db.Super).Query(t.Context(), `SELECT proname, prosecdef, provolatile::text, coalesce(array_to_string(proconfig, ','), '')
@@ -165,7 +165,7 @@ func TestPrivilegedFunctionsHaveAFixedSearchPath(t *testing.T) {
 	require.Zero(t, public, "nobody but the app role calls them")
 }
 
-// The functions of the write path resolve the same objects whatever the caller's search path is.
+// The functions that ordinary writes call must resolve the same objects, whatever the caller's search path is.
 func TestWritePathIgnoresTheSearchPath(t *testing.T) {
 	db := pgtest.New(t)
 	super := session(t, db.Super)

@@ -26,7 +26,7 @@ var moduleSources embed.FS
 // keep running on it.
 type Module struct {
 	Name  string // lower-case letters, digits and underscores; at most 32
-	Files fs.FS  // NNNN_name.sql at its root
+	Files fs.FS  // the migration files, named NNNN_name.sql, in the root directory
 }
 
 // moduleFolders lists the folders below modules/ in the order in which they are applied. Add a new one at the end.
@@ -69,7 +69,7 @@ func Modules() []Module {
 	modules := make([]Module, len(moduleFolders))
 	for i, folder := range moduleFolders {
 		modules[i].Name = strings.TrimLeft(folder, "0123456789_")
-		modules[i].Files, _ = fs.Sub(moduleSources, "modules/"+folder) // the path is valid
+		modules[i].Files, _ = fs.Sub(moduleSources, "modules/"+folder) // Sub fails only for an invalid path.
 	}
 	return modules
 }
@@ -79,7 +79,7 @@ func (m Module) VersionTable() string { return VersionTable + "_" + m.Name }
 
 // Version is the number of the module's newest migration.
 func (m Module) Version() int64 {
-	files, _ := fs.Glob(m.Files, "*.sql") // the pattern is well-formed
+	files, _ := fs.Glob(m.Files, "*.sql") // Glob fails only for an invalid pattern.
 	var newest int64
 	for _, f := range files {
 		if v, err := goose.NumericComponent(f); err == nil {
@@ -89,10 +89,11 @@ func (m Module) Version() int64 {
 	return newest
 }
 
-// TooOldError says that a contract step has removed something that this build needs.
+// TooOldError means that this build is too old for the database, because a later cleanup
+// migration (a contract step) has removed something that it needs.
 type TooOldError struct {
 	Module        string
-	Needs, Binary int64  // versions of the module
+	Needs, Binary int64  // the module version that the database requires, and the one that this binary has
 	OldestBuild   string // the first build that has version Needs
 }
 
@@ -103,7 +104,8 @@ func (e *TooOldError) Error() string {
 
 var moduleName = regexp.MustCompile(`^[a-z][a-z0-9_]{0,31}$`)
 
-// checkFloor refuses a database that this build may not run on. Without the table there is no floor yet.
+// checkFloor returns an error if the database requires a newer build than this one. If the
+// table of minimum versions does not exist yet, any build may run.
 func checkFloor(ctx context.Context, db *sql.DB) error {
 	known := map[string]int64{}
 	for _, m := range Modules() {
@@ -128,7 +130,7 @@ func checkFloor(ctx context.Context, db *sql.DB) error {
 	return rows.Err()
 }
 
-// up applies what the database lacks. A database that is ahead is fine: newer migrations only expand.
+// up applies the migrations that the database lacks. A database with newer migrations is accepted, because those only add to the schema.
 func (m Module) up(ctx context.Context, db *sql.DB, wait time.Duration) (int, error) {
 	if !moduleName.MatchString(m.Name) {
 		return 0, fmt.Errorf("module name %q does not match %s", m.Name, moduleName)
@@ -158,7 +160,7 @@ func (m Module) up(ctx context.Context, db *sql.DB, wait time.Duration) (int, er
 }
 
 func provider(db *sql.DB, table string, files fs.FS) (*goose.Provider, error) {
-	// The store carries the dialect, which is why NewProvider gets none.
+	// Give the SQL dialect to the version store. NewProvider must then be called without one.
 	versions, err := database.NewStore(goose.DialectPostgres, table)
 	if err != nil {
 		return nil, fmt.Errorf("version table: %w", err)

@@ -1,4 +1,5 @@
-// Migrations of modules: they stay out of the released version table, and only a floor locks an older build out.
+// This file tests that modules' migrations stay out of the first release's version table, and
+// that only a recorded minimum version locks an older build out.
 
 package migrations_test
 

@@ -15,10 +15,10 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-// owned is a line of DESIGN.md: who writes a column, or inserts a row.
+// owned is a row of the ownership table in DESIGN.md, which says who may write a column or insert a row.
 type owned struct{ table, column, writer string }
 
-// move is a line of its second table.
+// move is a row of the table of state transitions in DESIGN.md.
 type move struct{ table, from, to, writer string }
 
 func design(t *testing.T) (columns []owned, moves []move) {
@@ -97,8 +97,8 @@ func TestEveryColumnHasAWriter(t *testing.T) {
 	require.Equal(t, actual, listed, "DESIGN.md with the modules' OWNERSHIP.md, and the schema, list different columns")
 }
 
-// refusal returns the SQLSTATE that the app role gets outside a fence: FY002 from a trigger, 42501 where it has no
-// privilege, "" for neither.
+// refusal returns the SQLSTATE that the app role gets for a write outside a fenced transaction: FY002
+// from a trigger, 42501 if it lacks the privilege, and "" if neither refuses it.
 func refusal(err error) string {
 	if s := sqlstate(err); s == "FY002" || s == "42501" {
 		return s
@@ -173,7 +173,7 @@ func dropChecks(t *testing.T, super *pgx.Conn, table string) {
 	}
 }
 
-// Under its fence a leader may make all these writes, and rows get the fence's epoch.
+// In a fenced transaction the leader may make all these writes, and the rows record the fence's epoch.
 func TestLeaderWritesUnderItsFence(t *testing.T) {
 	db := filled(t)
 	columns, _ := design(t)
@@ -198,7 +198,7 @@ func TestLeaderWritesUnderItsFence(t *testing.T) {
 	require.Nil(t, epoch)
 }
 
-// Rows that a coordinated role makes carry the epoch and generation they were made under.
+// Every row that a role creates must record the epoch and the generation under which it was written.
 func TestFencedRowsCarryEpochAndGeneration(t *testing.T) {
 	c := session(t, pgtest.New(t).Super)
 	for _, table := range []string{"forge.leases", "forge.dispatch"} {

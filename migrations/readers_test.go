@@ -1,4 +1,4 @@
-// This file checks which packages query the tables of services, because the test of imports cannot see that.
+// This file checks which packages query the database tables of services. The test of Go imports cannot detect such dependencies.
 
 package migrations_test
 
@@ -48,7 +48,7 @@ func TestReadersOfServiceTablesAreListed(t *testing.T) {
 		}
 		return err
 	}
-	for _, folder := range []string{"cmd", "roles"} { // the lower layers have no access to PostgreSQL
+	for _, folder := range []string{"cmd", "roles"} { // Only these folders have code that accesses PostgreSQL.
 		require.NoError(t, fs.WalkDir(root, folder, visit))
 	}
 	require.Equal(t, listed, found, "update the readers in %s", list)

@@ -1,4 +1,4 @@
-// Package mutant names the faults that can be planted into a test build, so that the harness can prove that it finds them.
+// Package mutant names the bugs that can be injected into a test build, to prove that the tests detect them.
 //
 // Each fault is a patch that testkit/mutants applies while it compiles a test. The product does not import this package.
 package mutant
@@ -17,34 +17,35 @@ const (
 	AgentIgnoresEpochs    Name = "agent-ignores-epochs"       // an agent accepts dispatches from a replaced scheduler
 	AckBeforeCommit       Name = "ack-before-commit"          // a batch is acknowledged before BatchResults.Close
 	HeaderUnchecked       Name = "header-id-unchecked"        // a Raft header may name another node than the certificate
-	CommittedTokenExpires Name = "committed-token-expires"    // a node rolls back by itself after it has committed its token
-	CursorBySeq           Name = "cursor-by-seq"              // the outbox is read by its bigserial alone
+	CommittedTokenExpires Name = "committed-token-expires"    // a node rolls a deployment back by itself after it has committed it
+	CursorBySeq           Name = "cursor-by-seq"              // the event outbox is read by sequence number alone, which can skip late commits
 
 	CancelBeforeInactive   Name = "cancel-before-inactive"   // a revocation cancels the context of a guard that is still active
 	InvalidateBeforeCancel Name = "invalidate-before-cancel" // a revocation invalidates the epoch before it cancels the context
 
-	PointerNotFenced Name = "pointer-not-fenced" // a successor reads a channel's pointer without raising its epoch
-	ContractUngated  Name = "contract-ungated"   // a requested contract step runs although something holds it back
+	PointerNotFenced Name = "pointer-not-fenced" // a new coordinator reads a channel's pointer without first raising the epoch stored in it
+	ContractUngated  Name = "contract-ungated"   // a requested schema cleanup (contract step) runs although its preconditions are not met
 
-	GenerationReused Name = "generation-reused" // a recovery overlooks the generation that the artifact store names
+	GenerationReused Name = "generation-reused" // a recovery ignores the generation that is recorded in the artifact store, and reuses it
 
-	BuildSubmittedTwice Name = "build-submitted-twice" // a successor submits a build's run anew instead of finding it by its key
+	BuildSubmittedTwice Name = "build-submitted-twice" // a new coordinator submits a build's run again instead of finding it by its idempotency key
 
 	LiveBeforeEveryCommit Name = "live-before-every-commit"   // a rollout goes live although a host may still revert
-	TaskLostBeforeLease   Name = "task-lost-before-its-lease" // a task counts as lost once its host is absent, although it may still run
+	TaskLostBeforeLease   Name = "task-lost-before-its-lease" // a task counts as lost as soon as its host disconnects, although it may still be running
 
-	SecretRightOfThePlan Name = "secret-right-of-the-plan" // a job gets its secrets although the right was taken away while it waited
+	SecretRightOfThePlan Name = "secret-right-of-the-plan" // a job gets its secrets although its permission was withdrawn while it waited
 
-	OrderNotResumed Name = "order-not-resumed" // a successor orders a certificate anew instead of resuming the stored order
+	OrderNotResumed Name = "order-not-resumed" // a new coordinator orders a certificate again instead of resuming the stored ACME order
 
 	ErrorSwallowed Name = "error-swallowed" // a step of a rollout that was not stored counts as a success
 	GuardMissing   Name = "guard-missing"   // a build's run is submitted without the role's fence
 
-	MoveIgnoresStop      Name = "move-ignores-stop"       // an old home keeps serving after its stop for a move
-	EmptiedHomeStarts    Name = "emptied-home-starts"     // a new home that has lost its disk starts empty
-	StopEndsWithDatabase Name = "stop-ends-with-database" // a restored database lets an old home serve again
+	// When an environment's data moves to another host, the old host keeps serving after it was told to stop.
+	MoveIgnoresStop      Name = "move-ignores-stop"
+	EmptiedHomeStarts    Name = "emptied-home-starts"     // the host to which an environment's data has moved starts empty after losing its disk
+	StopEndsWithDatabase Name = "stop-ends-with-database" // after a database restore, the host that formerly held an environment's data serves again
 
-	TimersNeverGrow Name = "timers-never-grow" // elections keep the configured timeout
+	TimersNeverGrow Name = "timers-never-grow" // election timeouts are never lengthened for slow disks
 	HungVoterCounts Name = "hung-voter-counts" // a voter whose disk hangs counts as available
 )
 

@@ -1,4 +1,5 @@
-// This file keeps the hooks through which releases before 0.5.0 planted a fault. They do nothing, and remain because they were exported.
+// This file keeps the hooks through which releases before 0.5.0 injected a bug for
+// testing. They do nothing, and remain because they were exported.
 
 package mutant
 
