@@ -1,5 +1,5 @@
-// This file sends a batch with its preamble, and retries it once if a schema change has invalidated a prepared
-// statement.
+// This file sends a batch of statements after the settings and checks that begin each transaction.
+// It retries once if a schema change has invalidated a prepared statement.
 
 package store
 
@@ -23,11 +23,11 @@ func stalePlan(err error) bool {
 
 var (
 	writeWord = regexp.MustCompile(`(?i)\b(insert|update|delete|merge|call)\b`)
-	writing   sync.Map // Caches the results of writes by SQL text. The texts are constants, so it stays small.
+	writing   sync.Map // Caches, by SQL text, whether a statement may write. The texts are constants, so the cache stays small.
 )
 
-// writes reports whether a statement may write. It misses writes inside SQL functions, which the commit witness covers
-// at the next periodic probe.
+// writes reports whether a statement may write. It misses writes inside SQL functions. The detection of
+// lost commits (the commit witness) covers those at the next periodic probe.
 func writes(sql string) bool {
 	if known, ok := writing.Load(sql); ok {
 		return known.(bool)
@@ -43,10 +43,11 @@ func anyWrites(list []*pgx.QueuedQuery) bool {
 
 // sendBatch runs a batch on a connection of p as one transaction.
 //
-// A stale plan rolls the transaction back, and it is sent once more. Callbacks that have already run are not run twice.
-// That is right only if they saw no write, whose results would differ; otherwise the caller gets a retryable error.
+// If a schema change has invalidated a prepared statement, the transaction rolls back and is sent once more. Callbacks
+// that have already run are not run again. That is correct only if their statements were reads, because a repeated write
+// could return different results. Otherwise the caller gets a retryable error.
 func (s *Store) sendBatch(ctx context.Context, p *pgxpool.Pool, c *pgx.Conn, b *pgx.Batch) error {
-	answered := 0 // statements up to the last one whose callback has run
+	answered := 0 // the number of statements up to and including the last one whose callback has run
 	attempt := func() error {
 		out := &pgx.Batch{QueuedQueries: s.preamble(p)}
 		for i, q := range b.QueuedQueries {

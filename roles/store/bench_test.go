@@ -70,7 +70,7 @@ func lease(table string, jobs []string) func(*pgx.Batch) {
 // throughput runs write on conns goroutines for a while and returns writes per second.
 func throughput(b *testing.B, conns int, write func() error) float64 {
 	b.Helper()
-	const span = 50 * time.Millisecond // A short span exposes both sides of a round to the same load.
+	const span = 50 * time.Millisecond // Keep each measurement short, so that both variants in a round see the same machine load.
 	var done atomic.Int64
 	var group sync.WaitGroup
 	start := time.Now()
@@ -149,8 +149,8 @@ func quantile(v []float64, q float64) float64 {
 	return v[min(int(q*float64(len(v))), len(v)-1)]
 }
 
-// BenchmarkRaise moves the fence while writers of the old epoch keep writing as
-// fast as they can. Goal: p99 ≤ 25 ms at 8 writers, ≤ 150 ms at 32.
+// BenchmarkRaise measures how long it takes to raise the fence to a new epoch while writers of the old epoch write as
+// fast as they can. The goal is a p99 of at most 25 ms with 8 writers, and 150 ms with 32.
 func BenchmarkRaise(b *testing.B) {
 	for _, n := range []int{8, 32} {
 		b.Run(fmt.Sprintf("writers=%d", n), func(b *testing.B) {

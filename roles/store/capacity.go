@@ -9,18 +9,19 @@ import (
 )
 
 const (
-	// reservedConns are used only to raise and assert fences and to probe, so that other work cannot delay a role's
-	// activation.
+	// reservedConns is the number of connections that are reserved for raising and checking fences and
+	// for the write probe, so that other work cannot delay a role's activation.
 	reservedConns = 5
-	// leaseConns serve only the agents' reports, so that neither logs nor reads can delay a heartbeat until its lease expires.
+	// leaseConns is the number of connections that are reserved for agents' lease reports. Otherwise
+	// log writes or reads could delay a heartbeat until its lease expires.
 	leaseConns  = 3
 	fencedConns = 6
 	appConns    = 8
 	pooledConns = reservedConns + leaseConns + fencedConns + appConns
 
-	// directConns are outside the pools: one for LISTEN, and one for NOTIFY.
+	// directConns is the number of connections outside the pools: one for LISTEN, and one for NOTIFY.
 	directConns = 2
-	// otherConns adds one for the probe of a pooler, a migration or an inspection.
+	// otherConns is the number of all connections outside the pools. It adds one for detecting a pooler, migrating or inspecting the database.
 	otherConns = directConns + 1
 
 	defaultConnections = pooledConns + otherConns
@@ -29,8 +30,8 @@ const (
 // poolSizes are the numbers of connections of a node's pools.
 type poolSizes struct{ app, fenced, reserved, leases int }
 
-// divide scales the pools to a node's limit. The minimums leave one fenced connection for the scheduler and two for the other
-// roles, and let the probe run beside one role that raises its fence.
+// divide splits a node's connection limit among its pools. Even at the minimum, the scheduler gets one connection for
+// fenced writes and the other roles two, and the probe can run while one role raises its fence.
 func divide(connections int) poolSizes {
 	pooled := connections - otherConns
 	scale := func(size, least int) int { return max(least, size*pooled/pooledConns) }
@@ -48,7 +49,8 @@ func (s *Store) ServerConnections() int {
 	return s.cfg.Connections
 }
 
-// availableSQL takes the lowest of the server's, the database's and the role's limits, each less the sessions of others.
+// availableSQL returns the number of free connections. It subtracts other clients' sessions from the
+// server's, the database's and the role's limit, and takes the lowest result.
 const availableSQL = `
 WITH others AS (
   SELECT datname = current_database() AS same_database, usename = current_user AS same_role FROM pg_catalog.pg_stat_activity

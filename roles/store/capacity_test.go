@@ -28,7 +28,7 @@ func TestSessionsEnableTCPKeepalives(t *testing.T) {
 	listening, err := s.Session(t.Context())
 	require.NoError(t, err)
 	defer listening.Close(t.Context())
-	// The values read as zero over a Unix socket, so this looks at their source.
+	// The keep-alive settings read as zero over a Unix socket, so check only that the session has set them.
 	const count = "SELECT count(*) FROM pg_settings WHERE name LIKE 'tcp\\_%' AND source = 'session'"
 	var pooled, direct int
 	require.NoError(t, s.QueryRow(t.Context(), count).Scan(&pooled))
@@ -49,7 +49,7 @@ func TestAvailableConnections(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, got, why)
 	}
-	for sessions := 0; sessions != 2; { // The sessions of the set-up exit a moment after they were closed.
+	for sessions := 0; sessions != 2; { // Wait until the sessions from the test's setup have exited, which takes a moment after they are closed.
 		require.NoError(t, admin.QueryRow(ctx, "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'").Scan(&sessions))
 	}
 	expect(limit-3-1, "three are reserved, and the administrator has one")

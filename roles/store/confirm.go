@@ -1,9 +1,9 @@
 // This file confirms that what a request has read is on the synchronous standby.
 //
-// A commit that waits for a standby becomes visible when the wait is cancelled or the primary restarts, although no standby has
-// it. Its own caller learns that the outcome is unknown, and repeats the request. The repetition finds the row, writes nothing,
-// and so waits for no standby. Acknowledging it would promise a row that a failover loses. WAL is replicated in order, so any
-// later commit that does wait proves that the row has arrived.
+// If a commit's wait for the standby is cancelled, or the primary restarts, the commit becomes visible although no standby has
+// it. The client is told that the outcome is unknown, and retries. The retry finds the row and writes nothing, so it does not
+// wait for the standby. Acknowledging the retry would promise a row that a failover can still lose. WAL is replicated in
+// order, so any later commit that does wait proves that the row has arrived.
 
 package store
 
@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// confirmSQL makes a transaction that has written nothing wait for the standby. A row lock is written to the WAL, and this one
-// conflicts neither with itself nor with the probe's update.
+// confirmSQL takes a row lock, which is written to the WAL, so that an otherwise read-only transaction waits for
+// the standby. This lock conflicts neither with itself nor with the probe's update.
 const confirmSQL = "SELECT FROM coordination.probe WHERE pg_current_xact_id_if_assigned() IS NULL FOR KEY SHARE"
 
 // Confirmation must be called before a request reads the database. The function that it returns waits until the synchronous
@@ -37,7 +37,7 @@ func (s *Store) Confirmation() func(context.Context) error {
 	}
 }
 
-// confirming wraps fill so that a batch of writes waits for the synchronous standby even if it changes no row.
+// confirming wraps the function fill, so that its batch waits for the synchronous standby even if it changes no row.
 func (s *Store) confirming(fill func(*pgx.Batch)) func(*pgx.Batch) {
 	return func(b *pgx.Batch) {
 		fill(b)

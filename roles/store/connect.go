@@ -41,17 +41,19 @@ var errReadOnlyServer = errors.New("the server is read-only")
 
 // poolSpec describes one pool.
 type poolSpec struct {
-	is          **pgxpool.Pool
-	kind        string
-	size, idle  int  // size is the maximum number of sessions. idle sessions stay open, so that a newly assigned role need not connect first.
+	is   **pgxpool.Pool
+	kind string
+	// The field size is the maximum number of sessions. The field idle is the number that stay
+	// open, so that a newly assigned role need not connect first.
+	size, idle  int
 	direct      bool // The pool uses the direct DSN.
 	warm        bool
-	queues      bool // The pool polls indexes of short-lived rows.
-	planOnce    bool // The pool's statements are written for a generic plan.
+	queues      bool // The pool polls tables of short-lived rows, so bitmap scans are turned off; they would keep rereading dead rows.
+	planOnce    bool // The pool's statements are planned once, with a generic plan, instead of at every call.
 	lockTimeout time.Duration
 }
 
-// openPool creates a pool that checks each new session with admit.
+// openPool creates a connection pool that calls Store.admit to check each new session.
 func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	kind, size, idle, dsn := spec.kind, spec.size, spec.idle, s.cfg.App
 	if spec.direct {
@@ -70,11 +72,11 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	cfg.MaxConnIdleTime = 10 * time.Minute
 	if kind == "app" {
 		cfg.MaxConnIdleTime, cfg.HealthCheckPeriod = burstIdle, burstIdle/3
-		cfg.MinConns = int32(idle) // Otherwise an idle daemon would keep closing and reopening its last session.
+		cfg.MinConns = int32(idle) // Keep a minimum of sessions open. Otherwise an idle daemon would keep closing and reopening its last one.
 	}
 	cfg.PingTimeout = connectTimeout
 	cfg.ConnConfig.LookupFunc = s.names.Host
-	useDefaultTimeout := cfg.ConnConfig.ConnectTimeout == 0 // The DSN sets no connect_timeout.
+	useDefaultTimeout := cfg.ConnConfig.ConnectTimeout == 0 // Use our default only if the DSN sets no connect_timeout.
 	if useDefaultTimeout {
 		cfg.ConnConfig.ConnectTimeout = beginTimeout
 		cfg.ConnConfig.DialFunc = (&net.Dialer{Timeout: connectTimeout}).DialContext
@@ -82,7 +84,7 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	if s.cfg.Dial != nil {
 		cfg.ConnConfig.DialFunc = s.cfg.Dial
 	}
-	if dsn == "" { // The driver would connect to whatever server is on libpq's default socket.
+	if dsn == "" { // Reject an empty DSN, with which the driver would connect to whatever server is on libpq's default socket.
 		cfg.ConnConfig.Host, cfg.ConnConfig.Fallbacks = "/not-configured", nil
 		cfg.ConnConfig.DialFunc = func(context.Context, string, string) (net.Conn, error) { return nil, errNoDSN }
 	}
@@ -110,7 +112,7 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	cfg.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
 		s.order.sort(c)
 		if mayPool && s.behindPooler.Load() {
-			c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // Unnamed statements need no session state.
+			c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // Use unnamed prepared statements, because a transaction pooler keeps no session state.
 		}
 		if before == nil {
 			return nil
@@ -137,21 +139,21 @@ func writable(ctx context.Context, c *pgconn.PgConn) error {
 	return nil
 }
 
-// admitDirect calls admit for a session on the direct DSN that belongs to no pool.
+// admitDirect checks and configures a session that uses the direct DSN and belongs to no pool.
 func (s *Store) admitDirect(ctx context.Context, c *pgx.Conn) error {
 	return s.admit(ctx, c, s.directSettings, false, false)
 }
 
 // admit checks a new session and applies its settings.
 func (s *Store) admit(ctx context.Context, c *pgx.Conn, set settings, mayPool, warm bool) error {
-	ctx, cancel := context.WithTimeout(ctx, beginTimeout) // The pool sets no deadline.
+	ctx, cancel := context.WithTimeout(ctx, beginTimeout) // Add a timeout, because the pool calls this without a deadline.
 	defer cancel()
 	pid, err := s.checkDatabase(ctx, c)
 	switch proxied := pid != c.PgConn().PID(); {
 	case err != nil:
 		return err
 	case mayPool && c.Config().DefaultQueryExecMode == pgx.QueryExecModeCacheDescribe && s.behindPooler.Load():
-		return nil // Behind a pooler, each transaction applies the settings.
+		return nil // Behind a pooler, session settings would not last, so each transaction applies them instead.
 	case mayPool && proxied:
 		// A busy pooler's mode cannot be detected reliably, so assume transaction mode. What works there works in every
 		// mode.
@@ -270,7 +272,7 @@ func rollback(ctx context.Context, tx pgx.Tx) {
 // anything, and one whose schema is newer than this binary.
 func (s *Store) Migrate(ctx context.Context) error { return s.MigrateWith(ctx) }
 
-// MigrateWith is Migrate, followed by the migrations of further modules.
+// MigrateWith is like Migrate, but then also applies the migrations of the given modules.
 func (s *Store) MigrateWith(ctx context.Context, extra ...migrations.Module) error {
 	if err := s.checkOwnership(ctx, false); err != nil {
 		return err
@@ -303,7 +305,8 @@ func (s *Store) checkOwnership(ctx context.Context, claim bool) error {
 	} else {
 		err = conn.QueryRow(ctx, "SELECT cluster_id FROM coordination.cluster").Scan(&owner)
 		if code := state(err); code == "42P01" || code == "3F000" || errors.Is(err, pgx.ErrNoRows) {
-			return checkEncoding(conn) // The database is unclaimed, so nothing has been written in a wrong encoding yet.
+			// No cluster has claimed the database yet, so this is the time to refuse a wrong encoding, before any data is written.
+			return checkEncoding(conn)
 		}
 	}
 	if err != nil {

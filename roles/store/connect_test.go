@@ -246,7 +246,7 @@ func TestSessionsEnableSynchronousCommit(t *testing.T) {
 		db := newDatabase(t)
 		_, err := session(t, db.Super).Exec(t.Context(), "ALTER DATABASE "+pgx.Identifier{db.Name}.Sanitize()+" SET synchronous_commit = '"+set+"'")
 		require.NoError(t, err)
-		s := open(t, db, func(c *Config) { c.Warm = []string{"SELECT 1"} }) // A daemon warms its sessions too.
+		s := open(t, db, func(c *Config) { c.Warm = []string{"SELECT 1"} }) // Enable the warming of sessions, as a daemon does.
 		for kind, pool := range map[string]*pgxpool.Pool{"app": s.app, "fenced": s.fenced, "reserved": s.reserved, "leases": s.leases} {
 			var is string
 			require.NoError(t, pool.QueryRow(t.Context(), "SHOW synchronous_commit").Scan(&is))

@@ -11,10 +11,10 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Stored holds the highest stamps of one role in the database. A zero Stamp means that there is none.
+// Stored holds the highest generations and epochs of one role in the database. A zero Stamp means that there is none.
 type Stored struct {
 	Fence Stamp // Fence is the generation and epoch of the role's fence.
-	Rows  Stamp // Rows is the highest stamp of the scheduler's tick, active leases and open dispatches.
+	Rows  Stamp // Rows is the highest generation and epoch on the scheduler's tick row, active leases and open dispatches.
 }
 
 // Highest returns the later of Fence and Rows.

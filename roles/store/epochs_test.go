@@ -49,7 +49,7 @@ func TestHighestStoredEpochsAreFound(t *testing.T) {
 		fsm.ReleaseCoordinator: {Fence: Stamp{Generation: 1, Epoch: 8}},
 	}, stored())
 
-	// Put a row above the fence in each table in turn, as a second fleet or a restored backup would.
+	// Write a row with a higher epoch than the fence into each table in turn, as a second fleet or a restored backup would.
 	for _, step := range []struct {
 		sql  string
 		want Stamp

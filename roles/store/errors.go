@@ -45,12 +45,13 @@ var (
 		Kind: cluster.StorageFailure, Code: "FY-DB-005", Message: "PostgreSQL accepts no writes",
 		Hint: "the server is a standby or was demoted; list all servers in the DSN so that the writable one is found",
 	}
-	// ErrDatabaseAhead (FY-DB-006): the fence is above the committed epoch at the same generation.
+	// ErrDatabaseAhead (FY-DB-006) means that the database has recorded a higher epoch than Raft has committed in the same generation.
 	ErrDatabaseAhead = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseAhead, Message: "the database fence is above the committed epoch",
 		Hint: "Raft state was lost or a second fleet uses this database: stop the other fleet, then run: forgeyard cluster recover database",
 	}
-	// ErrDatabaseHistory (FY-DB-007): PostgreSQL's system identifier or timeline changed under the fence.
+	// ErrDatabaseHistory (FY-DB-007) means that PostgreSQL's system identifier or timeline
+	// has changed since the fence was raised, as after a restore.
 	ErrDatabaseHistory = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseHistory,
 		Message: "PostgreSQL's system identifier or timeline has changed since the fence was raised", Hint: recoverHint,
@@ -69,7 +70,7 @@ var (
 		Kind: cluster.StorageFailure, Code: "FY-DB-010", Message: "a transaction pooler sits between this node and PostgreSQL",
 		Hint: "set postgres.direct to a connection string that reaches PostgreSQL itself; postgres.app may then use the pooler",
 	}
-	// ErrAppPrivileges (FY-DB-011): the app DSN's user could switch the fence off.
+	// ErrAppPrivileges (FY-DB-011) means that the app DSN's user has enough privileges to disable the fence's checks.
 	ErrAppPrivileges = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-011", Message: "the app DSN's user may change the schema",
 		Hint: "connect as forgeyard_app; only the owner DSN uses forgeyard_owner",
@@ -89,7 +90,8 @@ var (
 		Kind: cluster.TransportFailure, Code: "FY-DEPLOY-013", Message: "the live admission modules changed while the request was admitted",
 		Hint: "nothing was stored; try again",
 	}
-	// ErrUnfenced (FY-DB-014): a write of leader-owned columns outside a fence, which is a defect. Kind Internal.
+	// ErrUnfenced (FY-DB-014) means that code wrote a column that only a role's owner may write,
+	// outside a fenced transaction. That is a bug, so the kind is Internal.
 	ErrUnfenced = &cluster.Error{
 		Kind: cluster.Internal, Code: "FY-DB-014", Message: "leader-owned columns were written outside a fence", Hint: "report this with the log",
 	}
@@ -104,10 +106,10 @@ var (
 
 const recoverHint = "point the daemons at the right server, or accept this one: forgeyard cluster recover database"
 
-// witnessMissing is the SQLSTATE of coordination.assert_witness.
+// witnessMissing is the SQLSTATE that coordination.assert_witness raises when the server lacks acknowledged commits.
 const witnessMissing = "FY006"
 
-// notSent marks an error from before anything was sent.
+// notSent wraps an error that occurred before anything was sent to the server.
 type notSent struct{ err error }
 
 func (e *notSent) Error() string { return e.err.Error() }

@@ -38,34 +38,34 @@ func (a authority) queueFence(b *pgx.Batch) {
 
 type guardKey struct{}
 
-// WithGuard returns the context for a role's call into another subsystem that also serves clients. That subsystem
-// begins its writes with QueueFence. Call it in a function that takes the guard as an argument and makes that one call,
-// so that the compiler notices a missing guard.
+// WithGuard returns a context that carries a role's guard into another subsystem that also serves ordinary clients.
+// That subsystem begins its writes with QueueFence. Call WithGuard from a small function that takes the guard as an
+// argument and makes only that call, so that the compiler notices a missing guard.
 func WithGuard(ctx context.Context, g cluster.RoleGuard) context.Context {
 	return context.WithValue(ctx, guardKey{}, authorityOf(g))
 }
 
-// QueueFence makes a transaction fail with cluster.ErrFenced if ctx comes from WithGuard and the guard's epoch is over.
-// It must be the batch's first statement. An unknown outcome does not revoke the guard, as it does in Fenced, so the
-// write must be idempotent.
+// QueueFence makes a transaction fail with cluster.ErrFenced if ctx comes from WithGuard and the guard's
+// epoch is no longer current. It must be the batch's first statement. Unlike in Fenced, an unknown
+// outcome does not revoke the guard, so the write must be idempotent.
 func QueueFence(ctx context.Context, b *pgx.Batch) {
 	if a, ok := ctx.Value(guardKey{}).(authority); ok {
 		a.queueFence(b)
 	}
 }
 
-// Fenced runs the statements that fill queues in one transaction and one round trip. Unless the role's fence is exactly
-// at the guard's generation and epoch, nothing is written and the error is cluster.ErrFenced. The method's name means
-// "protected by the fence", and the error's name "refused by it".
+// Fenced runs the statements that the function fill queues, in one transaction and one round trip. Unless the role's
+// fence is exactly at the guard's generation and epoch, nothing is written and the error is cluster.ErrFenced. The
+// method's name means "protected by the fence", and the error's name "refused by it".
 //
 // A nil error means that the transaction has committed. The queries' callbacks see uncommitted results, so the caller
 // must not acknowledge, dispatch or notify anything before Fenced returns nil. If the fence refuses the write or the
 // outcome is unknown, Fenced revokes the guard; Classify distinguishes the two cases. After any other error, nothing
 // was written and the guard stays valid.
 //
-// fill must not queue BEGIN, COMMIT or a statement that changes the isolation level. An error from a callback,
-// including pgx.ErrNoRows, hides the result of the commit and makes the outcome unknown. Callbacks should therefore
-// record their results and return nil.
+// The function fill must not queue BEGIN, COMMIT or a statement that changes the isolation level. An error
+// from a callback, including pgx.ErrNoRows, hides the result of the commit and makes the outcome unknown.
+// Callbacks should therefore record their results and return nil.
 func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) (err error) {
 	op, end := s.operation(ctx, OperationWrite, g)
 	defer func() { end(err) }()
@@ -93,9 +93,9 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 	return err
 }
 
-// sendFenced sends the fence check and the statements of fill as one batch, without BEGIN and COMMIT. The batch is one
-// implicit transaction, so the session is idle again after an error. Each statement gets a new snapshot, so the fence
-// row is read after its lock is granted. recheck is called after the wait for a connection, and can abort the write.
+// sendFenced sends the fence check and the statements of fill as one batch, without BEGIN and COMMIT. The batch is one implicit
+// transaction, so the session is idle again after an error. Each statement gets a new snapshot, so the fence row is read after its lock
+// is granted. The function recheck is called after the wait for a connection, and can abort the write.
 func (s *Store) sendFenced(ctx context.Context, p *pgxpool.Pool, a authority, recheck func() error, fill func(*pgx.Batch)) error {
 	b := &pgx.Batch{}
 	a.queueFence(b)
@@ -123,10 +123,9 @@ func underGuard(ctx context.Context, g cluster.RoleGuard) (context.Context, cont
 	}
 }
 
-// AssertFence checks, without writing, that the guard's epoch is still the fence's,
-// and revokes the guard if it is not. No built-in role calls it; an embedded role
-// that rarely writes can, to notice a lost fence. Any other failure, such as a
-// database outage, says nothing about the epoch and leaves the guard valid.
+// AssertFence checks, without writing, that the guard's epoch is still the fence's, and revokes the guard if it is not. No
+// built-in role calls it; a custom role that rarely writes can use it to notice that it has been replaced. Any other failure,
+// such as a database outage, says nothing about the epoch and leaves the guard valid.
 func (s *Store) AssertFence(ctx context.Context, g cluster.RoleGuard) (err error) {
 	op, end := s.operation(ctx, OperationAssert, g)
 	defer func() { end(err) }()

@@ -120,7 +120,7 @@ func TestFenceRefusesARestoredDatabase(t *testing.T) {
 	require.ErrorIs(t, s.raise(t.Context(), never), ErrDatabaseHistory, "also for a role that was never raised here")
 }
 
-// A guard can write only after its fence is raised. A single FENCED error then revokes every copy of the guard.
+// A guard can write only after its fence is raised. After that, a single refused write (FENCED) revokes every copy of the guard.
 func TestEveryGuardedMutationFenced(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
@@ -236,7 +236,7 @@ func TestLockTimeoutKeepsTheGuardValid(t *testing.T) {
 	require.Equal(t, "before,after", one[string](t, db, "SELECT string_agg(note, ',' ORDER BY note DESC) FROM work"))
 }
 
-// An error from a callback hides the result of the commit.
+// If a query's callback returns an error, the result of the commit is lost, so the outcome must be reported as unknown.
 func TestCallbackErrorIsUnknown(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)

@@ -46,8 +46,8 @@ type server struct {
 	Synchronous     bool   `json:"synchronous"`
 }
 
-// checkHistory returns an error if the server must not be used. known must have been taken before the server was read, or a
-// value that was committed in between would appear to be missing.
+// checkHistory returns an error if the server has lost commits or is a different system. The argument known must have been
+// read before the server's state, or a value that was committed in between would appear to be missing.
 func (sv server) checkHistory(known Witnessed) error {
 	switch {
 	case sv.System != sv.ClaimedSystem:
@@ -70,8 +70,8 @@ func (sv server) checkHistory(known Witnessed) error {
 	return nil
 }
 
-// loss reports whether the server lacks any known witness value. has is the time of the newest value on the server, and
-// had is the time of the newest missing one.
+// loss reports whether the server has lost commits, which shows as a missing value of a witness counter. The result has
+// is the time of the newest value on the server, and had is the time of the newest missing one.
 func (sv server) loss(known Witnessed) (has, had time.Time, lost bool) {
 	for node, v := range known.Values {
 		if sv.Values[node].Value < v.Value {
@@ -91,14 +91,15 @@ func (sv server) loss(known Witnessed) (has, had time.Time, lost bool) {
 
 // history holds the state with which a store detects failovers and lost commits.
 type history struct {
-	refusal        atomic.Pointer[cluster.Error] // why the last probe refused the server; nil when it did not
-	mayHaveWritten atomic.Bool                   // something may have been committed since the witness last advanced
-	instance       atomic.Pointer[string]        // the server instance that was last checked against the peers' witnesses
-	timeline       atomic.Int32                  // the timeline of the last accepted server
+	refusal atomic.Pointer[cluster.Error] // why the last probe refused the server; nil when it did not
+	// Something may have been committed since the witness counter, which detects lost commits, was last advanced.
+	mayHaveWritten atomic.Bool
+	instance       atomic.Pointer[string] // the server instance that was last checked for lost commits against the other nodes' counters
+	timeline       atomic.Int32           // the timeline of the last accepted server
 
 	synchronous atomic.Bool // Commits on that server wait for a standby.
 
-	raisedOn sync.Map // fsm.Role → the int32 timeline on which its fence was raised
+	raisedOn sync.Map // maps each fsm.Role to the PostgreSQL timeline (an int32) on which its fence was raised
 }
 
 // Refusal returns ErrCommitsLost if this node refuses its database because it lacks acknowledged commits, or
@@ -150,7 +151,7 @@ func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 	known := s.cfg.Witness.Known()
 	sv, err := readServer(ctx, c)
 	if code := state(err); code == "42P01" || code == "3F000" || code == "42883" || code == "42501" || err == nil && sv.Cluster != s.cfg.Cluster.String() {
-		return nil // admit will refuse this database with a more specific error.
+		return nil // Accept the connection here, because Store.admit will refuse this database with a more specific error.
 	}
 	if last := s.history.instance.Load(); err == nil && (last == nil || *last != sv.Instance) {
 		// Another node may know of a missing commit that this node has not seen.
@@ -187,8 +188,8 @@ func (s *Store) accept(ctx context.Context, c *pgconn.PgConn, sv server, known W
 	return nil
 }
 
-// advance checks the server and advances this node's witness. The advance is conditional on the last acknowledged
-// value, or after a restore the counter would catch up and hide the loss.
+// advance checks the server and increments this node's witness counter, which detects lost commits. The increment applies only if the
+// counter still has the last acknowledged value. Otherwise it would catch up after a restore and hide the loss.
 func (s *Store) advance(ctx context.Context, c *pgx.Conn) error {
 	w := s.cfg.Witness
 	mayHaveWritten, known := s.history.mayHaveWritten.Swap(false), w.Known()
@@ -208,7 +209,7 @@ func (s *Store) advance(ctx context.Context, c *pgx.Conn) error {
 		s.history.mayHaveWritten.Store(true)
 		return err
 	}
-	// The other nodes' values precede this commit in the WAL, so they are as durable as it is.
+	// Record the other nodes' counter values too. They precede this commit in the WAL, so they are as durable as it is.
 	w.Merge(sv.Witnessed)
 	w.Merge(Witnessed{Generation: sv.Generation, Values: map[string]WitnessValue{w.node: own}})
 	if mayHaveWritten {
@@ -220,15 +221,15 @@ func (s *Store) advance(ctx context.Context, c *pgx.Conn) error {
 	return nil
 }
 
-// committed schedules an advance of the witness after a call that may have written.
+// committed schedules an increment of the witness counter, which detects lost commits. It is called after anything that may have written.
 func (s *Store) committed() {
 	if s.cfg.Witness != nil && !s.history.mayHaveWritten.Swap(true) {
 		s.probe.kick()
 	}
 }
 
-// failedOver returns ErrFenced for a role whose fence was raised on an earlier primary. What the role holds in memory
-// may rest on a commit that was never acknowledged, so it reconciles under a new epoch.
+// failedOver returns ErrFenced for a role whose fence was raised on an earlier primary. The role's in-memory state may
+// depend on a commit that the failover has lost, so it must reconcile again under a new epoch.
 func (s *Store) failedOver(role fsm.Role) error {
 	if on, ok := s.history.raisedOn.Load(role); ok && on != s.history.timeline.Load() {
 		return cluster.ErrFenced.Because("PostgreSQL has failed over since the fence was raised")

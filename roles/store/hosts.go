@@ -17,10 +17,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// adaptiveTimeout chooses how long a pool waits for each of several hosts. A hung host cannot be distinguished from a slow
-// one. The first must not delay the hosts after it, but the second may be the only writable one, and a short timeout
-// would never reach it. An attempt therefore uses the short connectTimeout if the previous attempt succeeded, and the
-// long beginTimeout otherwise. At most one attempt is wasted.
+// adaptiveTimeout chooses how long a pool waits for each of several hosts. A hung host cannot be distinguished from a
+// slow one. A hung host must not delay the hosts after it. But a slow host may be the only writable one, and a short
+// timeout would never reach it. An attempt therefore uses the short connectTimeout if the previous attempt succeeded,
+// and the long beginTimeout otherwise. At most one attempt is wasted.
 type adaptiveTimeout struct {
 	unsuccessful atomic.Bool // No session has been established since the last attempt began.
 }
@@ -50,11 +50,11 @@ func (p *adaptiveTimeout) install(cfg *pgxpool.Config) {
 type hostOrder struct {
 	mu       sync.Mutex
 	names    map[string]string // the DSN's name for each IP address
-	accepted map[string]int    // for each NAME:PORT, the value of sessions when that host was last accepted
+	accepted map[string]int    // for each NAME:PORT, a sequence number that shows how recently a session on that host was accepted
 	sessions int
 }
 
-// watch lets o learn from the sessions of a configuration, whose ValidateConnect must be set.
+// watch makes o record which host each new session of the configuration connects to. The configuration's ValidateConnect must already be set.
 func (o *hostOrder) watch(c *pgx.ConnConfig) {
 	lookup, validate := c.LookupFunc, c.ValidateConnect
 	c.LookupFunc = func(ctx context.Context, name string) ([]string, error) {
@@ -84,7 +84,7 @@ func (o *hostOrder) resolved(name string, ips []string) {
 
 func (o *hostOrder) accept(address string) {
 	ip, port, err := net.SplitHostPort(address)
-	if err != nil { // a Unix socket
+	if err != nil { // The address has no port, so it is a Unix socket.
 		return
 	}
 	o.mu.Lock()

@@ -89,7 +89,7 @@ func TestNewSessionsDoNotWaitForADeadFirstHost(t *testing.T) {
 
 	var waits atomic.Int32
 	ctx := context.WithValue(t.Context(), counter{}, &waits)
-	for range 3 { // This exceeds the pool's idle sessions.
+	for range 3 { // Open more sessions than the pool keeps idle, so that new ones must connect.
 		c, err := s.app.Acquire(ctx)
 		require.NoError(t, err)
 		defer c.Release()

@@ -182,7 +182,7 @@ func (a *actor) settle(t *testing.T) bool {
 		}
 		var waits bool
 		err := a.observer.QueryRow(t.Context(), "SELECT coalesce(wait_event_type = 'Lock', false) FROM pg_stat_activity WHERE pid = $1", a.conn.PgConn().PID()).Scan(&waits)
-		if !errors.Is(err, pgx.ErrNoRows) { // Without a row, the session was terminated and its error will arrive.
+		if !errors.Is(err, pgx.ErrNoRows) { // If there is no row, the session was terminated, and its statement will fail shortly.
 			require.NoError(t, err)
 		}
 		if waits {

@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// work creates the table for these tests' fenced writes. Its column seq orders the inserts.
+// work is the SQL that creates the table for these tests' fenced writes. Its column seq orders the inserts.
 const work = `CREATE TABLE work (seq bigint GENERATED ALWAYS AS IDENTITY, epoch bigint NOT NULL DEFAULT coordination.fenced_epoch(), note text);
 	GRANT SELECT, INSERT ON work TO forgeyard_app`
 
@@ -73,7 +73,7 @@ func insert(note string) func(*pgx.Batch) {
 
 func still() error { return nil }
 
-// at returns an authority for the scheduler role in generation 1.
+// at returns the credentials for a fenced write by the scheduler role, in generation 1 and the given epoch.
 func at(epoch int64, owner string) authority {
 	return authority{role: int16(fsm.SchedulerLeader), generation: 1, epoch: epoch, owner: owner, incarnation: owner + "-1"}
 }
@@ -216,7 +216,7 @@ const (
 
 func ping(ctx context.Context, c *pgx.Conn) error { return c.Ping(ctx) }
 
-// nextEpoch returns an epoch that is above the database's fence, and no lower than least.
+// nextEpoch returns an epoch that is above the database's fence, and no lower than the given minimum.
 func nextEpoch(t testing.TB, db *pgtest.Database, least int) fsm.Epoch {
 	t.Helper()
 	return fsm.Epoch(max(int64(least), 1+one[int64](t, db, "SELECT coalesce(max(epoch), 0) FROM coordination.fence")))

@@ -31,7 +31,8 @@ func TestSettingsSurviveAProxyThatDropsStartupParameters(t *testing.T) {
 
 func TestFenceWithoutWALFunctions(t *testing.T) {
 	db := newDatabase(t)
-	_, err := session(t, db.Super).Exec(t.Context(), "REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn() FROM PUBLIC") // as Aurora does
+	// Deny access to this WAL function, as Amazon Aurora does.
+	_, err := session(t, db.Super).Exec(t.Context(), "REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn() FROM PUBLIC")
 	require.NoError(t, err)
 	s := open(t, db)
 	require.NoError(t, s.raise(t.Context(), at(3, "a")))

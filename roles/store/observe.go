@@ -15,9 +15,9 @@ type OperationKind string
 
 // The fenced operations.
 const (
-	OperationWrite  OperationKind = "write"  // Fenced
-	OperationAssert OperationKind = "assert" // AssertFence
-	OperationRaise  OperationKind = "raise"  // RaiseFence, with all its attempts
+	OperationWrite  OperationKind = "write"  // a call of Store.Fenced
+	OperationAssert OperationKind = "assert" // a call of Store.AssertFence
+	OperationRaise  OperationKind = "raise"  // a call of Store.RaiseFence, with all its attempts
 )
 
 // Operation describes a fenced operation and its outcome. Role, Generation and Epoch come from the guard, and are zero

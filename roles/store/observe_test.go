@@ -85,7 +85,7 @@ func TestFencedOperationsAreReportedOnce(t *testing.T) {
 	expect(OperationWrite, 5, Lost, false, 0, write(g, insert("too early")))
 	expect(OperationRaise, 5, Applied, true, 0, func() error { return s.RaiseFence(ctx, g) })
 	g = h.fenced(t, s, 5)
-	o.next(t) // the repeated raise
+	o.next(t) // Skip the report of the second, repeated raise.
 	expect(OperationWrite, 5, Applied, true, 0, write(g, insert("good")))
 	expect(OperationAssert, 5, Applied, true, 0, func() error { return s.AssertFence(ctx, g) })
 	expect(OperationWrite, 5, NotApplied, true, 0, write(g, func(b *pgx.Batch) { b.Queue("SELECT 1/0") }))
@@ -94,7 +94,7 @@ func TestFencedOperationsAreReportedOnce(t *testing.T) {
 	log := expect(OperationWrite, 5, Lost, true, 1, write(g, insert("late")))
 	require.Contains(t, log, "epoch=5")
 	require.Contains(t, log, "fenced at generation 1 epoch 6", "the epoch that stands is named too")
-	expect(OperationWrite, 5, Lost, false, 0, write(g, insert("later"))) // the guard itself refuses now
+	expect(OperationWrite, 5, Lost, false, 0, write(g, insert("later"))) // The guard is revoked now, so it refuses the write before anything is sent.
 
 	g = h.fenced(t, s, 10)
 	o.next(t)
@@ -104,6 +104,6 @@ func TestFencedOperationsAreReportedOnce(t *testing.T) {
 	g = h.fenced(t, s, 15)
 	o.next(t)
 	expect(OperationWrite, 15, Unknown, true, 1, write(g, func(b *pgx.Batch) {
-		b.Queue("SELECT 1").QueryRow(func(pgx.Row) error { return context.Canceled }) // This hides the result of the commit.
+		b.Queue("SELECT 1").QueryRow(func(pgx.Row) error { return context.Canceled }) // The callback's error makes the outcome of the commit unknown.
 	}))
 }

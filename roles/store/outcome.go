@@ -48,8 +48,8 @@ const readOnly = "25006"
 //	any other SQLSTATE                              NotApplied (an error rolls the transaction back)
 //	context ended, connection broke, anything else  Unknown
 //
-// What was sent and not answered is Unknown, and so is every error this table
-// does not know: a wrong NotApplied repeats a write, a wrong Unknown costs an epoch.
+// A request that was sent but not answered is Unknown, and so is every error that this table does not list. That is the safe choice: wrongly
+// reporting NotApplied could repeat a write, whereas wrongly reporting Unknown only restarts the role under a new epoch.
 func Classify(err error) Outcome {
 	if err == nil {
 		return Applied

@@ -24,7 +24,7 @@ func TestDatabaseErrorsAreClassified(t *testing.T) {
 	type is struct {
 		outcome   Outcome
 		retryable bool
-		code      string // the FY code after explain, or "" if the error is unchanged
+		code      string // the FY code of the error that explain returns, or "" if explain leaves the error unchanged
 	}
 	final, again, unknown := is{NotApplied, false, ""}, is{NotApplied, true, ""}, is{Unknown, false, "FY-DB-008"}
 	for name, c := range map[string]struct {

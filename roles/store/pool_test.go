@@ -80,8 +80,8 @@ func TestSlowServerIsNotFlooded(t *testing.T) {
 		})
 	}
 	callers.Wait()
-	// The limit allows for connections that timeouts close on a busy machine. A flood would open one for each of the
-	// 640 attempts.
+	// The limit allows for connections that are closed by timeouts on a busy machine.
+	// Without reuse, each of the 640 attempts would open a connection.
 	require.LessOrEqual(t, p.conns.Load(), int32(2*most), "connections that were opened")
 }
 
@@ -206,7 +206,8 @@ type panickingArgument struct{}
 
 func (panickingArgument) Value() (driver.Value, error) { panic("boom") }
 
-// The caller has no rows to close yet. A connection that stayed acquired would also make Close wait forever.
+// If a query panics as it starts, the caller has no rows to close yet, so the store must
+// free the connection itself. Otherwise Close would wait forever.
 func TestPanicAtTheStartOfAQueryFreesItsConnection(t *testing.T) {
 	s := open(t, newDatabase(t), func(c *Config) { c.MaxConns = 2; c.Timeout = 2 * time.Second })
 	for range 3 {

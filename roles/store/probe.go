@@ -18,7 +18,7 @@ import (
 // minProbeGap is the minimum time between two probes.
 const minProbeGap = 100 * time.Millisecond
 
-// prober runs write probes on its own goroutine, on a timer and when kicked.
+// prober runs write probes on its own goroutine, on a timer and on request.
 type prober struct {
 	cfg     Config
 	write   func(context.Context) error
@@ -28,7 +28,7 @@ type prober struct {
 
 	mu         sync.Mutex
 	ok         bool
-	since      time.Time     // when ok took its present value
+	since      time.Time     // when the field ok last changed
 	last       time.Time     // when the last probe was begun
 	took       time.Duration // the duration of the last probe, or 0 if it failed
 	lastLogged string        // the result that was logged last
@@ -55,7 +55,7 @@ func (p *prober) run(ctx context.Context) {
 		p.once(ctx)
 		ended := time.Now()
 		if kicked {
-			// The roles' periodic work triggers a probe in every interval, which replaces the scheduled one.
+			// Postpone the scheduled probe. The roles' periodic writes already trigger one in every interval.
 			due.Reset(interval + gap - ended.Sub(begun))
 		} else {
 			due.Reset(min(tasks.Aligned(interval), interval-ended.Sub(begun)))
@@ -177,7 +177,8 @@ func (s *Store) writeProbe(ctx context.Context) error {
 
 const probeSQL = "UPDATE coordination.probe SET at = coordination.clock()"
 
-// probeOn is like Store.use, except that it also runs on a refused server, and its failure triggers no further probe.
+// probeOn runs a function on a connection like Store.use. Unlike that method, it also runs on a
+// server that the store has refused, and a failure triggers no further probe.
 func (s *Store) probeOn(ctx context.Context, p *pgxpool.Pool, f func(*pgx.Conn) error) error {
 	c, err := acquire(ctx, p)
 	if err == nil {

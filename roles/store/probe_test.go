@@ -118,7 +118,7 @@ func TestProbeLogsEachFailureReasonOnce(t *testing.T) {
 	}
 }
 
-// The roles commit once a second, also when idle, and each commit asks for a probe.
+// The roles commit once a second even when idle, and each commit triggers a probe. That probe must replace the scheduled one.
 func TestTriggeredProbeReplacesTheScheduledOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var probes atomic.Int32

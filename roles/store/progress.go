@@ -20,7 +20,8 @@ type NodeProgress struct {
 	Index       uint64         `cbor:"5,keyasint"`
 }
 
-// readProgressSQL returns the highest Founded of all nodes, so that a member that has missed a recovery learns of it.
+// readProgressSQL reads a node's progress. It also returns the highest Founded generation of all
+// nodes, so that a member that has missed a disaster recovery learns of it.
 const readProgressSQL = `
 SELECT coalesce(incarnation, ''), newest, coalesce(boots, 0), coalesce(term, 0), coalesce(log_index, 0)
   FROM (SELECT coalesce(max(founded), 0) newest FROM coordination.node_progress) n

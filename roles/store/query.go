@@ -24,7 +24,8 @@ func (s *Store) acquire(ctx context.Context, p *pgxpool.Pool) (*pgxpool.Conn, er
 	if refusal := s.Refusal(); refusal != nil {
 		return nil, &notSent{refusal}
 	}
-	// A client can ask another daemon, so requests fail at once. Fenced writes and leases wait, to outlast a short pause.
+	// While the server is unresponsive, API requests fail at once, because their client can try another daemon.
+	// Fenced writes and lease reports wait instead, so that they survive a short pause.
 	if err := s.checkSilence(); err != nil && p == s.app {
 		return nil, &notSent{err}
 	}
@@ -51,13 +52,13 @@ func (s *Store) release(p *pgxpool.Pool, c *pgxpool.Conn, err error) {
 		_ = c.Conn().Close(ctx)
 		cancel()
 		if state(err) == readOnly {
-			p.Reset() // every other session is on the same demoted server
+			p.Reset() // Close the pool's other sessions too, because they are all on the same demoted server.
 		}
 	}
 	c.Release()
 }
 
-// use calls withConn, and triggers a probe if the error suggests an outage.
+// use runs a function on a pooled connection like withConn, and triggers a probe if the error suggests an outage.
 func (s *Store) use(ctx context.Context, p *pgxpool.Pool, f func(context.Context, *pgx.Conn) error) error {
 	err := s.withConn(ctx, p, f)
 	s.probeIfOutage(err)
@@ -96,7 +97,7 @@ func (s *Store) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.C
 			b.Queue(sql, withoutMode(args)...).Exec(func(t pgconn.CommandTag) error { tag = t; return nil })
 			return s.sendBatch(ctx, s.app, c, b)
 		}
-		if tag, err = c.Exec(ctx, sql, args...); stalePlan(err) { // pgx has dropped the statement
+		if tag, err = c.Exec(ctx, sql, args...); stalePlan(err) { // Retry once, because pgx has now dropped the outdated prepared statement.
 			tag, err = c.Exec(ctx, sql, args...)
 		}
 		if err == nil && writes(sql) {
@@ -117,8 +118,8 @@ func withoutMode(args []any) []any {
 	return args
 }
 
-// Batch runs the statements that fill queues in one transaction and one round trip. The results that their callbacks
-// receive are valid only if Batch returns nil, because the commit can still fail afterwards.
+// Batch runs the statements that the function fill queues, in one transaction and one round trip. The results that their
+// callbacks receive are valid only if Batch returns nil, because the commit can still fail afterwards.
 func (s *Store) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return s.batch(ctx, s.app, fill)
 }
@@ -139,7 +140,8 @@ type LeaseWork struct{ s *Store }
 // LeaseWork returns the handle for lease traffic, which never waits for the connections of other work.
 func (s *Store) LeaseWork() LeaseWork { return LeaseWork{s} }
 
-// Batch is Store.Batch, except that it also confirms a write that an agent repeats; see Store.Confirmation.
+// Batch is like Store.Batch. In addition, it waits for the synchronous standby even if an
+// agent's repeated write changes nothing; see Store.Confirmation.
 func (w LeaseWork) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return w.s.batch(ctx, w.s.leases, w.s.confirming(fill))
 }
@@ -225,7 +227,7 @@ func (s *Store) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, e
 	}
 	panicked := true
 	defer func() {
-		if panicked { // the caller has no rows to close; the pool destroys a session that is in the middle of a query
+		if panicked { // The caller has no rows to close, so release the connection here. The pool destroys a session that is in the middle of a query.
 			c.Release()
 			cancel()
 		}
@@ -252,11 +254,11 @@ func (s *Store) startQuery(ctx context.Context, c *pgx.Conn, sql string, args []
 	b.Queue(sql, withoutMode(args)...)
 	results := c.SendBatch(ctx, b)
 	for range first {
-		_, _ = results.Exec() // Query returns any error again.
+		_, _ = results.Exec() // Ignore the error, because the call of Query below returns it again.
 	}
 	r, err := results.Query()
 	if err != nil {
-		_ = results.Close() // Close only repeats err.
+		_ = results.Close() // Close would only return the same error again.
 		return r, nil, err
 	}
 	return r, results, nil

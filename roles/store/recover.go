@@ -1,4 +1,4 @@
-// This file recovers a database that the commit witness refuses, by accepting it under a new generation.
+// This file recovers a database that is refused because it has lost commits, by accepting it under a new generation.
 
 package store
 
@@ -29,8 +29,8 @@ const undefinedTable = "42P01"
 
 var errSkipped = errors.New("another host has more of the cluster's commits")
 
-// furthest returns a check that passes only the writable host with the most of the cluster's history. An old primary
-// that still runs may come first in the DSN, and recovering it would give up everything since the failover.
+// furthest returns a connection check that accepts only the writable host with the newest data. An old primary that is still
+// running may come first in the DSN, and recovering that one would discard everything since the failover.
 func (s *Store) furthest(ctx context.Context) pgconn.ValidateConnectFunc {
 	cfg := s.directConfig()
 	if !migrations.HasSeveralHosts(&cfg.Config) {
@@ -73,7 +73,7 @@ func (sv server) ahead(other server) bool {
 	return cmp.Or(cmp.Compare(sv.Generation, other.Generation), cmp.Compare(advances(sv), advances(other))) > 0
 }
 
-// unchecked runs f on a session of the first server that choose accepts, without checking the commit witness.
+// unchecked runs f on a session of the first server that the function choose accepts, without checking whether the server has lost commits.
 func (s *Store) unchecked(ctx context.Context, choose pgconn.ValidateConnectFunc, f func(*pgx.Conn) error) error {
 	cfg := s.directConfig()
 	cfg.ValidateConnect = choose
@@ -89,7 +89,7 @@ func (s *Store) unchecked(ctx context.Context, choose pgconn.ValidateConnectFunc
 	if err := s.admitDirect(ctx, c); err != nil {
 		return explain(err)
 	}
-	// These statements read or rewrite whole tables.
+	// Lift the usual limits, because these statements read or rewrite whole tables.
 	if _, err := c.Exec(ctx, "RESET enable_seqscan; SET statement_timeout = 0"); err != nil {
 		return explain(err)
 	}
@@ -124,7 +124,7 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 		refusal := sv.checkHistory(known)
 		sv.ClaimedSystem = sv.System
 		if refusal != nil && !errors.Is(refusal, ErrCommitsLost) {
-			if lost := sv.checkHistory(known); errors.Is(lost, ErrCommitsLost) { // another system may lack commits as well
+			if lost := sv.checkHistory(known); errors.Is(lost, ErrCommitsLost) { // Check for lost commits even if this is a different PostgreSQL system.
 				refusal = fmt.Errorf("%w; %w", refusal, lost)
 			}
 		}
@@ -151,8 +151,8 @@ func (s *Store) Recover(ctx context.Context, expected, to fsm.Generation) error 
 	})
 }
 
-// AllowStoreClaim lets the daemons of a generation write this database's name into the artifact store; 0 lets none.
-// Like Recover it works on a database that the store refuses.
+// AllowStoreClaim permits the daemons of the given generation to record this database as the owner of the artifact
+// store. Generation 0 permits none. Like Recover, it works on a database that the store refuses.
 func (s *Store) AllowStoreClaim(ctx context.Context, generation fsm.Generation) error {
 	return s.unchecked(ctx, s.furthest(ctx), func(c *pgx.Conn) error {
 		_, err := c.Exec(ctx, "UPDATE coordination.content_store SET claim_generation = $1", int64(generation))

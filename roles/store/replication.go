@@ -1,8 +1,8 @@
 // This file finds out which of the DSN's servers are standbys that follow the primary.
 //
 // The primary's pg_stat_replication hides addresses and states from a role without pg_monitor, and lists a dead standby until
-// wal_sender_timeout. So each server is asked itself. The commit witness advances every second, which makes it a measure of lag
-// that needs no privilege, no WAL function and no synchronized clock.
+// wal_sender_timeout. So each server is asked itself. The commit witness, a counter in the database, advances every second. That
+// makes it a measure of lag that needs no privilege, no WAL function and no synchronized clock.
 
 package store
 
@@ -52,7 +52,8 @@ type Replication struct {
 	Required int      // Required is the number of standbys for which a commit waits.
 }
 
-// replicationSQL leaves out the senders of base backups, of WAL archives and of logical replication, which has a database.
+// replicationSQL reads a server's replication state. It counts only the WAL senders of standbys, and not those
+// of base backups, WAL archiving or logical replication (which have a database name).
 const replicationSQL = `
 SELECT pg_is_in_recovery(), EXISTS (SELECT FROM pg_catalog.pg_stat_wal_receiver), pg_postmaster_start_time(),
        (SELECT coalesce(max(at), 'epoch') FROM coordination.witness), current_setting('synchronous_standby_names'),
@@ -172,7 +173,7 @@ func requiredStandbys(names string) int {
 	}
 	var count int
 	if m := standbyCount.FindStringSubmatch(names); m != nil {
-		count, _ = strconv.Atoi(m[1]) // PostgreSQL has checked the number
+		count, _ = strconv.Atoi(m[1]) // This cannot fail, because PostgreSQL has validated the setting.
 	}
 	return cmp.Or(count, 1)
 }

@@ -19,15 +19,15 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-// cutter is a proxy to the database that, once armed, cuts the next exchange. cutRequest drops the client's request,
-// and cutReply lets the server execute it but drops the reply.
+// cutter is a proxy to the database that, once armed, breaks the connection during the next request. With cutRequest it drops
+// the client's request. With cutReply it lets the server execute the request, but drops the reply.
 type cutter struct {
 	mode  atomic.Int32
 	cuts  atomic.Int32
 	slow  atomic.Int64 // nanoseconds before a new connection is served
 	conns atomic.Int32 // the number of accepted connections
 	addr  *net.TCPAddr
-	// only, if set, restricts the cut to requests that contain these bytes, so that probes are unaffected.
+	// If the field only is set, the proxy breaks only requests that contain these bytes, so that probes are unaffected.
 	only []byte
 }
 
@@ -68,7 +68,7 @@ func (p *cutter) serve(client net.Conn, socket string) {
 		return
 	}
 	var both sync.WaitGroup
-	var chosen atomic.Bool // the last request may be cut
+	var chosen atomic.Bool // whether the last request is one that the proxy may break
 	both.Go(func() { p.pump(server, client, cutRequest, &chosen); server.Close() })
 	both.Go(func() { p.pump(client, server, cutReply, &chosen); client.Close() })
 	both.Wait()
@@ -127,7 +127,8 @@ func TestRaiseFenceRetriesAfterALostReply(t *testing.T) {
 	for epoch, mode := range map[int]int32{10: cutRequest, 20: cutReply} {
 		h := newHolder(t)
 		g := h.granted(t, nextEpoch(t, db, epoch))
-		require.NoError(t, s.use(t.Context(), s.reserved, ping)) // Connect first, so that the cut hits the raise.
+		// Connect first, so that the proxy breaks the request that raises the fence and not the handshake.
+		require.NoError(t, s.use(t.Context(), s.reserved, ping))
 		p.mode.Store(mode)
 		before := p.cuts.Load()
 		require.NoError(t, s.RaiseFence(t.Context(), g))

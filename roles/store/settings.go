@@ -1,6 +1,6 @@
 // This file applies session settings, once for each session or, behind a pooler, once for each transaction.
 //
-// They are never sent as startup parameters, which PgBouncer refuses and some proxies silently drop.
+// The settings are never sent as startup parameters, which PgBouncer refuses and some proxies silently drop.
 
 package store
 
@@ -22,9 +22,9 @@ func takeSettings(cfg *pgx.ConnConfig, spec poolSpec, mayPool bool) settings {
 		{"idle_in_transaction_session_timeout", milliseconds(idleInTxTimeout)},
 		// The fence refuses every other isolation level, so override the database's default.
 		{"default_transaction_isolation", "read committed"},
-		// A prepared statement keeps its plan until the tables are analysed again. A plan made while they were empty
-		// would read them whole for each row of a batch later, so always prefer an index. A table without one then gets
-		// a huge estimated cost, which must not start the JIT compiler.
+		// Always prefer an index. A prepared statement keeps its plan until the tables are analysed again, and a plan
+		// made while they were empty would later scan them in full for each row of a batch. A query with no usable index
+		// then gets a huge estimated cost, which must not start the JIT compiler.
 		{"enable_seqscan", "off"},
 		{"jit", "off"},
 	}
@@ -39,13 +39,13 @@ func takeSettings(cfg *pgx.ConnConfig, spec poolSpec, mayPool bool) settings {
 		wanted = append(wanted, [2]string{"lock_timeout", milliseconds(spec.lockTimeout)})
 	}
 	if spec.planOnce {
-		// For a batch of one row a custom plan looks cheaper, so the server would plan each call anew, which takes
-		// longer than running it.
+		// Force a generic plan. For a batch of one row a custom plan looks cheaper, so the server
+		// would replan each call, which takes longer than running it.
 		wanted = append(wanted, [2]string{"plan_cache_mode", "force_generic_plan"})
 	}
 	if spec.queues {
-		// An index scan marks the entries of dead rows and skips them next time. A bitmap scan does not, so it would read
-		// every lease that has ended since the last vacuum, each time.
+		// Turn off bitmap scans. An index scan marks the entries of dead rows and skips them next time. A bitmap scan
+		// does not, so each one would read every lease that has ended since the last vacuum.
 		wanted = append(wanted, [2]string{"enable_bitmapscan", "off"})
 	}
 	var s settings
@@ -77,8 +77,8 @@ var errUsePoolerMode = errors.New("a pooler was found; connecting again without 
 func (s *Store) pooled(p *pgxpool.Pool) bool { return p != s.reserved && s.behindPooler.Load() }
 
 // preamble returns the statements that come first in a transaction. A pooler hides reconnections and keeps no session
-// settings, so behind one every transaction sets its own and asserts the witness. Fenced work always asserts it: a dump
-// can be restored under sessions that stay open.
+// settings, so behind one, every transaction applies the settings and checks that the server has lost no commits. Fenced
+// transactions always make that check, because a dump can be restored while sessions stay open.
 func (s *Store) preamble(p *pgxpool.Pool) (first []*pgx.QueuedQuery) {
 	if s.pooled(p) {
 		set := s.settings[p]

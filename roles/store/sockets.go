@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// silentAfter is how long no session may have received a byte, when a probe times out, for the server to count as silent.
-	// A server that is only slow, or that cannot write, still answers reads.
+	// silentAfter is how long all sessions must have received nothing, at the moment a probe times out, for the server to
+	// count as unresponsive. A server that is only slow, or that cannot write, still answers reads.
 	silentAfter = 2 * time.Second
 	// abandonAfter is how long the server may be silent before all sessions are closed. A shorter pause must not abort
 	// a fenced write.
@@ -41,7 +41,8 @@ type socket struct {
 	net.Conn
 	of      *sockets
 	address string
-	// mayBeStandby is set until one of several hosts has proved writable. A standby's answers must not hide the primary's silence.
+	// mayBeStandby is set until one of several hosts has proved writable. Until then its traffic is ignored,
+	// because a standby's replies must not hide that the primary is unresponsive.
 	mayBeStandby atomic.Bool
 }
 
@@ -105,7 +106,8 @@ func (s *sockets) addSession(conn net.Conn, instance string) (replaced bool) {
 	return replaced
 }
 
-// closeSessions skips sockets that are still connecting, because a busy server may need long to begin a session.
+// closeSessions closes the sockets of all established sessions. It skips sockets that are still
+// connecting, because a busy server may take long to start a session.
 func (s *sockets) closeSessions() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,7 +116,7 @@ func (s *sockets) closeSessions() {
 
 func (s *sockets) closeSessionsLocked() {
 	for c := range s.sessions {
-		_ = c.Conn.Close() // the session's user gets the error
+		_ = c.Conn.Close() // Whoever is using the session gets an error.
 	}
 	clear(s.sessions)
 }
@@ -122,14 +124,14 @@ func (s *sockets) closeSessionsLocked() {
 // noteSilence decides after each probe whether the server is silent. ctx is the probe's.
 func (s *Store) noteSilence(ctx context.Context, probeErr error) {
 	silence := s.sockets.silence()
-	// A connection may also fail before the probe's deadline, when an unanswered ARP request ends it.
+	// A connection may also fail before the probe's deadline, if the machine does not answer ARP requests.
 	unanswered := errors.Is(ctx.Err(), context.DeadlineExceeded) || s.sockets.silent.Load()
 	if probeErr == nil || !unanswered || silence < silentAfter {
 		return
 	}
 	s.sockets.silent.Store(true)
 	if silence < max(abandonAfter, s.cfg.Timeout) {
-		s.reserved.Reset() // the next probe connects anew, and so finds a server that has taken over the name
+		s.reserved.Reset() // Make the next probe reconnect, so that it finds a new server that has taken over the host name.
 		return
 	}
 	s.sockets.closeSessions()

@@ -66,7 +66,7 @@ func TestSilentServerFailsFastAndSessionsMoveToTheNewPrimary(t *testing.T) {
 	require.True(t, Retryable(err))
 
 	s.sockets.mu.Lock()
-	s.sockets.instance = "the silent primary" // the test has only one server, which also plays the standby
+	s.sockets.instance = "the silent primary" // Pretend that the sessions belong to another server, because the test's only server also plays the standby.
 	s.sockets.mu.Unlock()
 	named.Store(&machine{})
 	_, err = listening.WaitForNotification(ctx)

@@ -25,7 +25,7 @@ import (
 type Config struct {
 	Owner  string // Owner is the DSN of forgeyard_owner. It may be empty if this node never migrates.
 	App    string // App is the DSN of forgeyard_app.
-	Direct string // Direct is like App but bypasses any pooler, to raise fences and probe. It defaults to App.
+	Direct string // Direct is like App, but bypasses any pooler. It is used to raise fences and to probe, and defaults to App.
 
 	Cluster fsm.ClusterID // Cluster is the cluster to which the database must belong.
 	Name    string        // Name identifies this node in pg_stat_activity.
@@ -33,8 +33,10 @@ type Config struct {
 	// Connections limits the connections of this node, and is divided among its pools. It defaults to 25.
 	Connections int
 
-	MaxConns    int // MaxConns overrides the connections for unfenced work, by default 8 of 25.
-	FencedConns int // FencedConns overrides those for fenced writes, by default 6 of 25. A third of them is kept for the scheduler.
+	MaxConns int // MaxConns overrides the number of connections for unfenced work, which by default is 8 of the 25.
+	// FencedConns overrides the number of connections for fenced writes, which by default is
+	// 6 of the 25. A third of them is reserved for the scheduler.
+	FencedConns int
 
 	// Warm lists the statements that a newly assigned role runs first. Each session for fenced writes plans them in
 	// advance.
@@ -64,10 +66,10 @@ type Dial = func(ctx context.Context, network, addr string) (net.Conn, error)
 // deadline.
 type Store struct {
 	cfg      Config
-	app      *pgxpool.Pool // unfenced work
-	fenced   *pgxpool.Pool // fenced batches
-	reserved *pgxpool.Pool // raise, assert, probe
-	leases   *pgxpool.Pool // agents' leases
+	app      *pgxpool.Pool // for reads and unfenced writes
+	fenced   *pgxpool.Pool // for fenced writes
+	reserved *pgxpool.Pool // for raising and asserting fences, and for the probe
+	leases   *pgxpool.Pool // for agents' reports about their leases
 	appProbe *pgxpool.Pool // probes the app DSN; nil if that equals the direct DSN
 	probe    *prober
 	sockets  *sockets

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// writers keep inserting under one authority until they are refused.
+// writers are goroutines that keep inserting under one epoch until the fence refuses them.
 type writers struct {
 	group   sync.WaitGroup
 	mu      sync.Mutex
@@ -46,7 +46,7 @@ func startWriters(ctx context.Context, s *Store, a authority, n int) *writers {
 	return w
 }
 
-// A raise finishes in time while 32 writers use the old epoch, and none of their rows is written after it.
+// Raising the fence must finish in time while 32 writers use the old epoch, and none of their rows may be written afterwards.
 func TestRaiseFenceStopsActiveStaleWriters(t *testing.T) {
 	const n = 32
 	db := newDatabase(t)
@@ -58,7 +58,8 @@ func TestRaiseFenceStopsActiveStaleWriters(t *testing.T) {
 	next := open(t, db, func(c *Config) { c.Cluster = s.cfg.Cluster })
 	start := time.Now()
 	require.NoError(t, next.raise(t.Context(), at(6, "new")))
-	t.Logf("raise under %d writers took %s", n, time.Since(start)) // The writers never pause, so the raise needed no gap.
+	// The writers never pause, so this shows that raising the fence does not depend on a gap between writes.
+	t.Logf("raise under %d writers took %s", n, time.Since(start))
 
 	require.NoError(t, next.sendFenced(t.Context(), next.fenced, at(6, "new"), still, insert("first of the new epoch")))
 	w.group.Wait()
@@ -127,7 +128,7 @@ func TestStaleRaiseKeepsTheCurrentOwnersSessions(t *testing.T) {
 	require.NoError(t, tx.Commit(t.Context()))
 }
 
-// Holders of another role's fence, of another database, and other advisory locks are left alone.
+// Raising a fence must not terminate sessions that hold another role's fence, a fence in another database, or other advisory locks.
 func TestRaiseFenceTerminatesOnlyItsOwnRolesSessions(t *testing.T) {
 	db, other := newDatabase(t), newDatabase(t)
 	s, so := open(t, db), open(t, other)
@@ -148,7 +149,7 @@ func TestRaiseFenceTerminatesOnlyItsOwnRolesSessions(t *testing.T) {
 		hold(other.App, "SELECT coordination.fence(1::smallint, 1, 5)"),
 		hold(db.App, "SELECT pg_advisory_xact_lock_shared(((1180237825::bigint) << 32) + 1)"),
 	}
-	hold(db.App, "SELECT coordination.fence(1::smallint, 1, 5)") // This forces the raise to terminate sessions.
+	hold(db.App, "SELECT coordination.fence(1::smallint, 1, 5)") // Hold the fence's lock, so that raising the fence has to terminate sessions.
 	require.NoError(t, s.raise(t.Context(), at(6, "new")))
 	for i, tx := range bystanders {
 		require.NoError(t, tx.Commit(t.Context()), "bystander %d", i)
@@ -169,7 +170,7 @@ func TestRaiseFenceFailsWhenTheDatabaseIsAhead(t *testing.T) {
 	require.False(t, cluster.KindOf(err).Retryable())
 	require.EqualValues(t, 50, one[int64](t, db, "SELECT epoch FROM coordination.fence"))
 
-	// If the view changes in the meantime, the same refusal is an ordinary FENCED.
+	// If the view changes in the meantime, a new owner explains the higher fence, so the error is the ordinary FENCED.
 	g = h.granted(t, 4)
 	moved := time.AfterFunc(50*time.Millisecond, h.vacate)
 	defer moved.Stop()

@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// WitnessValue is one acknowledged value of a node's counter in coordination.witness.
+// WitnessValue is a value of a node's counter in coordination.witness that PostgreSQL has
+// acknowledged. A server with a lower value has lost commits.
 type WitnessValue struct {
 	Value int64     `json:"value"`
 	At    time.Time `json:"at"` // by the database's clock
@@ -25,8 +26,8 @@ type Witnessed struct {
 	Values     map[string]WitnessValue `json:"values,omitempty"` // Values is keyed by node ID.
 }
 
-// Witness holds a node's Witnessed. A Store with a Witness refuses any server that lacks one of its values. It is safe
-// for concurrent use.
+// Witness holds the counter values that a node knows PostgreSQL to have committed. A Store with a
+// Witness refuses any server that lacks one of them. It is safe for concurrent use.
 type Witness struct {
 	node     string
 	askPeers func(context.Context)
@@ -69,7 +70,7 @@ func (w *Witness) Merge(other Witnessed) {
 	}
 }
 
-// Committed returns a channel that signals when the witness covers new writes of this node, and should be saved.
+// Committed returns a channel that signals when the counter values have advanced past new writes of this node, and so should be saved to disk.
 func (w *Witness) Committed() <-chan struct{} { return w.changed }
 
 // own returns this node's arguments for coordination.assert_witness.
