@@ -76,7 +76,7 @@ func BenchmarkModules(b *testing.B) {
 	})
 }
 
-// keepBusy starts processes that spin until stop, and for at most a minute.
+// keepBusy starts processes that burn CPU until the returned function is called, and for at most a minute.
 func keepBusy(b *testing.B, count int) (stop func()) {
 	ctx, cancel := context.WithTimeout(b.Context(), time.Minute)
 	for range count {

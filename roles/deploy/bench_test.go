@@ -79,7 +79,7 @@ func BenchmarkDeployment(b *testing.B) {
 			}
 		}
 	})
-	// A rollback goes to the predecessor, which every node has staged. The window ends when this poller has seen all three ready.
+	// A rollback goes to the predecessor, which every node has staged. The measured time ends when this poller has seen all three nodes ready.
 	var windows []time.Duration
 	for range 100 {
 		t := ask[deploy.Target](a, http.MethodPost, "/v1/deploy/rollback", nil)

@@ -55,8 +55,8 @@ func (s *System) call(ctx context.Context, to fsm.NodeID, m Method, r participan
 	for again := true; again; {
 		began := time.Now()
 		err = s.cfg.Endpoint.Call(ctx, to, transport.FamilyDeploy, string(m), r, &reply)
-		// The transport's timeout is much shorter than deploy.stage_timeout. The node keeps compiling, and the next
-		// call waits for the same result.
+		// Retry a Stage call that timed out, because the transport's timeout is much shorter than
+		// deploy.stage_timeout. The node keeps compiling, and the next call waits for the same result.
 		again = err != nil && m == participant.Stage && ctx.Err() == nil && time.Since(began) > transport.MaxCallTimeout-time.Second
 	}
 	var answered *transport.WireError

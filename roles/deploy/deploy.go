@@ -168,7 +168,7 @@ func (s *System) AdmitPromotion(ctx context.Context, p guest.Promotion) (revisio
 	return s.modules.AdmitPromotion(ctx, p)
 }
 
-// Call runs a live module of any kind, for an embedder. During a deployment the call is held like any request.
+// Call runs a live module of any kind, for a program that embeds Forgeyard. During a deployment the call waits, like any request.
 func (s *System) Call(ctx context.Context, module string, input []byte) ([]byte, error) {
 	return s.modules.Call(ctx, module, input)
 }

@@ -37,7 +37,7 @@ func buildExamples(t testing.TB, forgeyard string) (*deploy.Artifact, []byte) {
 	return a, data
 }
 
-// largePush returns a unique push payload of nearly size bytes that adds many files. Like Gitea, it lists them twice.
+// largePush returns a unique push payload of nearly size bytes that adds many files. It lists each file twice, as Gitea does.
 func largePush(size int) string {
 	const file = `"vendor/example.org/some-group/some-library/internal/generated/zz_generated_file.go",`
 	files := strings.Repeat(file, (size-256)/len(file)/2) + `"README"`

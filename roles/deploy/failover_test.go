@@ -93,7 +93,7 @@ func TestCoordinatorLostInEachPhase(t *testing.T) {
 				if how == "killed" {
 					require.NoError(t, owner.Start(daemon.Start{}))
 				} else {
-					f.api(owner).runs(f.live) // The node needs only PostgreSQL to converge.
+					f.api(owner).runs(f.live) // The partitioned node needs only PostgreSQL to load the live revision.
 					f.Heal()
 				}
 			}
@@ -140,7 +140,8 @@ func requireRecovered(t *testing.T, target deploy.Target, phase deploy.Phase, ep
 
 const lossMark = "lose this reply"
 
-// lossy is a connection to PostgreSQL that breaks after the commit when a reply contains lossMark.
+// lossy is a connection to PostgreSQL that breaks after a commit, so that the client
+// misses the reply. It does so when a reply contains lossMark.
 type lossy struct{ net.Conn }
 
 func (c lossy) Read(p []byte) (int, error) {

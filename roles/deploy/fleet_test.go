@@ -118,7 +118,7 @@ func (f *fleet) settled() (owner *bubble.Node, epoch fsm.Epoch, others []*bubble
 	return owner, epoch, slices.DeleteFunc(slices.Clone(f.Nodes), func(n *bubble.Node) bool { return n == owner })
 }
 
-// start applies the next version through n.
+// start begins deploying the next version through the daemon n.
 func (f *fleet) start(n *bubble.Node) deploy.Target {
 	f.versions++
 	return f.api(n).apply(deploytest.Artifact(fmt.Sprint(f.versions)))

@@ -81,7 +81,7 @@ func (a api) apply(artifact []byte) deploy.Target {
 	return ask[deploy.Target](a, http.MethodPost, "/v1/deployments", artifact)
 }
 
-// ended waits until the target is final and the coordinator is done with it.
+// ended waits until a deployment request (a target) has reached a final state and the coordinator has finished with it.
 func (a api) ended(t deploy.Target) deploy.Target {
 	a.t.Helper()
 	await(a.t, "the deployment ends", func() bool {
@@ -112,7 +112,7 @@ func (a api) version() string {
 	return r.Message
 }
 
-// runs waits until the daemon is ready, and requires that its code then answers with version.
+// runs waits until the daemon is ready, and requires that its hook module then answers with the given version.
 func (a api) runs(version string) {
 	a.t.Helper()
 	await(a.t, "the daemon is ready", a.ready)
@@ -163,7 +163,8 @@ func (f faults) always(name string) bool {
 	return err == nil && os.WriteFile(f.path("hit ", name), nil, 0o600) == nil
 }
 
-// options wires the faults into a daemon. "stop PHASE" blocks the coordinator until it loses its role, "hold PHASE" until it is disarmed.
+// options wires the faults into a daemon. The fault "stop PHASE" blocks the coordinator until it loses
+// its role, and "hold PHASE" blocks it until the test turns the fault off.
 func (f faults) options() deploy.Options {
 	return deploy.Options{
 		Loader: faultyLoader{wasmhost.New(wasmhost.Config{}), f},

@@ -58,7 +58,7 @@ func TestWebhookOfEachForgeStartsARun(t *testing.T) {
 	starts("gitlab", a, "X-Gitlab-Token", hookSecret, "Idempotency-Key", "5")
 	starts("gitlab", a, "X-Gitlab-Token", hookSecret, "Idempotency-Key", "5")
 	starts("older gitlab", b, "X-Gitlab-Token", hookSecret)
-	starts("older gitlab", b, "X-Gitlab-Token", hookSecret, "Content-Type", formType) // as curl -d sends it
+	starts("older gitlab", b, "X-Gitlab-Token", hookSecret, "Content-Type", formType) // JSON with a form's content type, as curl -d sends it
 
 	tooLarge := `"` + strings.Repeat("x", 25<<20) + `"`
 	for want, request := range map[string][]string{

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
-// The documents of the rolling strategy.
+// These are the API documents of rolling deployments, which replace the daemons' binary one node at a time.
 type (
 	ImageDocument = model.ImageDocument // POST /v1/deploy/images
 	RollingStep   = model.RollingStep
@@ -36,7 +36,7 @@ func ReadImage(file io.ReaderAt) (artifact []byte, image *io.SectionReader, err 
 	return artifact, image, nil
 }
 
-// StoredImage returns the bundle of an image that the fleet has already, such as a release's file.
+// StoredImage returns the bundle for a daemon binary that is already in the artifact store, such as a file of a release.
 func StoredImage(digest, origin string) ([]byte, error) {
 	image := bundle.Digest(digest)
 	return bundle.ForImage(image, origin, image.Hex(), "prebuilt")
@@ -56,8 +56,8 @@ func runningImage() bundle.Digest {
 	return digest
 }
 
-// describeProcess adds the fields that a rolling deployment needs to a report. A daemon without a provider does not
-// hash its executable.
+// describeProcess adds the fields that a rolling deployment needs to a report. A daemon without a provider
+// (the program that restarts it on a new binary) does not hash its executable.
 func (s *System) describeProcess(ctx context.Context, r *model.Report) {
 	if s.cfg.Settings.Provider == "" {
 		return

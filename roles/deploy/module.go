@@ -9,8 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/module"
 )
 
-// Module opens the subsystem, filling cfg with the dependencies that host provides. It makes the first attempt to load
-// the live revision, so that this happens before the API starts.
+// Module opens the subsystem, filling cfg with the dependencies that the daemon provides. It makes the first
+// attempt to load the live revision, so that this happens before the API starts.
 func Module(ctx context.Context, host module.Host, cfg Config) (_ module.Module, _ *System, err error) {
 	cfg.DataDir, cfg.Store, cfg.Coordination, cfg.Scopes = host.DataDir, host.Store, host.Coordination, host.Scopes
 	cfg.Endpoint, cfg.Bus, cfg.Logger, cfg.Now = host.Endpoint, host.Bus, host.Logger, host.Now
@@ -26,7 +26,8 @@ func Module(ctx context.Context, host module.Host, cfg Config) (_ module.Module,
 	role := s.Role()
 	return module.Module{
 		Name: "deploy", Role: &role, Services: s.Services(), Routes: s.Routes(), Collectors: s.Collectors(),
-		UncachedChecks: []module.Check{{Name: "deployment", Ask: s.Ready}}, // A cached result could miss a whole deployment.
+		// Do not cache this readiness check, because a cached result could miss a whole deployment.
+		UncachedChecks: []module.Check{{Name: "deployment", Ask: s.Ready}},
 		Close:          func(context.Context) error { s.Close(); return nil },
 	}, s, nil
 }

@@ -56,7 +56,7 @@ func TestPolicyModulesDecideOnRuns(t *testing.T) {
 	_, metrics := s.do(http.MethodGet, "/metrics", nil)
 	require.Contains(t, metrics, `module="admission.b"`)
 
-	// A daemon without support for modules inserts a run like this.
+	// A daemon of a release without policy modules inserts a run like this, which the database must refuse.
 	require.ErrorContains(t, s.exec(s.db.App, `INSERT INTO forge.runs (id, name, request_digest) VALUES (repeat('0', 26), 'r', sha256(''))`), "FY040")
 
 	for cause, artifact := range map[string][]byte{
@@ -69,7 +69,7 @@ func TestPolicyModulesDecideOnRuns(t *testing.T) {
 		"its changes make the run invalid":         answering("admission.a", `{"jobs":{"j":{"priority":1000}}}`),
 		"which the run does not have":              answering("admission.a", `{"jobs":{"x":{}}}`),
 	} {
-		s.deploy(artifact) // a broken admission module does not block its own repair
+		s.deploy(artifact) // A broken admission module must not block the deployment that replaces it.
 		status, text := s.do(http.MethodPost, "/v1/runs", []byte(aRun))
 		require.Equal(t, http.StatusUnprocessableEntity, status, text)
 		require.Contains(t, text, cause)
@@ -178,7 +178,8 @@ func TestGuestRunCarriesEveryFieldOfARun(t *testing.T) {
 		After: []string{"a"}, When: runner.OnFailure, AllowFailure: true, Cache: []string{"c"}, Image: "i",
 		Services: map[string]runs.Service{"db": {Image: "i", Port: 1, Env: map[string]string{"A": "b"}, Argv: []string{"a"}}},
 	}}}
-	// A field that is added to a run must be added here, and so to package guest. A job's Argv and Run are short for Steps.
+	// A field that is added to a run must be added here, and so to package guest. A job's Argv
+	// and Run are exempt, because they are only shorthand for Steps.
 	for _, value := range []reflect.Value{reflect.ValueOf(want), reflect.ValueOf(want.Jobs[0]), reflect.ValueOf(want.Jobs[0].Steps[0]), reflect.ValueOf(want.Jobs[0].Outputs[0])} {
 		for field, v := range value.Fields() {
 			name := value.Type().Name() + "." + field.Name

@@ -119,7 +119,7 @@ func (f *processFleet) conclude(n *processes.Node, t deploy.Target, want deploy.
 	return t
 }
 
-// The tests of real fleets run alone, because an election that a starved leader causes would fail them.
+// Tests with real daemons do not run in parallel, because a leader that is starved of CPU would cause an election and fail them.
 func TestProcessesClusterProofs(t *testing.T) {
 	f := startFaultyProcesses(t)
 	prove := func(name string, proof func(t *testing.T, owner, odd, third *processes.Node)) {
@@ -255,7 +255,7 @@ func TestProcessesBootSuite(t *testing.T) {
 		require.NoError(t, os.Rename(kept, kept+".away"))
 	})
 	refuses("fetch bundle")
-	f.api(owner).runs("3") // a converged node needs no artifact store
+	f.api(owner).runs("3") // A node that has already loaded the live revision keeps serving without the artifact store.
 	require.NoError(t, os.RemoveAll(kept))
 	require.NoError(t, os.Rename(kept+".away", kept))
 	f.api(n).runs("3")

@@ -118,7 +118,7 @@ func (f rollingFleet) newest() (t deploy.Target) {
 func (f rollingFleet) images() (digests []string) {
 	f.settled()
 	var nodes []deploy.NodeStatus
-	await(f.t, "every node reports its image", func() bool { // a new process hashes its executable first
+	await(f.t, "every node reports its image", func() bool { // Wait, because a new process must hash its executable before it can report it.
 		nodes = ask[deploy.StatusDocument](f.api(f.Nodes()[0]), http.MethodGet, "/v1/deploy/status", nil).Nodes
 		return !slices.ContainsFunc(nodes, func(n deploy.NodeStatus) bool { return n.Report == nil })
 	})
@@ -136,7 +136,7 @@ func (f rollingFleet) armAll(actions ...string) {
 	}
 }
 
-// stoppedAt waits until a coordinator has stored the action and is blocked, and then disarms the other nodes.
+// stoppedAt waits until a coordinator has stored the action and is blocked, and then turns the fault off on the other nodes.
 func (f rollingFleet) stoppedAt(action string) (owner *processes.Node) {
 	f.t.Helper()
 	await(f.t, "the coordinator stores "+action, func() bool {
@@ -294,7 +294,7 @@ func TestRollingRestoresABadImage(t *testing.T) {
 		require.Equal(t, "restored", outcomes(target)[target.RollingSteps[0].Name])
 		require.True(t, *target.Receipt.RollbackVerified)
 		require.Equal(t, before, f.images())
-		// A leader without a quorum would have lost its roles, and they would have new epochs.
+		// The quorum must have held throughout. Otherwise the leader would have lost its roles, and they would have new epochs.
 		status, err := leader.Status(t.Context())
 		require.NoError(t, err)
 		require.True(t, slices.ContainsFunc(status.RoleRows, func(r health.RoleRow) bool { return r.Role == role && r.Epoch == epoch }))

@@ -85,6 +85,7 @@ func (f rollingFleet) leavesAnUnknownStepAlone(t *testing.T, file string) {
 	f.faults(owner).disarm(t, "hold stage")
 	f.waits(owner, "does not know the step")
 	require.Equal(t, []string{"stage", "warm-up"}, actions(f.newest(), target.RollingSteps[0].Name))
-	require.Contains(t, f.cli("deploy abort").exited(1), "rollback was not confirmed") // The node was left in the unknown step.
+	// The abort cannot restore the node, because this build does not know the step that it is in.
+	require.Contains(t, f.cli("deploy abort").exited(1), "rollback was not confirmed")
 	require.Contains(t, f.conclude(owner, target, deploy.Failed, "aborted").Cause, "warm-up")
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/wasmhost"
 )
 
-// Allow is a deploy.allow setting that admits the modules of Artifact.
+// Allow is a value of the setting deploy.allow that permits the modules in the bundle that the function Artifact builds.
 func Allow() []string { return []string{bundle.AdmissionPrefix, bundle.HookPrefix} }
 
 // VersionHook is the route at which the hook of Artifact answers with its version as the message.
 const VersionHook = "/v1/hooks/version"
 
-// Artifact holds an admission module that admits everything, and a hook that answers with version.
+// Artifact returns a bundle with an admission module that admits everything, and a hook that answers with the given version.
 func Artifact(version string) []byte {
 	return Pack(map[string][]byte{
 		"admission.all": Answering(`{}`),
@@ -68,7 +68,7 @@ const (
 
 // Answering is a module that gives every call the same answer, of less than 8 KiB.
 func Answering(answer string) []byte {
-	// The answer lies at address 0, so the result is its length: a signed LEB128 of two bytes.
+	// The function returns address<<32 | length. The answer is at address 0, so that is just its length, encoded as a two-byte signed LEB128.
 	return assemble(answer, opI64Const, byte(len(answer))|0x80, byte(len(answer)>>7))
 }
 

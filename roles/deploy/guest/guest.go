@@ -82,7 +82,7 @@ type Job struct {
 	Timeout      string            `json:"timeout,omitempty"` // as time.ParseDuration reads it
 	AttemptLimit int               `json:"attempt_limit,omitempty"`
 	Retries      int               `json:"retries,omitempty"`
-	After        []string          `json:"after,omitempty"` // like Needs, without their outputs
+	After        []string          `json:"after,omitempty"` // jobs to wait for, like Needs, but without receiving their outputs
 	When         string            `json:"when,omitempty"`  // "always" or "failure"
 	AllowFailure bool              `json:"allow_failure,omitempty"`
 	Cache        []string          `json:"cache,omitempty"`
@@ -106,12 +106,12 @@ type Step struct {
 	Run  string   `json:"run,omitempty"` // a script, which a hook may give instead of Argv
 }
 
-// Output is a file or directory that is kept of a Job.
+// Output is a file or directory that is kept after a Job has finished.
 type Output struct {
 	Name string `json:"name"`
 	Path string `json:"path"`
 	When string `json:"when,omitempty"` // "always" keeps the output even if the job fails
-	// Image says that the job pushes it as an image. Path is then empty, or the same as Name.
+	// Image means that the output is a container image that the job pushes. Path is then empty, or the same as Name.
 	Image bool `json:"image,omitempty"`
 }
 
@@ -125,7 +125,7 @@ type Delivery struct {
 type Response struct {
 	Status  int    `json:"status,omitempty"`  // 200 to 299 or 400 to 499; 0 means 201 for a new run, else 200
 	Message string `json:"message,omitempty"` // shown to the sender
-	Run     *Run   `json:"run,omitempty"`     // started once for each delivery id, after admission
+	Run     *Run   `json:"run,omitempty"`     // a run to start; it passes admission, and is started only once for each delivery id
 }
 
 // handler is the module's one function. The exported entry point can reach it only through a variable.
@@ -166,7 +166,8 @@ func decode[In any](input []byte) (in In, err error) {
 	return in, err
 }
 
-// decodeDelivery neither scans nor copies a large body, which the host has validated and puts last.
+// decodeDelivery decodes a Delivery without scanning or copying its body, which may be large.
+// The host has validated the body, and puts it last in the JSON.
 func decodeDelivery(input []byte) (d Delivery, err error) {
 	if rest, ok := bytes.CutPrefix(input, []byte(`{"headers":`)); ok && len(input) > 64<<10 {
 		dec := json.NewDecoder(bytes.NewReader(rest))

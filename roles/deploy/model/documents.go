@@ -12,7 +12,7 @@ type Header struct {
 	Kind       string `json:"kind"`
 }
 
-// TargetDocument is one target with its deployment and receipt.
+// TargetDocument is one target (a request to make a bundle live) with its deployment and receipt.
 type TargetDocument struct {
 	Header
 	Target
@@ -22,7 +22,7 @@ type TargetDocument struct {
 type ListDocument struct {
 	Header
 	Targets []Target `json:"deployments"`
-	Next    string   `json:"next,omitempty"` // Next is the value of "after" for the next page.
+	Next    string   `json:"next,omitempty"` // Next is the value to pass as the parameter "after" to get the next page.
 }
 
 // StatusDocument describes the live revision, any pending deployment, and the state of each node.

@@ -28,6 +28,6 @@ type PublicReceipt struct {
 
 // PublicNode is a node's part in a deployment.
 type PublicNode struct {
-	Position int         `json:"position"` // 1 is the canary
+	Position int         `json:"position"` // the node's place in the order of deployment; 1 is the canary
 	State    NodeOutcome `json:"state,omitempty"`
 }

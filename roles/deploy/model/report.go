@@ -7,7 +7,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 )
 
-// Convergence says whether a node runs the live target.
+// Convergence says whether a node has loaded the live revision.
 type Convergence string
 
 // The states of convergence.
@@ -28,7 +28,7 @@ const (
 	Verifying            TransactionState = "verifying" // applied, and not yet verified
 	Verified             TransactionState = "verified"
 	TransactionCommitted TransactionState = "committed"
-	Unknown              TransactionState = "unknown" // committed and expired: only PostgreSQL can tell the outcome
+	Unknown              TransactionState = "unknown" // the node has committed, but its token has expired, so only PostgreSQL has the outcome
 	RollingBack          TransactionState = "rolling_back"
 )
 
@@ -38,14 +38,14 @@ type Report struct {
 	Build       string            `json:"build"`
 	ABI         string            `json:"abi"`
 	Allow       bundle.Allowlist  `json:"allow"`
-	Coordinates bool              `json:"coordinates"` // its configuration lets it run the role
+	Coordinates bool              `json:"coordinates"` // whether the node's configuration lets it run the coordinator role
 	Revision    bundle.Digest     `json:"revision"`
 	Convergence Convergence       `json:"convergence"`
 	Transaction TransactionState  `json:"transaction,omitempty"`
 	Ready       bool              `json:"ready"`
 	Reason      string            `json:"reason,omitempty"` // why it is not ready
 
-	// Only a daemon with a rolling provider reports these.
+	// Only a daemon that is configured for rolling deployments reports these fields.
 	Image      bundle.Digest `json:"image,omitempty"`       // the digest of the daemon's executable
 	NotServing string        `json:"not_serving,omitempty"` // the readiness checks that fail, apart from being drained
 	Applied    uint64        `json:"applied_index,omitempty"`

@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 )
 
-// State is the state of a target. The SQL migration lists and enforces the valid transitions.
+// State is the state of a target, which is a request to make a bundle live. The SQL migration lists and enforces the valid transitions.
 type State string
 
 // The states of a target. Live is final too: the fleet runs the newest live target.
@@ -46,7 +46,7 @@ const (
 // Code says why a target did not go live.
 type Code string
 
-// The codes of a target that was never claimed.
+// These codes say why a target was refused before its deployment began.
 const (
 	CodePrecondition Code = "precondition_failed"
 	CodeStage        Code = "stage_failed"
@@ -81,7 +81,7 @@ const (
 	Unreachable NodeOutcome = "unreachable"
 )
 
-// Canary is the result of the first node.
+// Canary is the result of a deployment on its first node, which tries the new revision before the others.
 type Canary string
 
 // The results of a canary.
@@ -134,7 +134,7 @@ type Deployment struct {
 	ExpiresAt time.Time     `json:"expires_at"`
 }
 
-// Step is the moment at which a phase was stored.
+// Step records when a deployment entered a phase.
 type Step struct {
 	Phase Phase     `json:"phase"`
 	At    time.Time `json:"at"`

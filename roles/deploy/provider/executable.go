@@ -51,7 +51,7 @@ func (e executable) run(ctx context.Context, verb string, r Request) (string, er
 		fmt.Sprintf("ROLLING_GENERATION=%d", r.Generation), fmt.Sprintf("ROLLING_EPOCH=%d", r.Epoch), "ROLLING_IMAGE="+r.Image, "ROLLING_FILE="+r.File)
 	var stdout, stderr tail
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	// A coordinator that loses its role must not leave the script's children running.
+	// Start a process group, so that the script's children can be killed too when the coordinator loses its role.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second

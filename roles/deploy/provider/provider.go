@@ -1,5 +1,5 @@
-// Package provider defines how a rolling deployment replaces a daemon's process. A provider outlives the daemons.
-// docs/reference/upgrades.md describes the contract, and systemd.sh implements it for systemd.
+// Package provider defines how a rolling deployment replaces a daemon's process. A provider is an external program, so it keeps running
+// while daemons restart. docs/reference/upgrades.md describes the contract, and systemd.sh implements it for systemd.
 package provider
 
 import (

@@ -28,8 +28,8 @@ var ErrDenied = &access.Fault{
 }
 
 const (
-	maxReason = 1024 // bytes of a module's text that a caller is shown
-	maxTries  = 3    // attempts of a request while the live revision keeps changing
+	maxReason = 1024 // the maximum length, in bytes, of a module's message that is shown to a caller
+	maxTries  = 3    // the maximum number of attempts for a request while the live revision keeps changing
 )
 
 // Meter records metrics of module calls and delayed requests.
@@ -46,8 +46,8 @@ type Modules struct {
 
 type pinKey struct{}
 
-// pinned runs f on the live generation. If PostgreSQL then refuses f's write because another revision
-// has gone live, f runs again on that one. A nested call uses the outer call's generation.
+// pinned runs f with the modules that are live now (the live generation). If PostgreSQL then refuses f's write because another revision has
+// gone live, f runs again with that revision's modules. A nested call uses the same modules as the outer call.
 func (m Modules) pinned(ctx context.Context, prefix string, f func(context.Context, *participant.Generation) error) error {
 	if g, ok := ctx.Value(pinKey{}).(*participant.Generation); ok {
 		return f(ctx, g)
@@ -81,7 +81,7 @@ func (m Modules) Call(ctx context.Context, module string, input []byte) (output 
 	return output, err
 }
 
-// call runs a module on a document and reads its answer strictly.
+// call runs a module on a JSON document, and decodes its answer strictly.
 func call[Out any](ctx context.Context, m Modules, g *participant.Generation, module string, input []byte) (out Out, err error) {
 	began := time.Now()
 	defer func() { m.Meter.Called(module, time.Since(began), err) }()
@@ -179,8 +179,8 @@ func (m Modules) AdmitRun(ctx context.Context, spec runner.RunSpec, store func(a
 	})
 }
 
-// AdmitPromotion asks the admission modules, and returns the revision that admitted the promotion.
-// Its caller does not retry when the revision is stale, so the node reads the live target first.
+// AdmitPromotion asks the admission modules, and returns the revision that admitted the promotion. It first rereads the live
+// revision from PostgreSQL, because its caller does not retry if the revision turns out to be stale.
 func (m Modules) AdmitPromotion(ctx context.Context, p guest.Promotion) (revision string, err error) {
 	m.Node.Refresh(ctx)
 	err = m.pinned(ctx, bundle.AdmissionPrefix, func(ctx context.Context, g *participant.Generation) error {

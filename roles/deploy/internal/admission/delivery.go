@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	maxPayload = 25 << 20       // bytes of JSON; GitHub sends no more
-	maxForm    = 2 * maxPayload // percent-encoding makes a payload longer
-	// A signature can be checked only after the body is read, so anybody can make the daemon hold one.
-	// Only this many bodies above access.MaxBody are held at a time; the others wait.
+	maxPayload = 25 << 20       // the maximum size of the JSON, in bytes; GitHub sends no more
+	maxForm    = 2 * maxPayload // the maximum size of a form, whose percent-encoding makes the payload longer
+	// A signature can be checked only after the body is read, so anybody can make the daemon hold a body in memory. Only
+	// this many bodies larger than access.MaxBody are in memory at a time; other requests wait.
 	maxLargeBodies = 4
 
 	jsonType = "application/json"
@@ -70,7 +70,7 @@ func (h Hooks) Authenticate(r *http.Request) (access.Caller, bool, error) {
 	return access.NewCaller(access.BySignature, bundle.HookPrefix+name, "", access.HookCall), true, nil
 }
 
-// heldBody replaces a request's body once it is read.
+// heldBody replaces a request's body after it has been read into memory, so that it is not read twice.
 type heldBody struct {
 	io.ReadCloser
 	content []byte
@@ -107,10 +107,11 @@ func (h Hooks) payload(r *http.Request) ([]byte, error) {
 	if err != nil || len(payload) == 0 {
 		return nil, err
 	}
-	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // An invalid type matches no case.
+	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // Ignore the error, because an invalid media type matches no case below.
 	switch means := access.CallerOf(r.Context()).Means; {
 	case kind == jsonType, means == access.BySocket && kind != formType:
-	// A page of another site can make a browser send a form, but not a signature or a token.
+	// Accept a form only with a signature or a token, to prevent CSRF. Another site can
+	// make a browser send a form, but cannot add either of those.
 	case kind != formType, means != access.BySignature && means != access.ByToken && means != access.BySocket:
 		return nil, errContentType
 	case !json.Valid(payload): // curl -d sends JSON with the content type of a form.

@@ -151,7 +151,7 @@ func (a *API) Routes() []access.Route {
 	}
 }
 
-// serve answers with the document that a handler returns.
+// serve returns an HTTP handler that responds with the document that the given function returns.
 func serve[Document any](h func(http.ResponseWriter, *http.Request) (Document, error)) http.Handler {
 	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, Document, error) {
 		doc, err := h(w, r)
@@ -231,7 +231,7 @@ func (a *API) show(_ http.ResponseWriter, r *http.Request) (model.TargetDocument
 
 var errNoDeployment = access.ErrNotFound.Hinted("list them with: forgeyard deploy list")
 
-// find looks a target up by its ID, a unique prefix of that, or its deployment's ID.
+// find looks up a target (a request to deploy a bundle) by its ID, a unique prefix of that, or its deployment's ID.
 func (a *API) find(ctx context.Context, id string) (*model.Target, error) {
 	var found []model.Target
 	var err error

@@ -125,13 +125,13 @@ func (a *API) plan(_ http.ResponseWriter, r *http.Request) (d model.PlanDocument
 	return d, nil
 }
 
-// tryLoad classifies, compiles and tests a candidate on this daemon, and discards the result.
+// tryLoad checks that a new bundle could be deployed, by classifying, compiling and testing it on this daemon. It discards the result.
 func (a *API) tryLoad(ctx context.Context, base bundle.Manifest, candidate *bundle.Artifact) error {
 	if err := bundle.CheckDirect(base, candidate.Manifest, a.cfg.Loader.ABI()); err != nil {
 		return err
 	}
 	if a.cfg.Node.Report().Allow.Check(candidate.Manifest.Names()) != nil {
-		return nil // Disallowed code must not run. The preconditions already report it.
+		return nil // Do not run modules that the allowlist forbids. The check of the preconditions already reports them.
 	}
 	if _, err := candidate.Docs(); err != nil {
 		return err
@@ -171,7 +171,8 @@ func (a *API) promote(w http.ResponseWriter, r *http.Request, request record.Req
 	switch {
 	case err != nil:
 		return d, err
-	// Ignore the revision of a repeated rollback, because it differs once the first request has gone live.
+	// Do not compare the revisions of a repeated rollback request, because the revision to
+	// roll back to changes once the first request has gone live.
 	case t.Rollback != request.Rollback || t.Forced != request.Forced || !t.Rollback && t.Identity != request.Identity:
 		return d, errKeyReused
 	case created:

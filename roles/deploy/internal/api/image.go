@@ -1,4 +1,4 @@
-// This file has the routes that upload an image, and that pause and resume a rolling deployment.
+// This file has the routes that upload a daemon binary (an image), and that pause and resume a rolling deployment.
 
 package api
 
@@ -18,8 +18,7 @@ var errMayNotReplace = &access.Fault{
 	Hint: "use a token that has both deploy.apply and cluster.manage",
 }
 
-// mayReplaceDaemons requires more than the permission deploy.apply, because an image runs outside any sandbox, with the
-// daemon's keys.
+// mayReplaceDaemons requires more than the permission deploy.apply, because a daemon binary runs outside any sandbox, with the daemon's keys.
 func mayReplaceDaemons(ctx context.Context) error {
 	if !access.CallerOf(ctx).May(access.ClusterManage) {
 		return errMayNotReplace

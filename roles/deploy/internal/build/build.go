@@ -27,10 +27,11 @@ const ProjectFile = "modules.ron"
 // Options configures a build.
 type Options struct {
 	Dir       string
-	SourceSHA string          // SourceSHA defaults to Dir's commit or, outside Git, to a hash of the result.
-	Live      bundle.Manifest // Live is the manifest to classify against. It defaults to the empty set.
-	Loader    loader.Loader   // Loader runs the test vectors. It defaults to WebAssembly.
-	Environ   []string        // Environ is the environment of go and git. It defaults to this process's.
+	SourceSHA string // SourceSHA defaults to Dir's commit or, outside Git, to a hash of the result.
+	// Live is the manifest of the live revision, with which the new bundle is compared to choose a strategy. It defaults to no modules.
+	Live    bundle.Manifest
+	Loader  loader.Loader // Loader runs the test vectors. It defaults to WebAssembly.
+	Environ []string      // Environ is the environment of go and git. It defaults to this process's.
 }
 
 type project struct {

@@ -22,7 +22,7 @@ import (
 
 const byteOrderMark = "\xef\xbb\xbf"
 
-// addPrivate turns the Markdown under priv/docs into the docs catalog, and lists every other file under priv.
+// addPrivate turns the Markdown files under priv/docs into the docs catalog, and lists every other file under priv in the manifest.
 func addPrivate(dir string, m *bundle.Manifest, code map[string][]byte) error {
 	if _, err := os.Stat(filepath.Join(dir, "priv")); errors.Is(err, fs.ErrNotExist) {
 		return nil

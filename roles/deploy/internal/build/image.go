@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 )
 
-// Image writes the bundle file of a daemon binary. It does not run the binary, which may be for another machine.
-// Without sourceSHA it records the commit that the binary names, or else the binary's hash.
+// Image writes the bundle file of a daemon binary. It does not run the binary, which may be for another machine. If sourceSHA
+// is empty, it records the commit from the binary's build information, or else the binary's hash.
 func Image(out io.Writer, path, sourceSHA string) (*bundle.Artifact, error) {
 	f, err := openRegular(path)
 	if err != nil {

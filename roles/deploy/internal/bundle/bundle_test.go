@@ -128,7 +128,7 @@ func TestBundleIsClassifiedByItsChanges(t *testing.T) {
 		"another daemon image": {ABI: testABI, Private: live.Private, Image: "sha256:1"},
 		`targets ABI "test/2"`: {ABI: "test/2", Private: live.Private},
 	} {
-		candidate.Classification.Class = Direct // The classifier must not trust the builder's result.
+		candidate.Classification.Class = Direct // Claim a wrong class in the manifest. The classifier must not trust what the builder wrote.
 		require.ErrorContains(t, CheckDirect(live, candidate, testABI), reason)
 	}
 	newer := Manifest{ABI: testABI, Toolchain: "newer", Private: live.Private, Modules: []Module{{Name: DocsCatalog}}, Classification: Classification{Class: Direct}}

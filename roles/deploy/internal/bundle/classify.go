@@ -1,4 +1,4 @@
-// This file selects the deployment strategy for a candidate, and checks its modules against the allowlist.
+// This file selects the deployment strategy for a new bundle (the candidate), and checks its modules against the allowlist.
 
 package bundle
 
@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Class is the strategy that a candidate needs.
+// Class is the deployment strategy that a new bundle needs.
 type Class string
 
 // The classes.
@@ -50,7 +50,7 @@ func Classify(live, candidate Manifest, abi string) Classification {
 	return Classification{Class: Direct, Reasons: []string{"only modules change"}}
 }
 
-// CheckDirect returns an error if the candidate's builder or Classify finds that it requires replacing the daemons.
+// CheckDirect returns an error if a new bundle cannot be loaded by running daemons, according to either its own manifest or Classify.
 func CheckDirect(live, candidate Manifest, abi string) error {
 	for _, c := range []Classification{Classify(live, candidate, abi), candidate.Classification} {
 		if c.Class != Direct {

@@ -13,15 +13,15 @@ import (
 const (
 	// MaxImage is the largest daemon binary, in bytes.
 	MaxImage = 512 << 20
-	// imageABI marks the manifest of an image. No module loader has this ABI.
+	// imageABI is the ABI name that marks a manifest as describing a daemon binary. No module loader has this ABI.
 	imageABI   = "daemon-image/1"
 	imageEntry = "image"
 )
 
-// IsImage reports whether the manifest is for the rolling strategy.
+// IsImage reports whether the manifest describes a daemon binary, which is deployed one node at a time.
 func (m Manifest) IsImage() bool { return m.ABI == imageABI && m.Image != "" && len(m.Modules) == 0 }
 
-// ForImage returns the bundle that names an image. The image itself is stored as a separate blob.
+// ForImage returns the bundle that refers to a daemon binary. The binary itself is stored as a separate blob.
 func ForImage(image Digest, repository, sourceSHA, toolchain string) ([]byte, error) {
 	return Write(Manifest{
 		Repository: repository, SourceSHA: sourceSHA, Toolchain: toolchain, ABI: imageABI, Image: image,
@@ -69,7 +69,7 @@ func ReadImageFile(file io.ReaderAt) (artifact []byte, image *io.SectionReader, 
 	if err != nil || h.Name != imageEntry || h.Size > MaxImage {
 		return nil, nil, fmt.Errorf("it does not hold an image of at most %d bytes", MaxImage)
 	}
-	offset, _ := in.Seek(0, io.SeekCurrent) // cannot fail
+	offset, _ := in.Seek(0, io.SeekCurrent) // Asking for the current offset cannot fail.
 	if digest, _, err := Hash(r); err != nil || digest != m.Image {
 		return nil, nil, errors.New("its image is cut short, or does not match the sha256 in the manifest")
 	}

@@ -20,7 +20,7 @@ const (
 	MaxModule   = 8 << 20
 	MaxManifest = 1 << 20
 	MaxModules  = 256
-	MaxVectors  = 64 // test vectors for each module
+	MaxVectors  = 64 // the maximum number of test vectors for each module
 
 	MinMemory     = 64 << 10
 	DefaultMemory = 64 << 20

@@ -43,7 +43,7 @@ func (a *Artifact) Docs() (pages map[string]string, err error) {
 	return pages, nil
 }
 
-// Verify checks that a generation holds exactly the manifest's code, and runs the test vectors.
+// Verify checks that a set of loaded modules (a generation) has exactly the manifest's code, and runs the test vectors.
 func (m Manifest) Verify(ctx context.Context, g loader.Generation) error {
 	loaded := g.Digests()
 	expected := 0

@@ -1,4 +1,5 @@
-// This file runs the phases of a claimed deployment, commits it or rolls it back, and recovers it under a later epoch.
+// This file runs the phases of a deployment that the coordinator has claimed. It commits the
+// deployment or rolls it back, and recovers it after a change of coordinator.
 
 package coordinator
 
@@ -87,7 +88,7 @@ func (a *attempt) run(ctx context.Context) (err error) {
 
 // enter stores the next phase, and then rechecks the membership.
 func (a *attempt) enter(ctx context.Context, p model.Phase) (*failure, error) {
-	if p != model.PhasePrepare { // The claim has already stored PhasePrepare.
+	if p != model.PhasePrepare { // Store the phase, except for PhasePrepare, which was stored when the deployment was claimed.
 		standing, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, p)
 		if err != nil {
 			return nil, err
@@ -157,7 +158,7 @@ func (a *attempt) checkVerified(got answer) error {
 	return nil
 }
 
-// decide makes the target live and writes the receipt, in one transaction.
+// decide commits the deployment: in one transaction it marks the new revision as live and writes the receipt.
 func (a *attempt) decide(ctx context.Context) error {
 	if failed := a.recheck(); failed != nil {
 		return a.rollback(ctx, *failed)
@@ -171,8 +172,8 @@ func (a *attempt) decide(ctx context.Context) error {
 	case store.Classify(err) == store.NotApplied:
 		return a.rollback(ctx, failure{model.CodeDecision, err.Error()})
 	case err != nil:
-		// The target may be live, so nothing may be rolled back. The store has revoked the
-		// guard; the next epoch raises the fence, and what it reads then is definite.
+		// The commit may have succeeded, so nothing may be rolled back. The store has revoked the guard. The
+		// next coordinator raises the fence, and then reads the definite outcome.
 		return err
 	case standing.State != model.Live:
 		return a.rollback(ctx, *cmp.Or(interrupted(standing), &failure{model.CodeDecision, "PostgreSQL did not accept the decision"}))
@@ -182,7 +183,8 @@ func (a *attempt) decide(ctx context.Context) error {
 	return a.finalize(ctx)
 }
 
-// finalize releases the nodes. One that misses the call finalizes when it reads the live row itself.
+// finalize tells the nodes that the deployment is live, so that they serve requests again. A node that
+// misses the call finalizes when it reads the live revision from PostgreSQL.
 func (a *attempt) finalize(ctx context.Context) error {
 	fleet, began := a.cfg.Fleet, time.Now()
 	a.cfg.Changed()
@@ -239,8 +241,8 @@ func verdict(rollbacks []answer) record.Verdict {
 	return v
 }
 
-// recover closes a deployment that was left open. It finalizes a live target and rolls back any other, but never
-// continues the phases.
+// recover closes a deployment that an earlier coordinator left open. It finalizes the deployment if it
+// has gone live, and otherwise rolls it back. It never continues the phases.
 func (a *attempt) recover(ctx context.Context) error {
 	if a.target.State == model.Live {
 		return a.finalize(ctx)

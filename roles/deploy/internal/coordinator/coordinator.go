@@ -40,7 +40,7 @@ type Config struct {
 	Enabled      bool
 	StageTimeout time.Duration
 	TokenTTL     time.Duration
-	// Roll advances a built or rolling image target, and returns when it is due again.
+	// Roll runs the next step of a rolling deployment of a daemon binary, and returns when the next step is due.
 	Roll func(context.Context, cluster.RoleGuard, model.Target) (time.Duration, error)
 
 	Changed func()                             // called after a target's state was committed
@@ -59,7 +59,7 @@ type Coordinator struct {
 // New returns a coordinator, which does nothing until its role starts.
 func New(cfg Config) *Coordinator { return &Coordinator{cfg: cfg, wake: loop.NewWake()} }
 
-// Wake notifies the coordinator of a new target.
+// Wake notifies the coordinator that a deployment was requested.
 func (c *Coordinator) Wake() { c.wake.Notify() }
 
 // Spec describes the role to the actor system.
@@ -70,7 +70,7 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 		Loops: []actors.Loop{
 			loop.Config{
 				Name: "deploy", Step: c.step, Wake: c.wake, Retry: scanEvery, Writable: store.Writable, Logger: c.cfg.Logger,
-				Patience: 15 * time.Minute, // one step is a whole deployment
+				Patience: 15 * time.Minute, // One iteration of the loop can be a whole deployment.
 			}.Loop(),
 		},
 	}
@@ -104,7 +104,7 @@ func (c *Coordinator) step(ctx context.Context, g cluster.RoleGuard) (time.Durat
 			return 0, err
 		}
 	}
-	// No deployment is open, so the exclusive scope can safely be released.
+	// No deployment is open, so the cluster-wide deployment lock can safely be released.
 	if err := c.scope().Release(ctx, g); err != nil {
 		return 0, err
 	}
@@ -144,7 +144,7 @@ func RollingInFlight(t model.Target) string {
 	return "rolling deployment " + t.ID + " is in flight; wait for it, or run: forgeyard deploy abort"
 }
 
-// scope returns the holder of the exclusive scope DeploymentGlobalSwitch. Use it only when no deployment is open.
+// scope returns the holder of the cluster-wide lock DeploymentGlobalSwitch. Use it only when no deployment is open.
 func (c *Coordinator) scope() scope.Holder {
 	return scope.Holder{Scope: fsm.DeploymentGlobalSwitch, Operations: c.cfg.Scopes, View: c.cfg.Fleet.View, Timeout: c.cfg.Fleet.Timeout}
 }
@@ -160,7 +160,7 @@ func precondition(causes ...string) *refusal {
 	return &refusal{model.Refused, model.CodePrecondition, strings.Join(causes, "; ")}
 }
 
-// deploy stages a target before claiming it, so that the fleet stays ready while the nodes compile.
+// deploy runs one deployment. The nodes compile the bundle before the deployment is claimed, so that the fleet stays ready meanwhile.
 func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t model.Target) error {
 	live, err := c.cfg.DB.Live(ctx)
 	if err != nil {
@@ -183,7 +183,7 @@ func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t model.T
 		refused = c.stage(ctx, g, t, &d, base, candidate)
 	}
 	if refused == nil {
-		refused = c.forbidden() // maintenance may have begun while the nodes compiled
+		refused = c.forbidden() // Check again, because maintenance may have begun while the nodes compiled.
 	}
 	if refused != nil {
 		return c.refuse(ctx, g, t, *refused)
@@ -197,7 +197,7 @@ func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t model.T
 	}
 	c.cfg.Changed()
 	switch {
-	case !claimed: // The target was superseded or aborted in the meantime.
+	case !claimed: // The request was superseded by a newer one, or aborted, in the meantime.
 		return nil
 	case t.Forced:
 		c.ended(t, model.Live, "forced")
@@ -216,7 +216,7 @@ func (c *Coordinator) forbidden() *refusal {
 	return nil
 }
 
-// stage checks the preconditions, fixes the member set in d, and has every node verify and compile the candidate.
+// stage checks the preconditions, records the participating members in d, and has every node verify and compile the new bundle.
 func (c *Coordinator) stage(ctx context.Context, g cluster.RoleGuard, t model.Target, d *model.Deployment, base, candidate bundle.Manifest) *refusal {
 	if err := bundle.CheckDirect(base, candidate, c.cfg.ABI); err != nil && t.Revision != "" {
 		return &refusal{model.NeedsRolling, model.CodeStructural, err.Error()}

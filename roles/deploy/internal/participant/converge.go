@@ -26,8 +26,8 @@ const (
 	rereads        = 3
 )
 
-// Boot makes the first attempt to converge, before the actors run. It takes at most five seconds, and Converge
-// continues from there.
+// Boot makes the first attempt to load the live revision, before the actors run. It
+// takes at most five seconds, and Converge continues from there.
 func (n *Node) Boot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, bootTry)
 	defer cancel()
@@ -35,14 +35,14 @@ func (n *Node) Boot(ctx context.Context) {
 	read, stop := context.WithTimeout(ctx, time.Second)
 	defer stop()
 	if _, err := n.observe(read); err != nil {
-		return // The store already logs that PostgreSQL is unavailable.
+		return // Do not log this, because the store already logs that PostgreSQL is unavailable.
 	}
 	if err := n.catchUp(ctx, inline); err != nil {
 		n.cfg.Logger.Warn("this node does not run the live revision yet and stays unready", "error", err)
 	}
 }
 
-// Converge is the convergence actor. Failures are retried with exponential backoff.
+// Converge runs the actor that keeps this node on the live revision. Failures are retried with exponential backoff.
 func (n *Node) Converge(ctx context.Context) error {
 	failures := 0
 	var tidied cacheState
@@ -92,7 +92,7 @@ func (n *Node) Refresh(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	_, _ = n.observe(ctx) // the convergence actor retries
+	_, _ = n.observe(ctx) // Ignore the error, because the Converge loop retries.
 }
 
 // observe reads the deployment state from PostgreSQL and adopts it. It repeats the read if the node's state changed
@@ -149,7 +149,7 @@ func (n *Node) closeOverdue(ctx context.Context, a record.Authority, readIn fsm.
 
 type executor func(context.Context, func(context.Context) error) error
 
-// catchUp loads the live target unless the node runs it already or is in a transaction.
+// catchUp loads the live revision, unless the node already runs it or is taking part in a deployment.
 func (n *Node) catchUp(ctx context.Context, run executor) error {
 	n.mu.Lock()
 	live, idle := n.live, len(n.open) > 0 || n.matchesLive()
@@ -192,7 +192,7 @@ func (n *Node) install(ctx context.Context, live model.Target, run executor) err
 			n.mu.Unlock()
 			return errUndecided
 		}
-		n.unverified = true // keeps requests away until the new generation is verified
+		n.unverified = true // Hold back requests until the newly loaded modules are verified.
 		n.unstage(g)
 		n.mu.Unlock()
 		if err := n.switchTo(ctx, g); err != nil {
@@ -215,7 +215,7 @@ func (n *Node) install(ctx context.Context, live model.Target, run executor) err
 	})
 }
 
-// cacheState changes whenever the cache may hold something to prune: a refused candidate, or an older revision.
+// cacheState is a value that changes whenever the bundle cache may have something to prune, such as a refused bundle or an older revision.
 type cacheState struct {
 	live      string
 	downloads int64

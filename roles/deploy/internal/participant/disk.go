@@ -1,4 +1,4 @@
-// This file manages the participant's bundle cache and its fence file.
+// This file manages the participant's bundle cache, and the file that records its deployment state across restarts (the fence file).
 
 package participant
 
@@ -73,7 +73,8 @@ func (n *Node) download(ctx context.Context, digest artifact.Digest) ([]byte, er
 // damagedName is the name under which the last damaged cache entry is kept, for an operator to inspect.
 const damagedName = "damaged"
 
-// prune removes the cached bundles that are neither in keep nor staged. It does nothing while a load may be writing to the cache.
+// prune removes the cached bundles that are neither listed in the argument keep nor staged for a
+// deployment. It does nothing while a load may be writing to the cache.
 func (n *Node) prune(keep ...bundle.Digest) (done bool, err error) {
 	entries, err := os.ReadDir(n.cacheDir())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -88,7 +89,7 @@ func (n *Node) prune(keep ...bundle.Digest) (done bool, err error) {
 		keep = append(keep, s.identity.Revision)
 	}
 	for _, e := range entries {
-		// A fetch outside a load may be writing its temporary file.
+		// Remove only finished entries, because another fetch may be writing its temporary file.
 		if strings.HasSuffix(e.Name(), cacheSuffix) && !slices.ContainsFunc(keep, func(d bundle.Digest) bool { return cacheName(d) == e.Name() }) {
 			err = errors.Join(err, os.Remove(filepath.Join(n.cacheDir(), e.Name())))
 		}
@@ -99,10 +100,10 @@ func (n *Node) prune(keep ...bundle.Digest) (done bool, err error) {
 // removeLeftovers deletes the temporary files of a process that was killed while it wrote them.
 func (n *Node) removeLeftovers() {
 	for _, dir := range []string{n.cacheDir(), filepath.Dir(n.fencePath())} {
-		entries, _ := os.ReadDir(dir) // it may not exist yet
+		entries, _ := os.ReadDir(dir) // The directory may not exist yet.
 		for _, e := range entries {
 			if atomicfile.IsTemporary(e.Name()) {
-				_ = os.Remove(filepath.Join(dir, e.Name())) // the next start tries again
+				_ = os.Remove(filepath.Join(dir, e.Name())) // If this fails, the next start tries again.
 			}
 		}
 	}
@@ -144,8 +145,8 @@ func (n *Node) writeFence() error {
 	return writeDurably(n.fencePath(), text)
 }
 
-// readFence reports whether the last process ran modules or was in a transaction. If so, or if the file
-// is unreadable, this process must not assume that the empty set is live.
+// readFence reports whether the previous process ran modules or was in a deployment. If so, or if the
+// file is unreadable, this process must not assume that no modules are live.
 func (n *Node) readFence() (deployed bool) {
 	text, err := os.ReadFile(n.fencePath())
 	if errors.Is(err, fs.ErrNotExist) {

@@ -23,8 +23,8 @@ var ErrHeld = &cluster.Error{
 	Hint: "nothing was changed; try again, and see: forgeyard deploy status",
 }
 
-// Ready returns nil when no deployment is in flight and this node runs the live revision.
-// It asks PostgreSQL, so that a node that missed a claim or a decision is unready at once.
+// Ready returns nil when no deployment is in flight and this node runs the live revision. It asks PostgreSQL, so
+// that a node that has missed the start or the result of a deployment is unready at once.
 func (n *Node) Ready(ctx context.Context) error {
 	n.Refresh(ctx)
 	if r := n.Report(); !r.Ready {
@@ -90,7 +90,8 @@ func (n *Node) unready() string {
 	return ""
 }
 
-// Serving returns the generation that was last known to be live here, never a candidate. The caller must release it.
+// Serving returns the loaded modules that were last known to be live here, and never
+// those of a deployment in progress. The caller must release them.
 func (n *Node) Serving() *Generation {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -104,8 +105,8 @@ func (n *Node) serving() *Generation {
 	return n.current
 }
 
-// Acquire pins the live generation for a request that needs the modules with a prefix. The caller must release it.
-// During a deployment, Acquire waits and then returns whichever revision is live.
+// Acquire returns the live modules for a request that needs those whose names have the given prefix. The caller must
+// release them. During a deployment, Acquire waits and then returns whichever revision is live.
 func (n *Node) Acquire(ctx context.Context, prefix string) (g *Generation, held bool, err error) {
 	n.refreshUntilIncluded(ctx)
 	var limit <-chan time.Time
@@ -130,8 +131,8 @@ func (n *Node) Acquire(ctx context.Context, prefix string) (g *Generation, held 
 	}
 }
 
-// refreshUntilIncluded reads the live target for each request while this node is still joining. Deployments do not
-// include such a node, so it would otherwise keep answering with the old modules.
+// refreshUntilIncluded rereads the live revision for each request while this node is still joining. Deployments do
+// not include such a node, so it would otherwise keep answering with the old modules.
 func (n *Node) refreshUntilIncluded(ctx context.Context) {
 	if n.included.Load() {
 		return

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
 )
 
-// maxStaged limits the number of candidates that stay compiled without a transaction.
+// maxStaged limits the number of new bundles that are kept compiled while no deployment uses them.
 const maxStaged = 2
 
 // Generation is a loaded bundle. It is reference-counted, and is closed when the last reference is released.
@@ -78,7 +78,7 @@ func (n *Node) stageCandidate(ctx context.Context, want bundle.Identity) error {
 	if err := bundle.CheckDirect(current.Manifest, g.Manifest, n.cfg.Loader.ABI()); err != nil {
 		return ErrRefused.Because("%v", err)
 	}
-	// The candidate may be compiled already while its cache entry is gone.
+	// Fetch the bundle even if it is already compiled, because its cache entry may be gone.
 	if _, err := n.fetch(ctx, want); err != nil {
 		return ErrRefused.Because("%v", err)
 	}
@@ -110,8 +110,8 @@ func (n *Node) stage(ctx context.Context, want bundle.Identity) (*Generation, er
 	}
 }
 
-// loaded returns a revision if it is already compiled. It ignores the current generation after an unverified rollback.
-// The caller must hold mu.
+// loaded returns a revision if it is already compiled. It ignores the current modules if a
+// rollback to them could not be verified. The caller must hold mu.
 func (n *Node) loaded(revision bundle.Digest) *Generation {
 	held := []*Generation{n.current, n.predecessor}
 	for _, s := range n.staged {

@@ -40,14 +40,14 @@ type Config struct {
 	DataDir     string
 	Build       string
 	Coordinates bool
-	Converge    bool // Converge loads the live target. Otherwise a node on another revision stays unready.
+	Converge    bool // Converge makes the node load the live revision by itself. If it is false, a node on another revision stays unready.
 
 	Timeout            time.Duration // Timeout limits one phase.
 	TokenTTL           time.Duration
-	RetryMin, RetryMax time.Duration // These limit the backoff of convergence.
+	RetryMin, RetryMax time.Duration // These limit the backoff between attempts to load the live revision.
 
 	Changed func()              // Changed is called after this node has expired a deployment in PostgreSQL.
-	Fenced  func(time.Duration) // Fenced receives how long each transaction kept the node unready.
+	Fenced  func(time.Duration) // Fenced is called after each deployment with the time for which it kept the node unready.
 	Logger  *slog.Logger
 	Now     func() time.Time
 }
@@ -63,7 +63,7 @@ type Node struct {
 	work   tasks.Children
 
 	downloads atomic.Int64 // bundles written to the cache
-	included  atomic.Bool  // set once the node has read the live target as a member; every later deployment includes it
+	included  atomic.Bool  // set once the node has read the live revision as a member, after which every deployment includes it
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced on every change that requests may wait for
@@ -76,7 +76,7 @@ type Node struct {
 	settled     []settlement // newest last
 	unverified  bool         // a rollback failed, so what is loaded is unknown
 
-	live      model.Target // according to PostgreSQL or the last Finalize call
+	live      model.Target // the live revision, according to PostgreSQL or the last Finalize call
 	deploying string       // the deployment that PostgreSQL showed in flight
 	checked   time.Time    // the time of the last read of PostgreSQL; zero before the first
 	deployed  bool         // the data directory shows an earlier deployment
@@ -115,7 +115,7 @@ func (n *Node) Close() {
 	n.current.Release()
 }
 
-// Wake makes the node read the live target soon.
+// Wake makes the node reread the live revision from PostgreSQL soon.
 func (n *Node) Wake() { n.wake.Notify() }
 
 // Run is the participant actor. It applies, rolls back and installs one thing at a time.
@@ -150,7 +150,7 @@ func (n *Node) onActor(ctx context.Context, f func(context.Context) error) error
 	}
 }
 
-// update changes the state under the lock, and wakes the held requests.
+// update changes the state under the lock, and wakes the waiting requests.
 func (n *Node) update(change func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -187,7 +187,7 @@ func (n *Node) Handle(ctx context.Context, from Caller, m Method, r Request) (re
 		return Reply{Report: n.Report()}, err
 	}
 	err = n.onActor(ctx, func(ctx context.Context) (err error) {
-		// Checked on the actor, because the role may have moved while the call waited.
+		// Check the caller here, on the actor, because the coordinator role may have moved while the call was queued.
 		if err = n.authorize(from, r); err == nil {
 			reply, err = n.step(ctx, m, r)
 			reply.Report = n.Report()

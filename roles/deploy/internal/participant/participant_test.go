@@ -61,7 +61,7 @@ func newRig(t *testing.T) *rig {
 		Fenced: func(time.Duration) {}, Logger: slog.New(slog.DiscardHandler), Now: func() time.Time { return r.now },
 	})
 	require.NoError(t, err)
-	r.included.Store(true) // the rig has no database to read
+	r.included.Store(true) // Skip rereading the live revision, because this fixture has no database.
 	ended := make(chan error)
 	go func() { ended <- r.Run(t.Context()) }()
 	t.Cleanup(func() {

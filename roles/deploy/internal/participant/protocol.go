@@ -32,7 +32,7 @@ func Methods() []Method {
 // ErrRefused (FY-DEPLOY-009): a participant refused a call.
 var ErrRefused = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-009", Message: "a participant refused the call"}
 
-// Binding holds the parameters of a deployment for which a token is valid. Every call of a transaction repeats it.
+// Binding holds the parameters of the deployment for which a token is valid. Every call of that deployment repeats them.
 type Binding struct {
 	Deployment string
 	Target     string

@@ -99,7 +99,7 @@ func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err 
 	return reply, err
 }
 
-// check compares a call's token and binding with those of the prepare.
+// check verifies that a call has the same token and deployment parameters as the Prepare call.
 func (t *transaction) check(m Method, r Request) error {
 	if len(r.Token) == 0 && (m == Rollback || m == Finalize) {
 		return nil
@@ -115,10 +115,10 @@ func (n *Node) expired(t *transaction) bool { return n.cfg.Now().Sub(t.began) >=
 
 func (n *Node) setState(t *transaction, s model.TransactionState) { n.update(func() { t.state = s }) }
 
-// prepare makes the node unready, and retains the prior generation for a rollback. A repeated call replaces the token.
+// prepare makes the node unready, and keeps the previous modules loaded for a rollback. A repeated call replaces the token.
 func (n *Node) prepare(b Binding) (token []byte, err error) {
 	token = make([]byte, 32)
-	_, _ = rand.Read(token) // it never fails
+	_, _ = rand.Read(token) // rand.Read never fails.
 	n.update(func() {
 		t := n.open[b.Deployment]
 		if t == nil {
@@ -204,13 +204,13 @@ func (n *Node) verify(ctx context.Context, t *transaction) error {
 	return nil
 }
 
-// activate makes g the current generation.
+// activate makes g the node's current set of modules.
 func (n *Node) activate(ctx context.Context, g *Generation) error {
 	n.update(func() { replace(&n.current, g) })
 	return g.code.Activate(ctx)
 }
 
-// switchTo activates a generation and verifies it. Rollback and convergence both use it.
+// switchTo activates a set of modules and verifies it. It is used both for a rollback and for loading the live revision.
 func (n *Node) switchTo(ctx context.Context, g *Generation) error {
 	if err := n.activate(ctx, g); err != nil {
 		return err
@@ -218,10 +218,9 @@ func (n *Node) switchTo(ctx context.Context, g *Generation) error {
 	return g.verify(ctx)
 }
 
-// restore reactivates the prior generation. If that cannot be verified, the node stays unready until convergence
-// repairs it.
+// restore reactivates the previous modules. If they cannot be verified, the node stays unready until it has loaded the live revision again.
 func (n *Node) restore(ctx context.Context, prior *Generation) error {
-	n.update(func() { n.unverified = true }) // stays set if the loader panics
+	n.update(func() { n.unverified = true }) // Set this first, so that it stays set if the loader panics.
 	if err := n.switchTo(ctx, prior); err != nil {
 		n.cfg.Logger.Error("the rollback could not be verified; this node stays unready", "revision", prior.Identity.Revision.Short(), "error", err)
 		return fmt.Errorf("%s: %w", model.Unverified, err)
@@ -291,13 +290,13 @@ func (n *Node) outcomeOf(deployment string) (model.NodeOutcome, bool) {
 
 var errUndecided = errors.New("a deployment is open")
 
-// resolve finishes the transactions that PostgreSQL has decided or lost, or that expired before their commit. states
-// holds the targets' states in PostgreSQL, and readIn is the cluster's generation before they were read. Both are zero
-// if PostgreSQL is unavailable.
+// resolve finishes the node's transactions whose deployment PostgreSQL has decided or lost, or that expired before
+// their commit. The argument states holds the deployments' states in PostgreSQL, and readIn is the cluster's recovery
+// generation before they were read. Both are zero if PostgreSQL is unavailable.
 func (n *Node) resolve(ctx context.Context, states map[string]model.State, readIn fsm.Generation) {
 	for _, t := range n.transactions() {
 		state, known := states[t.binding.Deployment]
-		// A claim is stored before any prepare. A recovered database without it can never make the deployment live.
+		// A deployment is stored before any node prepares it. If a recovered database lacks it, it can never go live.
 		lost := !known && readIn > t.generation
 		switch {
 		case state == model.Live && t.committed():

@@ -17,13 +17,13 @@ import (
 // maxCause limits the length of a target's failure message, in bytes.
 const maxCause = 4096
 
-// Work is what the coordinator has to do.
+// Work lists the targets (requests to deploy a bundle) that the coordinator must handle.
 type Work struct {
-	Open []model.Target // claimed, and not done
-	Next *model.Target  // the newest built target
+	Open []model.Target // targets that were claimed and are not finished
+	Next *model.Target  // the newest target that is waiting to be deployed
 
-	Rolling *model.Target  // the image target in flight
-	Images  []model.Target // the built image targets, oldest first
+	Rolling *model.Target  // the rolling deployment of a daemon binary that is in progress
+	Images  []model.Target // the daemon binaries that are waiting to be deployed, oldest first
 }
 
 // Scan finds the coordinator's work.
@@ -51,8 +51,8 @@ func (db DB) Scan(ctx context.Context, g cluster.RoleGuard) (w Work, err error) 
 	return w, err
 }
 
-// supersedeSQL marks a built target as superseded if a newer one exists, even if its insert committed after the newer
-// one was claimed.
+// supersedeSQL marks a waiting target (a request to deploy a bundle) as superseded if a newer one exists.
+// That includes a target whose insert committed only after the newer one was claimed.
 const supersedeSQL = `
 UPDATE forge.deploy_targets SET state = 'superseded', cause = 'a newer target was promoted'
  WHERE state = 'built' AND kind = 'modules'
@@ -76,8 +76,8 @@ SELECT $2, id, $3, $4, $5, 'prepare', CASE WHEN $7 THEN '[]' ELSE jsonb_build_ar
 
 const concludeSQL = `SELECT forge.deploy_conclude($1, $2, $3, $4, $5, $6, $7)`
 
-// Claim moves a target to deploying, if it is still the newest and built, and stores its deployment.
-// A forced target goes live with its receipt in the same transaction.
+// Claim starts a target's deployment: it sets the state to deploying and stores the deployment, provided that the target is still
+// the newest and still waiting. A forced target goes live, with its receipt, in the same transaction.
 func (db DB) Claim(ctx context.Context, g cluster.RoleGuard, t model.Target, d model.Deployment, tokenTTL time.Duration) (claimed bool, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(supersedeSQL)
@@ -112,7 +112,7 @@ func queueStanding(b *pgx.Batch, deployment string, s *Standing) {
 		QueryRow(func(row pgx.Row) error { return row.Scan(&s.State, &s.AbortedBy) })
 }
 
-// Verdict is the coordinator's part of a receipt.
+// Verdict holds the fields of a deployment's receipt that the coordinator decides.
 type Verdict struct {
 	Outcome          model.State
 	Code             model.Code

@@ -45,7 +45,7 @@ func first(targets []model.Target, err error) (*model.Target, error) {
 	return &targets[0], nil
 }
 
-// List returns targets below the sequence number before, newest first. 0 starts at the newest.
+// List returns the targets whose sequence number is lower than the argument before, newest first. If that is 0, it starts at the newest.
 func (db DB) List(ctx context.Context, before int64, limit int) ([]model.Target, error) {
 	return db.targets(ctx, `WHERE $1::bigint = 0 OR t.seq < $1 ORDER BY t.seq DESC LIMIT $2`, before, limit)
 }
@@ -87,7 +87,7 @@ type Authority struct {
 	Live      model.Target           // zero when the fleet has never deployed
 	Deploying string                 // id of the deployment in flight, if any
 	Expired   bool                   // its tokens have expired by the database's clock
-	States    map[string]model.State // the target's state for each requested deployment
+	States    map[string]model.State // the state of each deployment that the caller asked about
 }
 
 const authoritySQL = `
@@ -124,7 +124,8 @@ INSERT INTO forge.deploy_targets (id, revision, manifest_sha256, repository, sou
 VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, nullif($12, ''), nullif($13, ''), CASE $13 WHEN '' THEN 'modules' ELSE 'image' END)
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 
-// Promote stores a built target. If the caller has used the key before, it returns that target instead.
+// Promote stores a request to deploy a bundle, as a target in the state built. If the caller has
+// used the idempotency key before, it returns the earlier target instead.
 func (db DB) Promote(ctx context.Context, r Request) (t *model.Target, created bool, err error) {
 	id, i := ulid.Make().String(), r.Identity
 	var image bundle.Digest

@@ -12,20 +12,20 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// LiveImage returns the newest image target that went live, or nil if there is none.
+// LiveImage returns the newest deployment of a daemon binary that went live, or nil if there is none.
 func (db DB) LiveImage(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state = 'live' AND t.kind = 'image' ORDER BY t.seq DESC LIMIT 1`))
 }
 
-// Pause pauses a rolling deployment before its next node, or resumes it if by is empty. It returns false if the target
-// has finished or is not an image.
+// Pause pauses a rolling deployment before its next node, or resumes it if the operator's name, by, is empty.
+// It returns false if the deployment has finished or is not that of a daemon binary.
 func (db DB) Pause(ctx context.Context, target, by string) (accepted bool, err error) {
 	tag, err := db.Store.Exec(ctx, `UPDATE forge.deploy_targets SET paused_by = nullif($2, '')
 		WHERE id = $1 AND kind = 'image' AND state IN ('built', 'rolling')`, target, by)
 	return tag.RowsAffected() > 0, err
 }
 
-// ClaimRolling moves a built image target to rolling, which authorises its image.
+// ClaimRolling starts a waiting deployment of a daemon binary by setting its state to rolling, which authorises that binary.
 func (db DB) ClaimRolling(ctx context.Context, g cluster.RoleGuard, target string, d model.Deployment) error {
 	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`
@@ -53,7 +53,8 @@ func (db DB) AddStep(ctx context.Context, g cluster.RoleGuard, t model.Target, s
 func (db DB) ConcludeRolling(ctx context.Context, g cluster.RoleGuard, deployment string, v Verdict) (s Standing, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(concludeSQL, deployment, v.Outcome, v.Code, store.Text(v.Cause, maxCause), v.Nodes, v.Canary, v.RollbackVerified)
-		b.Queue(`UPDATE forge.deployments SET phase = 'done', steps = '[]' WHERE id = $1 AND phase = 'finalize'`, deployment) // nothing is left to finalize
+		// Mark the deployment as done at once, because a rolling deployment has no finalize phase.
+		b.Queue(`UPDATE forge.deployments SET phase = 'done', steps = '[]' WHERE id = $1 AND phase = 'finalize'`, deployment)
 		queueStanding(b, deployment, &s)
 	})
 	return s, err

@@ -1,5 +1,5 @@
-// Package rolling replaces the daemons with another image, one node at a time. It runs in the DeploymentCoordinator's
-// loop. Every step is stored first and can be repeated, so a new epoch resumes it.
+// Package rolling replaces the daemons with another binary (an image), one node at a time. It runs in the
+// DeploymentCoordinator's loop. Every step is stored first and can be repeated, so a new epoch resumes it.
 package rolling
 
 import (
@@ -27,7 +27,7 @@ import (
 const (
 	pollEvery    = 100 * time.Millisecond // the polling interval of a waiting step
 	pausedPoll   = time.Second
-	checkTimeout = 6 * time.Second // limits a plan's calls to the provider, below a client's default of 10 s
+	checkTimeout = 6 * time.Second // the timeout of a plan's calls to the provider; it is below the client's default timeout of 10 s
 )
 
 // Operator is the part of admin.Operator that a rolling deployment uses.
@@ -78,7 +78,7 @@ func (l *Strategy) Preconditions(ctx context.Context, nodes []model.NodeStatus) 
 	}
 	for _, n := range nodes {
 		if err := l.canStop(ctx, n.Node); err != nil {
-			return append(problems, err.Error()) // the other voters would get the same answer
+			return append(problems, err.Error()) // Report this only once, because the check would fail in the same way for the other voters.
 		}
 	}
 	return problems
@@ -183,7 +183,7 @@ func (l *Strategy) store(ctx context.Context, g cluster.RoleGuard, t model.Targe
 	return nil
 }
 
-// conclude writes the receipt; code "" means that every member runs the image.
+// conclude writes the deployment's receipt. An empty code means success: every member runs the new binary.
 func (l *Strategy) conclude(ctx context.Context, g cluster.RoleGuard, t model.Target, code model.Code, cause string) error {
 	v := record.Verdict{
 		Outcome: model.Live, Code: code, Cause: cause, Nodes: map[fsm.NodeID]model.NodeOutcome{}, Canary: model.CanaryNotRun, RollbackVerified: true,
@@ -201,7 +201,7 @@ func (l *Strategy) conclude(ctx context.Context, g cluster.RoleGuard, t model.Ta
 		v.Nodes[s.Node] = s.Outcome
 		switch s.Outcome {
 		case model.Replaced:
-			v.Canary, v.RollbackVerified = model.CanaryPassed, false // it keeps the new image
+			v.Canary, v.RollbackVerified = model.CanaryPassed, false // This node keeps the new binary, so the rollback is not complete.
 		case model.Restored, model.Unverified:
 			if v.Canary == model.CanaryNotRun && code != model.CodeAborted {
 				v.Canary = model.CanaryFailed

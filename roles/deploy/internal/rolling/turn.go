@@ -74,7 +74,7 @@ func (t turn) advance(ctx context.Context) (time.Duration, error) {
 	cancel()
 	switch {
 	case ctx.Err() != nil:
-		return 0, ctx.Err() // The role has moved, as expected when this node drains itself.
+		return 0, ctx.Err() // The coordinator role has moved, which is expected when this node drains itself.
 	case err == nil:
 		return 0, t.store(ctx, t.guard, t.target, next)
 	case errors.As(err, new(waitError)):
@@ -101,7 +101,7 @@ func (t turn) advance(ctx context.Context) (time.Duration, error) {
 	return 0, t.store(ctx, t.guard, t.target, failed(s, code, fmt.Sprintf("%s: %s: %v", s.Name, s.Action, err)))
 }
 
-// failed returns the step that follows a failure of s. It keeps the code of the first failure.
+// failed returns the step to run after the step s has failed. It keeps the error code of the first failure.
 func failed(s model.RollingStep, code model.Code, cause string) model.RollingStep {
 	if s.Code == "" {
 		s.Code, s.Cause = code, cause
@@ -170,7 +170,7 @@ func wrapProviderError(err error) error {
 
 func (l *Strategy) requestFor(node fsm.NodeID, name string, image bundle.Digest) provider.Request {
 	m, _ := l.cfg.Fleet.View().Member(node)
-	host, _, _ := net.SplitHostPort(string(m.Endpoint)) // Raft has validated it
+	host, _, _ := net.SplitHostPort(string(m.Endpoint)) // This cannot fail, because the state machine has validated the endpoint.
 	return provider.Request{Node: node, Step: "plan", Name: name, Host: host, Image: image.Hex()}
 }
 
@@ -180,7 +180,7 @@ func (t turn) request(image bundle.Digest) provider.Request {
 	return r
 }
 
-// checkManaged checks that the provider observes the same image that the node reports.
+// checkManaged checks that the provider sees the same binary as the node itself reports, and so manages the right process.
 func (l *Strategy) checkManaged(ctx context.Context, r provider.Request, running bundle.Digest) error {
 	seen, err := l.cfg.Provider.Observe(ctx, r)
 	if err == nil && seen.Image != running.Hex() {
@@ -231,7 +231,7 @@ func (t turn) fetch(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, blob) // the store verifies the hash
+	_, err = io.Copy(f, blob) // The artifact store verifies the hash as the blob is read.
 	return errors.Join(err, f.Close())
 }
 
@@ -263,8 +263,8 @@ func (t turn) replace(ctx context.Context) error {
 	return wrapProviderError(t.cfg.Provider.Replace(ctx, request))
 }
 
-// restore restarts the node on its previous image, once the quorum can spare it. The quorum is unaffected if the node
-// is stopped or still runs that image.
+// restore restarts the node on its previous binary, once the cluster can lose the node without losing its
+// quorum. It need not wait if the node is stopped or still runs that binary.
 func (t turn) restore(ctx context.Context) error {
 	request := t.request(t.step.Previous)
 	if unsafe := t.canStop(ctx, t.step.Node); unsafe != nil {

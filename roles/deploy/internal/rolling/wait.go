@@ -15,7 +15,7 @@ import (
 // waitError is a reason to wait that does not count against the step's timeout.
 type waitError struct{ error }
 
-// knownAction is false for a step that a newer build has stored.
+// knownAction reports whether this build knows a step's action. A newer build may have stored an unknown one.
 func knownAction(a model.Action) bool {
 	return slices.Contains([]model.Action{
 		model.Stage, model.Drain, model.Replace, model.Verify, model.Restore, model.VerifyRestore, model.Undrain, model.Done,

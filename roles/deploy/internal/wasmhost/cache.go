@@ -36,8 +36,8 @@ func (h *Host) cacheEntry(key moduleKey) cacheEntry {
 func (e cacheEntry) codeDir() string    { return filepath.Join(string(e), "code") }
 func (e cacheEntry) digestFile() string { return filepath.Join(string(e), "digest") }
 
-// compile loads the entry, or else compiles the module and stores it. A failure of the cache is returned as problem,
-// and only makes the call slower.
+// compile loads the entry, or else compiles the module and stores it. A failure of the cache
+// is returned in the result problem, and only makes the call slower.
 func (e cacheEntry) compile(ctx context.Context, key moduleKey, code []byte) (p *program, problem, err error) {
 	if sha256.Sum256(code) != key.Digest {
 		return nil, nil, errors.New("the loaded code does not match its sha256")
@@ -71,7 +71,7 @@ func (e cacheEntry) load(ctx context.Context, key moduleKey, code []byte) (*prog
 		digest, err := e.digest(key)
 		return err == nil && digest == string(recorded)
 	}
-	// Another version of wazero adds a directory here, which changes the digest.
+	// Another version of wazero adds its own directory here. That changes the entry's digest, so the entry is compiled again.
 	cache, err := wazero.NewCompilationCacheWithDir(e.codeDir())
 	if err != nil {
 		return nil, err
@@ -83,12 +83,12 @@ func (e cacheEntry) load(ctx context.Context, key moduleKey, code []byte) (*prog
 	if err != nil {
 		return nil, err
 	}
-	// The entry may have changed while it was read. On another processor wazero adds a file.
+	// Check the digest again, because the entry may have changed while it was read. On a different CPU model, wazero also adds a file.
 	if !matches() {
 		p.close()
 		return nil, errEntryChanged
 	}
-	_ = os.Chtimes(string(e), time.Time{}, time.Now()) // The time only affects the order of pruning.
+	_ = os.Chtimes(string(e), time.Time{}, time.Now()) // Ignore an error, because the modification time only affects the order of pruning.
 	return p, nil
 }
 
@@ -109,7 +109,8 @@ func (e cacheEntry) store(ctx context.Context, key moduleKey, code []byte) (*pro
 	if err != nil {
 		return p, err
 	}
-	return p, os.WriteFile(e.digestFile(), []byte(digest), 0o600) // A partial write only invalidates the entry.
+	// The write need not be atomic, because a partial digest only invalidates the cache entry.
+	return p, os.WriteFile(e.digestFile(), []byte(digest), 0o600)
 }
 
 // digest hashes the entry together with the module's key, so that a copy of another module's entry is rejected.
@@ -137,7 +138,7 @@ func (e cacheEntry) digest(key moduleKey) (string, error) {
 
 // pruneCache keeps the entries of loaded modules, and the spareEntries others that were used last.
 func (h *Host) pruneCache() {
-	entries, _ := os.ReadDir(h.cfg.CacheDir) // there may be no cache
+	entries, _ := os.ReadDir(h.cfg.CacheDir) // The cache directory may not exist.
 	loaded := map[string]bool{}
 	h.mu.Lock()
 	for key := range h.shared {

@@ -47,7 +47,8 @@ func cached(t *testing.T, dir, answer string) (code, digest string) {
 }
 
 func TestDamagedFilesAreDetectedOrHarmless(t *testing.T) {
-	// The length of an answer is part of the machine code, so the other module's code would cut this one's short.
+	// The length of a module's answer is compiled into its machine code. If the other
+	// module's cached code were used, this answer would be truncated.
 	const answer, other = `{"long":"answer"}`, `{}`
 	dir := t.TempDir()
 	require.Empty(t, restart(t, dir, answer)+restart(t, dir, other))

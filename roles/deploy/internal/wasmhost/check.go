@@ -16,16 +16,17 @@ import (
 
 // The exports of a module.
 const (
-	exportAlloc      = "forgeyard_alloc" // (size) -> address of a buffer for the input
-	exportCall       = "forgeyard_call"  // (address, size) -> address<<32 | size of the answer
+	exportAlloc      = "forgeyard_alloc" // takes a size, and returns the address of a buffer for the input
+	exportCall       = "forgeyard_call"  // takes the input's address and size, and returns the answer's address<<32 | size
 	exportInitialize = "_initialize"     // optional
 	exportMemory     = "memory"
 )
 
-// The compiler cannot be interrupted inside a function, and its memory grows faster than the function does.
+// These limits bound the cost of compiling one function. The compiler cannot be interrupted inside
+// a function, and its memory use grows faster than the function's size.
 const (
-	maxFunctionBody = 128 << 10 // bytes
-	maxLocals       = 50_000    // for each function
+	maxFunctionBody = 128 << 10 // the maximum size of a function, in bytes
+	maxLocals       = 50_000    // the maximum number of local variables in a function
 	maxTableEntries = 1 << 20
 )
 
@@ -77,7 +78,7 @@ const (
 
 var errMalformed = errors.New("it is not a valid WebAssembly module")
 
-// checkSizes walks the binary format just far enough to bound what compiling it costs.
+// checkSizes parses just enough of the WebAssembly binary to reject a module that would be too costly to compile.
 func checkSizes(code []byte) error {
 	rest, ok := bytes.CutPrefix(code, []byte("\x00asm\x01\x00\x00\x00"))
 	if !ok {
@@ -106,7 +107,7 @@ func checkSizes(code []byte) error {
 func checkTables(r *reader) error {
 	var entries uint64
 	for n := r.number(); n > 0 && !r.short; n-- {
-		r.number() // element type
+		r.number() // Skip the element type.
 		bounded := r.number()&1 != 0
 		if entries += r.number(); entries > maxTableEntries {
 			return fmt.Errorf("its tables have more than %d entries", maxTableEntries)
@@ -129,13 +130,13 @@ func checkFunctions(r *reader) error {
 			if locals += body.number(); locals > maxLocals {
 				return fmt.Errorf("function %d has more than %d locals", i, maxLocals)
 			}
-			body.number() // their type
+			body.number() // Skip the type of these locals.
 		}
 	}
 	return nil
 }
 
-// reader reads LEB128 numbers. After the first error it sets short and returns zeros.
+// reader reads LEB128 numbers. After the first error it sets the field short and returns zeros.
 type reader struct {
 	rest  []byte
 	short bool

@@ -52,7 +52,7 @@ type moduleKey struct {
 
 type module struct {
 	key     moduleKey
-	code    []byte        // as handed to the compiler
+	code    []byte        // the code as it is passed to the compiler
 	users   int           // the number of generations that use the module; guarded by the Host's mutex
 	proven  atomic.Bool   // set once the module has compiled and started successfully
 	calls   chan struct{} // a semaphore that limits concurrent calls

@@ -52,7 +52,7 @@ func TestFailedCallsNameTheirCauseEveryTime(t *testing.T) {
 	} {
 		g, err := wasmhost.New(wasmhost.Config{}).Load(t.Context(), modules)
 		require.NoError(t, err)
-		for range 11 { // more than the pool holds
+		for range 11 { // Make more concurrent calls than there are workers.
 			_, err = g.Call(t.Context(), "hook.x", []byte("{}"))
 			require.ErrorContains(t, err, cause)
 		}

@@ -86,14 +86,14 @@ func TestRunawayModuleIsIsolated(t *testing.T) {
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	var calls sync.WaitGroup
-	for range 32 { // more than there are workers
+	for range 32 { // Make more calls than there are workers.
 		calls.Go(func() {
 			_, err := g.Call(ctx, "hook.runaway", []byte("{}"))
 			assert.ErrorIs(t, err, context.Canceled)
 		})
 	}
 	require.Eventually(t, func() bool { return len(workers()) >= 2 }, time.Minute, time.Millisecond)
-	runtime.GC() // This would block forever if the module ran in this process.
+	runtime.GC() // The garbage collector would block forever if the looping module ran in this process.
 	requireAnswer(t, g, `{}`)
 	cancel()
 	calls.Wait()

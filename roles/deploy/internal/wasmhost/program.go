@@ -17,15 +17,15 @@ import (
 
 const (
 	pageSize  = 64 << 10
-	maxAnswer = 1 << 20 // bytes
-	maxStderr = 512     // bytes kept to explain a trap
+	maxAnswer = 1 << 20 // the maximum size of a module's answer, in bytes
+	maxStderr = 512     // how many bytes of standard error are kept to explain a trap
 )
 
 type program struct {
 	cache    wazero.CompilationCache // nil if there is no cache
 	runtime  wazero.Runtime          // one for each module, because the memory limit belongs to the runtime
 	compiled wazero.CompiledModule
-	limit    int64 // bytes of memory
+	limit    int64 // the module's memory limit, in bytes
 
 	instance      api.Module // nil until it is started, and after it is discarded
 	alloc, handle api.Function
@@ -80,10 +80,10 @@ func (p *program) start(ctx context.Context) error {
 
 func (p *program) call(ctx context.Context, input []byte) ([]byte, error) {
 	output, err := p.exchange(ctx, input)
-	// Discard the instance after a trap, which leaves its memory in an unknown state. Memory never shrinks, so also
-	// discard one that has used a quarter of its headroom, before a later call runs out.
+	// Discard the instance after a trap, which leaves its memory in an unknown state. Memory never shrinks, so also discard one
+	// that has used a quarter of the memory that it may grow by, so that a later call does not run out.
 	if err != nil || p.instance.IsClosed() || int64(p.instance.Memory().Size())-p.startSize > (p.limit-p.startSize)/4 {
-		_ = p.instance.Close(ctx) // it has no files whose closing could fail
+		_ = p.instance.Close(ctx) // This cannot fail, because the instance has no open files.
 		p.instance, p.alloc, p.handle = nil, nil, nil
 	}
 	if err != nil {
@@ -122,7 +122,8 @@ func (p *program) explain(err error) error {
 	return fmt.Errorf("it trapped: %s", reason)
 }
 
-// close frees the compiled code and the instance. It does nothing on nil. Nothing can be done about a failure.
+// close frees the compiled code and the instance. It does nothing on a nil program, and
+// ignores errors because nothing could be done about them.
 func (p *program) close() {
 	if p == nil {
 		return

@@ -19,15 +19,16 @@ const (
 	niceness = 5
 	// cancelGrace lets a short call finish after it was cancelled, which is cheaper than starting a new worker.
 	cancelGrace = 100 * time.Millisecond
-	// A worker that gets no processor is killed after stallFactor times the deadline, plus stallMargin. With the
-	// default deadline and the largest payload, that is just below the minute in which the API must answer.
+	// A worker that is starved of CPU is killed after stallFactor times the deadline, plus stallMargin. With the default
+	// deadline and the largest payload, that is just below the minute in which the API must answer.
 	stallFactor = 7
 	stallMargin = 5 * time.Second
 )
 
 var errWorkerExited = errors.New("its process ended")
 
-// worker is used by one goroutine at a time. It has no goroutine of its own, so an idle one does not hold up virtual time.
+// worker is a child process that runs modules. It is used by one goroutine at a time. It has no
+// goroutine of its own, so an idle worker does not stop synctest's virtual clock.
 type worker struct {
 	cmd     *exec.Cmd
 	pipes   *pipes
@@ -116,7 +117,7 @@ type pipes struct {
 
 	deadline time.Duration
 	before   time.Duration // processor time when the request began
-	granted  time.Duration // waiting time so far; a pause of the daemon does not count
+	granted  time.Duration // how long the request has been allowed to wait so far, excluding pauses of the daemon
 }
 
 func (p *pipes) begin(deadline time.Duration) error {
@@ -131,7 +132,7 @@ func (p *pipes) grant(wait time.Duration) error {
 	return errors.Join(p.requests.SetWriteDeadline(until), p.replies.SetReadDeadline(until))
 }
 
-// extended reports whether err is a timeout after which the worker still has time.
+// extended reports whether err is only a wall-clock timeout and the worker still has CPU time left, so that the wait should continue.
 func (p *pipes) extended(err error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		return false
