@@ -20,7 +20,7 @@ func (s *standalone) versions() string {
 	return strings.Join(strings.Fields(strings.ReplaceAll(s.ok("list app -o name"), "release/app/", "")), " ")
 }
 
-// shown returns the error of release show for a version, on one line.
+// shown runs "release show" for a version, and returns its error on one line.
 func (s *standalone) shown(version string) string {
 	return strings.Join(strings.Fields(s.run("show app "+version).err), " ")
 }
@@ -30,7 +30,7 @@ func (s *standalone) awaitRemovals() {
 	s.eventually(func() bool { return len(s.column(`SELECT version FROM forge.removals WHERE open`)) == 0 })
 }
 
-// collect makes the kept blobs older than the grace period, collects garbage, and returns the contents that are left.
+// collect ages the release blobs past the grace period, runs garbage collection, and returns the contents of the remaining blobs.
 func (s *standalone) collect() (left []string) {
 	walk := func(visit func(path string) error) {
 		require.NoError(s.t, filepath.WalkDir(s.path("cas/kept"), func(path string, e fs.DirEntry, err error) error {

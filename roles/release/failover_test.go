@@ -1,4 +1,4 @@
-// The coordinator is killed, cut off or paused at each step of a publication, or loses the reply to a COMMIT.
+// This file tests a coordinator that is killed, partitioned or paused at each step of a publication, or that loses the reply to a COMMIT.
 
 package release_test
 
@@ -36,7 +36,7 @@ import (
 
 const role = fsm.ReleaseCoordinator
 
-// trap stops the first call that reaches a step. The call ignores its context, as a stopped process does.
+// trap blocks the first call that reaches a given step. The blocked call ignores its context, as it would in a paused process.
 type trap struct {
 	step    string
 	reached atomic.Bool
@@ -237,7 +237,7 @@ func (f *fleet) takeOver(fault, step string) {
 		f.Isolate(owner)
 	}
 	f.ActiveAbove(role, epoch, others...)
-	if fault == "cut off" { // The old coordinator continues while its successor works.
+	if fault == "cut off" { // The partitioned old coordinator keeps running while its successor works.
 		trap.resume <- nil
 	}
 	p = f.published(others[0], p)
@@ -261,7 +261,7 @@ func (f *fleet) takeOver(fault, step string) {
 	require.Equal(t, p.ID, pointer.Promotion)
 }
 
-// lossMark is the notice after which a connection loses the rest of the reply.
+// lossMark is the text of a PostgreSQL notice that makes a test connection drop the rest of the reply.
 const lossMark = "lose this reply"
 
 // lossy is a connection that breaks once the transaction that raised lossMark has committed.
@@ -272,7 +272,8 @@ func (c lossy) Read(p []byte) (int, error) {
 	if !bytes.Contains(p[:n], []byte(lossMark)) {
 		return n, err
 	}
-	for seen := slices.Clone(p[:n]); err == nil && !bytes.HasSuffix(seen, []byte("Z\x00\x00\x00\x05I")); seen = append(seen, p[:n]...) { // ReadyForQuery
+	// Read until PostgreSQL's ReadyForQuery message, which follows the commit.
+	for seen := slices.Clone(p[:n]); err == nil && !bytes.HasSuffix(seen, []byte("Z\x00\x00\x00\x05I")); seen = append(seen, p[:n]...) {
 		n, err = c.Conn.Read(p)
 	}
 	return 0, errors.Join(io.ErrUnexpectedEOF, c.Close())
@@ -280,7 +281,8 @@ func (c lossy) Read(p []byte) (int, error) {
 
 func TestLostCommitReply(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		for _, state := range []model.State{model.Promoting, model.Published} { // These are the commits of the claim and the decision.
+		// Lose the reply to the commit that claims the promotion, and to the one that records its result.
+		for _, state := range []model.State{model.Promoting, model.Published} {
 			_, epoch, others := f.settled()
 			_, err := f.sql.Exec(t.Context(), `
 				CREATE OR REPLACE FUNCTION public.lose() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE '`+lossMark+`'; RETURN NULL; END $$;
@@ -348,8 +350,8 @@ func TestPublisherTimeoutLeavesThePublicationUnknown(t *testing.T) {
 	})
 }
 
-// The successor fences the pointer even though it never publishes, so a predecessor that resumes cannot publish the
-// failed promotion.
+// The new coordinator writes its epoch into the channel's pointer even though it publishes nothing. An
+// old coordinator that resumes therefore cannot publish the failed promotion.
 func TestFailedPromotionIsNotPublishedLate(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, _, others := f.settled()
@@ -363,6 +365,6 @@ func TestFailedPromotionIsNotPublishedLate(t *testing.T) {
 		trap.resume <- nil
 		require.ErrorIs(t, <-trap.outcome, model.ErrPointerChanged)
 		f.Heal()
-		f.versions-- // it was not published
+		f.versions-- // This version was not published, so do not count it.
 	})
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// ModuleConfig holds the module's settings and the dependencies that its host does not provide.
+// ModuleConfig holds the module's settings and the dependencies that the daemon does not provide.
 type ModuleConfig struct {
 	Configured  []config.Publisher
 	Receivers   []config.Receiver                                                // the receivers of notifications
@@ -124,7 +124,7 @@ func (all Destinations) add(p config.Publisher, transport http.RoundTripper, war
 		all.Publishers[p.Name], err = S3(p.URL, keys, transport)
 	case config.WebhookPublisher:
 		all.Notifiers[p.Name], err = Webhook(p.URL, p.StatusURL, secret, transport)
-		if warning, _ := model.CheckWebhookSecret(secret); warning != "" { // Webhook has already reported any error.
+		if warning, _ := model.CheckWebhookSecret(secret); warning != "" { // Ignore the error, which the function Webhook has already reported.
 			warn("webhook " + p.Name + ": " + warning)
 		}
 	}

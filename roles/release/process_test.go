@@ -1,7 +1,7 @@
 //go:build e2e
 
-// This file tests with real processes a release from a run, and a coordinator that is stopped inside each request to a bucket. It
-// also has the benchmark.
+// This file uses real processes to test a release that is made from a run, and a coordinator that is
+// paused during each request to a bucket. It also has the benchmark of promotions.
 
 package release_test
 
@@ -66,7 +66,7 @@ func TestProcessesReleaseARunThroughPauses(t *testing.T) {
 
 	for i, step := range []struct {
 		method, suffix string
-		applied        bool // whether the request is applied before the coordinator is stopped
+		applied        bool // whether the bucket applies the request before the coordinator is paused
 		status         int  // the status of the bucket's response to the request
 	}{
 		{http.MethodPut, "/app", false, http.StatusPreconditionFailed},
@@ -148,7 +148,7 @@ func BenchmarkPromotion(b *testing.B) {
 		require.Equal(b, model.Published, p.State)
 	}
 	slices.Sort(took)
-	b.ReportMetric(0, "ns/op") // it includes creating the release
+	b.ReportMetric(0, "ns/op") // Suppress ns/op, which would include the time to create the release.
 	b.ReportMetric(took[len(took)/2].Seconds()*1000, "p50-ms")
 	b.ReportMetric(took[len(took)*99/100].Seconds()*1000, "p99-ms")
 }

@@ -129,7 +129,7 @@ func TestConcurrentRequests(t *testing.T) {
 	}
 }
 
-// failPointer answers writes of a bucket's pointers with a status.
+// failPointer makes the fake bucket answer every write of a channel pointer with the given HTTP status.
 func (s *standalone) failPointer(status int, code string) {
 	s.s3.Intercept(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
 		if r.Method != http.MethodPut || !strings.HasSuffix(r.URL.Path, ".json") {

@@ -131,7 +131,7 @@ func runCLI(ctx context.Context, endpoints, line string) outcome {
 	return outcome{code, out.String(), errs.String()}
 }
 
-// run runs "forgeyard release" with the words of a line.
+// run runs "forgeyard release" with the arguments in the given line.
 func (s *standalone) run(line string) outcome {
 	return runCLI(s.t.Context(), s.endpoint, "release --timeout 1m "+line)
 }

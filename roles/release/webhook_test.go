@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// notification waits until the only publication of a promotion is as wanted.
+// notification waits until a promotion's only publication satisfies the given condition.
 func (s *standalone) notification(p model.Promotion, wanted func(model.Publication) bool) (x model.Publication) {
 	s.t.Helper()
 	s.eventually(func() bool {

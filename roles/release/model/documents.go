@@ -44,8 +44,8 @@ type Release struct {
 	CreatedBy string    `json:"created_by"`
 	CreatedAt time.Time `json:"created_at"`
 	Channels  []string  `json:"channels"`         // the channels whose current release this is
-	Commit    *Commit   `json:"commit,omitempty"` // set for a shipped release
-	Image     *Image    `json:"image,omitempty"`  // set for a shipped release; left out in lists
+	Commit    *Commit   `json:"commit,omitempty"` // set for a release that "forgeyard ship" created
+	Image     *Image    `json:"image,omitempty"`  // set for a release that "forgeyard ship" created; left out in lists
 
 	Promotions []Promotion       `json:"promotions,omitempty"` // the latest promotion to each channel; left out in lists
 	Outcomes   []service.Outcome `json:"outcomes,omitempty"`   // the outcome in each environment of the project; left out in lists
@@ -66,7 +66,7 @@ type Channel struct {
 	Publishers []string `json:"publishers"`
 	Approvals  int      `json:"approvals"`
 	Global     bool     `json:"global"`
-	After      string   `json:"after,omitempty"`     // the gate: the environment that a version must pass first
+	After      string   `json:"after,omitempty"`     // the gate: the environment in which a version must first be live and healthy
 	Version    string   `json:"version,omitempty"`   // the current release
 	Seq        int64    `json:"seq"`                 // number of published promotions
 	InFlight   string   `json:"in_flight,omitempty"` // id of the promotion that has not finished
@@ -141,8 +141,8 @@ type Delivery string
 
 // The guarantees.
 const (
-	ByPointer   Delivery = "pointer"       // the files are stored, and then a fenced pointer is moved
-	Inspected   Delivery = "inspected"     // a webhook whose receiver is asked before a retry
+	ByPointer   Delivery = "pointer"       // the files are stored, and then the channel's pointer is updated by compare-and-swap
+	Inspected   Delivery = "inspected"     // a webhook whose receiver is asked whether it has the message before each retry
 	AtLeastOnce Delivery = "at-least-once" // a webhook that may arrive twice
 )
 
@@ -194,7 +194,7 @@ type Selection struct {
 
 // DeleteRequest is the body of POST /v1/releases/{project}/{version}/delete.
 type DeleteRequest struct {
-	GiveUpRollback bool `json:"give_up_rollback,omitempty"` // delete it although a rollback would return to it
+	GiveUpRollback bool `json:"give_up_rollback,omitempty"` // delete the release even if a rollback would return to it
 }
 
 // PruneRequest is the body of POST /v1/releases/prune. It needs Keep or OlderThan; a release must match all given
@@ -236,7 +236,7 @@ type PromoteRequest struct {
 	Version string `json:"version"`
 	// Expect is the version that the channel must have now; "" means that it must have none.
 	Expect *string `json:"expect,omitempty"`
-	// Overwrite is the id of a promotion that a pointer names and the database does not. That pointer may be replaced.
+	// Overwrite permits replacing a publisher's pointer that names a promotion which the database does not know. It is that promotion's id.
 	Overwrite string `json:"overwrite,omitempty"`
 }
 

@@ -14,11 +14,11 @@ import (
 // Limits of a release.
 const (
 	MaxFiles    = 1000
-	MaxFileSize = 2 << 30 // bytes
-	MaxFileName = 512     // bytes
+	MaxFileSize = 2 << 30 // the maximum size of a file, in bytes
+	MaxFileName = 512     // the maximum length of a file's name, in bytes
 )
 
-// Checksums is the file that publishers add to a release which has none of that name.
+// Checksums is the name of the checksum file that is published with a release, unless the release has its own file of that name.
 const Checksums = "SHA256SUMS"
 
 var (
@@ -35,7 +35,8 @@ func CheckName(what, name string) error {
 	return nil
 }
 
-// CheckVersion checks a version. It becomes a folder beside the project's pointers.
+// CheckVersion validates a version. The version must be safe as a folder name, because
+// publishers create that folder beside the project's channel pointers.
 func CheckVersion(version string) error {
 	switch lower := strings.ToLower(version); {
 	case !versionPattern.MatchString(version):

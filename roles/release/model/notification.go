@@ -14,28 +14,30 @@ const (
 	RolloutReverted     News = "rollout.reverted"
 	RolloutRolledBack   News = "rollout.rolled_back"
 	EnvironmentMended   News = "environment.mended"
-	EnvironmentRestored News = "environment.restored" // its volumes were replaced by a backup
+	EnvironmentRestored News = "environment.restored" // the environment's volumes were restored from a backup
 	MaintenanceBegan    News = "maintenance.began"    // the subject is the environment
 	MaintenanceEnded    News = "maintenance.ended"
 	ApprovalWanted      News = "approval.wanted"
-	GateHeld            News = "gate.held"   // a gate waits for an absent host to report the end of its watch
+	// A promotion waits at its gate for a disconnected host to report that the post-deployment watch period has ended.
+	GateHeld            News = "gate.held"
 	TaskFailed          News = "task.failed" // includes lost and missed tasks
 	TaskMended          News = "task.mended"
 	CertificateFailed   News = "certificate.failed"
 	CertificateMended   News = "certificate.mended"
 	CertificateExpiring News = "certificate.expiring" // applies to certificates supplied with tls: own
 	CertificateReplaced News = "certificate.replaced"
-	ServiceFailing      News = "service.failing" // after its watch it keeps crashing, is unhealthy, serves another version, or fails most requests
-	ServiceMended       News = "service.mended"
-	HostLost            News = "host.lost" // the subject is the environment
-	HostMended          News = "host.mended"
-	DiskLow             News = "disk.low" // the subject is one of the environments on the disk, or else the host
-	DiskMended          News = "disk.mended"
-	FleetFailing        News = "fleet.failing" // doctor has found a failure of the fleet itself
-	FleetWarning        News = "fleet.warning" // doctor warns of a coming failure
-	FleetMended         News = "fleet.mended"
-	FleetRestored       News = "fleet.restored" // the fleet was restored from a backup, or its database or quorum was recovered
-	TestNews            News = "test"
+	// After the post-deployment watch period, the service keeps crashing, is unhealthy, serves another version, or fails most requests.
+	ServiceFailing News = "service.failing"
+	ServiceMended  News = "service.mended"
+	HostLost       News = "host.lost" // the subject is the environment
+	HostMended     News = "host.mended"
+	DiskLow        News = "disk.low" // the subject is one of the environments on the disk, or else the host
+	DiskMended     News = "disk.mended"
+	FleetFailing   News = "fleet.failing" // the health checks have found a failure of the fleet itself
+	FleetWarning   News = "fleet.warning" // the health checks warn of a coming failure
+	FleetMended    News = "fleet.mended"
+	FleetRestored  News = "fleet.restored" // the fleet was restored from a backup, or its database or quorum was recovered
+	TestNews       News = "test"
 )
 
 // Notification is a change that is reported to users. Its text fields are untrusted.
@@ -49,9 +51,9 @@ type Notification struct {
 	Cause   string    `json:"cause,omitempty"`
 	Link    string    `json:"link,omitempty"` // a link to the console
 
-	// These are present if the notification is about a finding of doctor. Only a notification about the fleet itself
-	// has a summary.
-	Code    string `json:"code,omitempty"` // the code of doctor's finding
+	// These are present if the notification is about a problem that the health checks (forgeyard doctor)
+	// have found. Only a notification about the fleet itself has a summary.
+	Code    string `json:"code,omitempty"` // the problem's error code
 	Summary string `json:"summary,omitempty"`
 	Fix     string `json:"fix,omitempty"`
 	Down    bool   `json:"down,omitempty"` // no host is known to serve the environment

@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Publisher is a place that serves release files and one pointer for each channel. It needs only an atomic
-// compare-and-swap of the pointer: the coordinator does the fencing with it.
+// Publisher is a destination that serves release files, and for each channel a pointer to its current release. It only has to
+// provide an atomic compare-and-swap of the pointer, which the coordinator uses to shut out its predecessors.
 //
 // Calls may be concurrent and may be repeated. An error that wraps ErrRefused fails the promotion. Every other
 // error means that the outcome is unknown; the coordinator reads the pointer and tries again.
@@ -28,7 +28,8 @@ type Publisher interface {
 
 // Remover is a Publisher that can remove the files of a deleted release. Any other publisher keeps them.
 type Remover interface {
-	// RemoveFile removes what PutFile stored. A missing file is a success, and so is one with other content, which stays.
+	// RemoveFile removes a file that PutFile stored. It succeeds if the file is missing. It also
+	// succeeds if the file has different content, and then leaves it in place.
 	RemoveFile(ctx context.Context, project, version string, f File) error
 }
 
@@ -41,7 +42,7 @@ type Revision string
 // Notifier receives each published promotion, in the order of the channel's history. Its errors have the same meaning
 // as those of a Publisher.
 type Notifier interface {
-	// Notify delivers the channel's new pointer. key is the same for every repetition.
+	// Notify delivers the channel's new pointer. The idempotency key is the same for every retry.
 	Notify(ctx context.Context, key string, p Pointer) error
 }
 
@@ -56,7 +57,7 @@ type Inspector interface {
 type Pointer struct {
 	Project string `json:"project"`
 	Channel string `json:"channel"`
-	// Version and Promotion are empty in a pointer that only holds a fence: the channel has no release yet.
+	// Version and Promotion are empty if the channel has no release yet. Such a pointer only records the coordinator's epoch.
 	Version   string `json:"version,omitempty"`
 	Promotion string `json:"promotion,omitempty"`
 	Seq       int64  `json:"seq"`

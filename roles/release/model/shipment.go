@@ -57,9 +57,10 @@ type Layer struct {
 // ShipmentPlan is what a client needs to know before it ships a release to an environment.
 type ShipmentPlan struct {
 	Meta
-	Permissions []string `json:"permissions"`           // those of release.create, env.deploy and release.promote that the caller has for this shipment
-	Maintenance string   `json:"maintenance,omitempty"` // the state of maintenance, if it forbids the shipment
-	Detailed    bool     `json:"detailed"`              // whether every daemon accepts a new release's commit and image
+	// Which of release.create, env.deploy and release.promote the caller has for this project and environment.
+	Permissions []string `json:"permissions"`
+	Maintenance string   `json:"maintenance,omitempty"` // the cluster's maintenance state, if it forbids shipping the release
+	Detailed    bool     `json:"detailed"`              // whether every daemon is new enough to accept a release's commit and image details
 
 	Files  []artifact.Digest `json:"files,omitempty"`  // the files of the project's 20 newest releases, which need no upload
 	Layers []Layer           `json:"layers,omitempty"` // the layers of the same releases, newest first
@@ -71,13 +72,13 @@ type ShipmentPlan struct {
 	// first.
 	Images []DeployedImage `json:"images,omitempty"`
 
-	// ImageHealth says that every daemon accepts health.command and health.front_page.
+	// ImageHealth reports whether every daemon is new enough to accept the settings health.command and health.front_page.
 	ImageHealth bool `json:"image_health,omitempty"`
 	// Live is nil if the environment has never served, or if the caller lacks env.read.
 	Live *LiveService `json:"live,omitempty"`
 }
 
-// LiveService describes the service that is live in an environment, or was until a stop.
+// LiveService describes the service that is live in an environment, or that was live until the environment was stopped.
 type LiveService struct {
 	Rollout string         `json:"rollout"`
 	Version string         `json:"version"`
@@ -93,10 +94,10 @@ type DeployedImage struct {
 	ID      string    `json:"id"`             // the ID of an uploaded image, or the name of one in a registry
 	Version string    `json:"version"`        // the last version that had it
 	Since   time.Time `json:"since"`          // when its first release was created
-	Live    bool      `json:"live,omitempty"` // whether it is live, or was until a stop
+	Live    bool      `json:"live,omitempty"` // whether it is live, or was until the environment was stopped
 }
 
-// RolledBackVersion is the last version of a commit that was live.
+// RolledBackVersion is the last version of a commit that was live in an environment before it was rolled back.
 type RolledBackVersion struct {
 	Version string `json:"version"`
 	Reason  string `json:"reason"`

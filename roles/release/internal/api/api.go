@@ -25,7 +25,7 @@ const (
 	maxLimit     = 500
 )
 
-// Database is the unfenced part of roles/store.
+// Database is the part of roles/store that needs no role guard.
 type Database interface {
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 	Confirmation() func(context.Context) error
@@ -82,7 +82,7 @@ func Routes(cfg Config) []access.Route {
 	create := post("/v1/releases", access.ReleaseCreate, access.Write, "release.create", a.withRole(a.create), &access.Doc{
 		Summary: "Create a release", Request: access.JSONOf[model.CreateRequest](), Response: access.JSONOf[model.Release](),
 	})
-	create.Stream = true // copying a run's artifacts may outlast the deadline of an ordinary request
+	create.Stream = true // Turn off the request deadline, because copying a run's artifacts may take longer.
 	const channel, promotion = "/v1/channels/{project}/{channel}", "/v1/promotions/{id}"
 	routes := []access.Route{
 		upload, create,
@@ -153,7 +153,7 @@ func (a api) serve(h handler) http.Handler {
 	})
 }
 
-// withRole refuses a request when neither this daemon nor another one runs the coordinator.
+// withRole wraps a handler so that it refuses a request if no daemon runs the release coordinator role.
 func (a api) withRole(h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) (int, any, error) {
 		if !a.Runnable && !a.coordinated() {
@@ -208,7 +208,7 @@ type numbered[T any] struct {
 	item    T
 }
 
-// cut returns the page of rows that were read with limit+1, and the cursor of the next page.
+// cut trims rows, which were read with limit+1, to one page. It also returns the cursor of the next page.
 func cut[T any](rows []numbered[T], limit int) (items []T, next string) {
 	if len(rows) > limit {
 		rows, next = rows[:limit], strconv.FormatInt(rows[limit-1].ordinal, 10)

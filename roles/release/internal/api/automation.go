@@ -36,9 +36,10 @@ func (x Automation) Create(ctx context.Context, project, version, run string, ou
 	return err
 }
 
-// Prepare admits a promotion and returns its id, and the statements that store it, for the caller's own transaction.
-// They store nothing if the channel has advanced meanwhile. They first cancel the channel's promotion if it is listed
-// in replaces and is Pending, or waits at a gate. queue is nil while any other promotion is in flight.
+// Prepare runs the admission check on a promotion. It returns the promotion's id, and the function queue, which adds the
+// statements that store it to the caller's transaction. Those statements store nothing if the channel has advanced meanwhile.
+// They first cancel the channel's current promotion if it waits at a gate, or if it is Pending and listed in the argument
+// replaces. The result queue is nil while any other promotion is in flight.
 func (x Automation) Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error) {
 	c, err := x.api.channel(ctx, channelName{project, channel})
 	if err != nil {

@@ -27,7 +27,8 @@ const channelSQL = `
 SELECT c.project, c.name, c.publishers, c.approvals, c.global, coalesce(c.after, ''), coalesce(c.version, ''), c.seq, coalesce((` +
 	inFlightSQL + `), '') FROM forge.channels c `
 
-// lockChannelSQL orders a request after every other change of the channel. The statements after it see those changes.
+// lockChannelSQL locks the channel's row, so that a request waits for every other change
+// of the channel. The statements after it see those changes.
 const lockChannelSQL = `SELECT FROM forge.channels WHERE project = $1 AND name = $2 FOR NO KEY UPDATE`
 
 func scanChannel(row pgx.CollectableRow) (c model.Channel, err error) {
@@ -134,7 +135,7 @@ func (a api) checkSettings(in model.ChannelRequest) error {
 	return nil
 }
 
-// publisherCheckTimeout lets a channel be set while one of its publishers is down.
+// publisherCheckTimeout limits the check of a channel's publishers, so that the channel can be configured while one of them is down.
 const publisherCheckTimeout = 6 * time.Second
 
 func (a api) checkPublishers(ctx context.Context, names []string) error {

@@ -1,4 +1,4 @@
-// This file deletes releases, one or many. forge.delete_release decides what a channel needs.
+// This file deletes releases, one or many. The SQL function forge.delete_release decides which releases a channel still needs.
 
 package api
 
@@ -89,7 +89,8 @@ func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	}
 	var found []model.Need
 	var next string
-	limit := min(pruneBatch, cmp.Or(len(in.Versions), pruneBatch)) // the search ends as soon as it has all named versions
+	// If versions are named, read no more rows than there are names, so that the search ends once it has them all.
+	limit := min(pruneBatch, cmp.Or(len(in.Versions), pruneBatch))
 	for {
 		var batch []row
 		err = a.write(r.Context(), func(b *pgx.Batch) {

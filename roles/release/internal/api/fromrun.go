@@ -1,4 +1,5 @@
-// This file copies the artifacts of a run into the kept area, file by file, so that the release outlives the run.
+// This file copies the artifacts of a run into the permanent part of the artifact store (the
+// kept area), file by file, so that the release outlives the run.
 
 package api
 
@@ -131,7 +132,7 @@ func (a api) copyOutput(ctx context.Context, o output, files []model.File, put p
 		h, err := archive.Next()
 		switch {
 		case errors.Is(err, io.EOF):
-			_, err = io.Copy(io.Discard, body) // the store verifies the blob at its end
+			_, err = io.Copy(io.Discard, body) // Read to the end, because only then does the store verify the blob's digest.
 			return files, err
 		case err != nil:
 			return nil, err

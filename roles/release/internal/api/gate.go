@@ -1,4 +1,5 @@
-// This file contains the gate of a channel: checking it, and replacing the promotion that waits at it.
+// This file checks a channel's gate, the rule that a version must first be live and healthy in
+// another environment. It also replaces a promotion that is waiting at the gate.
 
 package api
 
@@ -16,7 +17,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// checkGate refuses a gate that could never open. It returns the environment's full name.
+// checkGate refuses a gate that no version could ever pass. It returns the full name of the environment in which versions must prove healthy.
 func (a api) checkGate(ctx context.Context, n channelName, after string) (string, error) {
 	if after == "" {
 		return "", nil
@@ -50,9 +51,9 @@ func (a api) checkGate(ctx context.Context, n channelName, after string) (string
 	return after, nil
 }
 
-// yields reports whether the channel's promotion in flight may be replaced by a request for a version. That is true of
-// a Pending promotion if replaceable is set, or if it is subject to a gate and is neither a rollback nor of the same
-// version.
+// yields reports whether a request for a version may replace the channel's unfinished promotion. Only a Pending
+// promotion can be replaced. In addition, either the argument replaceable must be true, or the promotion must be
+// subject to a gate and be neither a rollback nor for the same version.
 func (a api) yields(ctx context.Context, c model.Channel, version string, replaceable bool) (bool, error) {
 	if c.After == "" && !replaceable {
 		return false, nil
@@ -77,7 +78,8 @@ func (a api) outcomes(ctx context.Context, project, version string) (all []servi
 	return all, err
 }
 
-// gateIsOpen reports whether a promotion may be stored as approved. If its gate opens later, the coordinator approves it.
+// gateIsOpen reports whether a version has already passed the channel's gate, so that its promotion may be
+// stored as approved. If it passes later, the coordinator approves the promotion.
 func (a api) gateIsOpen(ctx context.Context, project, channel string, action model.Action, version string) (bool, error) {
 	var gate *outcome.Gate
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {

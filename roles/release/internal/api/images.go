@@ -28,8 +28,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
-// pushedLayout returns the files of an output that is an image, in a folder of its name. Its blobs are in the kept area
-// already, where the run keeps them until the release does.
+// pushedLayout returns the files of an image that a job has pushed, in a folder with the output's name. The blobs are already in the
+// store's permanent area. The run protects them from garbage collection until the release refers to them.
 func (a api) pushedLayout(ctx context.Context, o output, index io.Reader, put putFile) (files []model.File, err error) {
 	add := func(name string, d artifact.Digest, size int64) {
 		files = append(files, model.File{Name: path.Join(o.dir, o.Name, name), Digest: d, Size: size, Mode: model.Regular})
@@ -63,7 +63,7 @@ func (a api) pushedLayout(ctx context.Context, o output, index io.Reader, put pu
 	}
 	for _, d := range parsed {
 		blob, found := stored[d]
-		if !found { // A store that was restored from an older copy may lack it.
+		if !found { // The blob may be missing if the artifact store was restored from an older copy.
 			return nil, artifact.ErrMissing.Because("the artifact store has no intact blob %s", d).Hinted("build the image again")
 		}
 		add(container.BlobPath(d.String()), d, blob.Size)
@@ -73,7 +73,8 @@ func (a api) pushedLayout(ctx context.Context, o output, index io.Reader, put pu
 
 var errRunDeleted = access.ErrNoRun.Because("the run was deleted while its release was being made")
 
-// mayDescribeService limits the files that are read to YAML and JSON documents of a size that a service's file can have.
+// mayDescribeService reports whether a file could be a service's description: a YAML or
+// JSON document that is small enough. Only such files are read.
 func mayDescribeService(f model.File) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(f.Name)) && f.Size <= ron.MaxSize
 }
@@ -102,7 +103,8 @@ func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File
 			files = slices.Replace(files, i, i+1, layout...)
 		case !errors.Is(err, imagefile.ErrNoImage):
 			return nil, err
-		case f.Name == service.DefaultServiceFile: // In other files, "image" may mean a picture or a disk image.
+		// Only the default service file must name a container image. In other files, "image" may mean a picture or a disk image.
+		case f.Name == service.DefaultServiceFile:
 			return nil, model.ErrFiles.Because("%s names %s as its image, but %v", f.Name, name, err).Hinted("make it with: podman save -o %s IMAGE", name)
 		}
 	}
@@ -119,14 +121,15 @@ func (a api) imageOf(ctx context.Context, f model.File) (string, error) {
 		return "", nil
 	}
 	var fields struct{ Image string }
-	_ = yaml.Unmarshal(userinput.Text(text), &fields) // a file that cannot be parsed is refused when it is deployed
+	_ = yaml.Unmarshal(userinput.Text(text), &fields) // Ignore a parse error here, because such a file is refused when it is deployed.
 	return path.Clean(fields.Image), nil
 }
 
 // describesService distinguishes the file of a service with an image from other programs' documents, which may have a
 // field image too.
 func describesService(text []byte) bool {
-	if !bytes.Contains(text, []byte("image")) { // a site may have many large documents, which are not worth parsing
+	// Skip documents that do not mention an image. A site may have many large ones, which are not worth parsing.
+	if !bytes.Contains(text, []byte("image")) {
 		return false
 	}
 	_, err := servicefile.ReadService("", bytes.NewReader(text), func(service.Service) error { return nil })

@@ -1,4 +1,4 @@
-// This file handles requests to promote, retry and roll back, each of which stores one intent.
+// This file handles requests to promote, retry and roll back, each of which stores one promotion for the coordinator to carry out.
 
 package api
 
@@ -66,7 +66,7 @@ func (a api) retry(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 		expected := p.Previous
 		switch {
 		case p.State == model.Published && slices.ContainsFunc(p.Publications, func(x model.Publication) bool { return !x.Open && x.State != model.Published }):
-			expected = p.Version // a webhook was refused or given up
+			expected = p.Version // The promotion was published, but a webhook refused it or its delivery was given up.
 		case p.State != model.Failed:
 			return "", model.ErrState.Because("promotion %s is %s; only a failed one can be retried", p.ID, p.State).
 				Hinted("see: forgeyard release show %s", p.ID)
@@ -78,8 +78,9 @@ func (a api) retry(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	}})
 }
 
-// rollbackSQL chooses the current release if a failed promotion has moved a pointer away from it, or may have.
-// Otherwise it chooses the latest release of the channel's history that is neither the current one nor deleted.
+// rollbackSQL selects the release to roll back to. If a failed promotion has moved a publisher's pointer
+// away from the current release, or may have, that is the current release. Otherwise it is the latest
+// release in the channel's history that is neither current nor deleted.
 const rollbackSQL = `
 SELECT coalesce(CASE WHEN EXISTS (
          SELECT FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id
@@ -108,13 +109,13 @@ func moved(c model.Channel, expected string) error {
 		Hinted("see: forgeyard release history %s/%s", c.Project, c.Name)
 }
 
-// origin identifies a request for idempotency.
+// origin identifies a request, so that a retry with the same idempotency key is recognised.
 type origin struct {
 	caller, key string
 	digest      [sha256.Size]byte
 }
 
-// request stores an intent, or returns the promotion that an earlier request with the same idempotency key made.
+// request stores a new promotion, or returns the one that an earlier request with the same idempotency key created.
 func (a api) request(r *http.Request, in intent) (int, any, error) {
 	ctx := r.Context()
 	key, err := access.IdempotencyKey(r)

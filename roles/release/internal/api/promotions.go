@@ -48,7 +48,7 @@ func (a api) waiting(p model.Promotion, global bool) string {
 		return ""
 	case p.Gate != "":
 		return p.Gate
-	case p.State == model.Pending && len(p.ApprovedBy) >= p.ApprovalsNeeded: // its gate has just opened or shut
+	case p.State == model.Pending && len(p.ApprovedBy) >= p.ApprovalsNeeded: // It has enough approvals, so the state of its gate must have just changed.
 		return "the ReleaseCoordinator"
 	case p.State == model.Pending:
 		return fmt.Sprintf("approval (%d of %d)", len(p.ApprovedBy), p.ApprovalsNeeded)
@@ -69,7 +69,7 @@ func (a api) waiting(p model.Promotion, global bool) string {
 
 var idPrefix = regexp.MustCompile(`^[0-9A-Z]{1,26}$`)
 
-// promotion reads the promotion whose id starts with given.
+// promotion reads the promotion whose id starts with the given prefix.
 func (a api) promotion(ctx context.Context, given string) (model.Promotion, error) {
 	var found []numbered[model.Promotion]
 	if prefix := strings.ToUpper(given); idPrefix.MatchString(prefix) {
@@ -129,7 +129,7 @@ func wrongState(p model.Promotion, verb string) *access.Fault {
 // case of their name.
 func personSQL(caller string) string { return "lower(forge.principal(" + caller + "))" }
 
-// approve is idempotent for one approver.
+// approve records the caller's approval of a promotion. A repeated approval by the same person changes nothing.
 func (a api) approve(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	var own, counted []bool
 	me := personSQL("$2")

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// recentFiles is the content of a project's 20 newest releases. The zero value has nothing.
+// recentFiles indexes the files of a project's 20 newest releases. The zero value is empty.
 type recentFiles struct {
 	holders map[artifact.Digest]int64 // the ordinal of the newest release that has each file
 	layers  []model.Layer             // newest first
@@ -51,7 +51,7 @@ func (a api) recentFiles(ctx context.Context, project string) (recentFiles, erro
 	return recent, err
 }
 
-// holdersOf returns the releases that keep any of these files from garbage collection.
+// holdersOf returns the releases that contain any of these files, and so protect them from garbage collection.
 func (r recentFiles) holdersOf(files []model.File) (ordinals []int64) {
 	for _, f := range files {
 		if ordinal, held := r.holders[f.Digest]; held && !slices.Contains(ordinals, ordinal) {
@@ -64,9 +64,9 @@ func (r recentFiles) holdersOf(files []model.File) (ordinals []int64) {
 // layersAtOnce limits the layers that are verified at the same time, because each needs a decompressor.
 const layersAtOnce = 8
 
-// protect returns the blob of each file. It keeps an old upload from being collected before a release names it, by
-// writing the file again, unless a recent release has it. The caller must then lock that release while it inserts the
-// new one.
+// protect returns the blob of each file, and makes sure that garbage collection does not delete it before the new
+// release refers to it. It writes an old upload again to renew it, unless a recent release contains the file. In
+// that case the caller must lock that release while it inserts the new one.
 func (a api) protect(ctx context.Context, files []model.File, recent recentFiles) (map[artifact.Digest]artifact.Blob, error) {
 	if len(files) == 0 {
 		return nil, nil
@@ -115,8 +115,8 @@ func refuseFile(f model.File, err error) error {
 	return err
 }
 
-// describeImage verifies the layout in a folder of a new release. Later releases use its layers in place of their own,
-// so the client's description cannot be trusted.
+// describeImage verifies the OCI layout in a folder of a new release. It does not trust the client's
+// description, because later releases reuse these layers instead of uploading their own.
 func (a api) describeImage(ctx context.Context, files []model.File, folder string, recent recentFiles) (*model.Image, error) {
 	var layout []model.File
 	for _, f := range files {

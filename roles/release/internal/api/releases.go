@@ -91,7 +91,7 @@ func (a api) insertRelease(ctx context.Context, in model.CreateRequest, recent r
 	var runs []string
 	var held bool
 	err = a.write(ctx, func(b *pgx.Batch) {
-		// The run keeps the layers of its images from garbage collection, so it must last until the release names them.
+		// Lock the run. It protects its images' layers from garbage collection, so it must not be deleted before the release refers to them.
 		query.Rows(b, &runs, pgx.RowTo[string], `SELECT id FROM forge.runs WHERE id = $1 FOR KEY SHARE`, in.Run)
 		b.Queue(insertReleaseSQL, in.Project, in.Version, files, in.Run, access.CallerOf(ctx).String(), in.Commit, image, recent.holdersOf(in.Files)).
 			QueryRow(func(row pgx.Row) error { return row.Scan(&held, &created) })
@@ -150,7 +150,7 @@ func (a api) filesOf(ctx context.Context, in model.CreateRequest, recent recentF
 	return files, err
 }
 
-// renewable combines the kept area with the clock of its store.
+// renewable combines the store's permanent area for release files with that store's clock.
 type renewable struct {
 	artifact.Kept
 	store artifact.Store

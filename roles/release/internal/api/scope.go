@@ -16,7 +16,9 @@ func (a api) scopeOf(method, pattern string) *access.Scope {
 	case strings.HasPrefix(pattern, "/v1/promotions/{id}"):
 		return &access.Scope{Of: "channel", Name: func(_ http.ResponseWriter, r *http.Request) (string, error) {
 			p, err := a.promotion(r.Context(), r.PathValue("id"))
-			r.SetPathValue("id", p.ID) // Pin the full id, because its prefix might match another promotion a moment later.
+			// Replace the prefix with the full id, so that the handler acts on the promotion that was
+			// authorised. A moment later the prefix might match another one.
+			r.SetPathValue("id", p.ID)
 			return channelName{p.Project, p.Channel}.String(), err
 		}}
 	case strings.HasPrefix(pattern, "/v1/channels/{project}/{channel}"):

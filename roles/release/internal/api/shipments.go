@@ -51,7 +51,7 @@ func sendProgram(w http.ResponseWriter, r *http.Request) error {
 		return access.ErrNotFound.Because("this daemon has its program only for %s, and not for %.40q", runtime.GOARCH, asked).
 			Hinted("use a runner of that architecture, or install the program on the runner")
 	}
-	program, err := os.Open("/proc/self/exe") // the running build, even after an upgrade has replaced its file
+	program, err := os.Open("/proc/self/exe") // Open the running binary itself, which works even after an upgrade has replaced its file.
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,8 @@ SELECT r.version, forge.version_facts(e.name, r.version),
           WHERE environment = e.name AND commit = $2 AND state = 'live' AND ordinal > e.since ORDER BY number DESC LIMIT 1) r
  WHERE e.name = $1 AND NOT e.deleted`
 
-// currentSQL selects what environment $1 has served last, and what is on its way there, directly or through channel $3 of project $2.
+// currentSQL selects the release that environment $1 has served last, and any release that is
+// about to be deployed to it, directly or through channel $3 of project $2.
 const currentSQL = `
 SELECT version, commit FROM forge.releases WHERE project = $2 AND commit IS NOT NULL AND version IN (
   SELECT version FROM forge.rollouts WHERE id = forge.last_served($1)
@@ -97,8 +98,8 @@ SELECT image, (array_agg(version ORDER BY number DESC))[1], min(since), bool_or(
    ORDER BY r.number DESC LIMIT 1000) live
  WHERE image IS NOT NULL GROUP BY image ORDER BY min(number) DESC`
 
-// planShipment answers only once PostgreSQL's synchronous standby has everything that is visible. A repeated job finds its
-// release by reading, and would otherwise report a release that a failover loses.
+// planShipment tells "forgeyard ship" what it must upload. It answers only once PostgreSQL's synchronous standby has everything that was read. A
+// repeated CI job finds its release by reading alone, and could otherwise report a release that a failover then loses.
 func (a api) planShipment(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	confirm := a.DB.Confirmation()
 	status, plan, err := a.readShipmentPlan(r)

@@ -27,7 +27,7 @@ const (
 // uploaded is what the daemon knows of a file's content.
 type uploaded struct {
 	content []byte          // content is nil for a file above maxDocument.
-	diffID  artifact.Digest // diffID is set for a layer that is compressed with gzip.
+	diffID  artifact.Digest // diffID is the digest of the uncompressed content. It is set only for a gzip-compressed layer.
 }
 
 // recentUploads caches uploads by digest, so its entries never become stale. An entry does not prove that the store
@@ -87,7 +87,7 @@ func (a api) upload(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	return http.StatusCreated, model.Upload{Meta: meta("ReleaseFile"), Digest: blob.Digest, Size: blob.Size}, err
 }
 
-// putLayer stores a layer, and decompresses it meanwhile. diffID is zero if that has failed.
+// putLayer stores an image layer, and decompresses it at the same time to compute its diffID. The diffID is zero if decompression fails.
 func (a api) putLayer(ctx context.Context, layer io.Reader, want artifact.Want) (blob artifact.Blob, diffID artifact.Digest, err error) {
 	copied, copying := io.Pipe()
 	hashing := tasks.Children{Abort: func(err error) { copied.CloseWithError(err) }}
@@ -95,7 +95,7 @@ func (a api) putLayer(ctx context.Context, layer io.Reader, want artifact.Want) 
 	defer copying.Close()
 	hashing.Go(func() {
 		diffID = imagefile.GzipDiffID(copied)
-		_, _ = io.Copy(io.Discard, copied) // The upload continues in any case.
+		_, _ = io.Copy(io.Discard, copied) // Keep reading even if decompression has failed, so that the upload continues.
 	})
 	blob, err = a.Files.Put(ctx, io.TeeReader(layer, copying), want)
 	_ = copying.Close() // It never fails.

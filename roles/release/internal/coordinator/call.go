@@ -13,9 +13,9 @@ import (
 // firstBackoff is the pause after the first failed attempt.
 const firstBackoff = 250 * time.Millisecond
 
-// call runs a publisher's method, and returns when the timeout expires or ctx is cancelled, even if the method does
-// not. A system call on a dead file server cannot be interrupted, and must not keep the role from stopping. What such a
-// call does later is harmless: files are never replaced and the pointer is compared before it is swapped.
+// call runs a publisher's method, and returns when the timeout expires or ctx is cancelled, even if the method does not. A system
+// call on a dead file server cannot be interrupted, and must not keep the role from stopping. If such a call completes later, it does
+// no harm: files are never replaced, and the channel's pointer is updated by compare-and-swap.
 func call[T any](ctx context.Context, timeout time.Duration, method func(context.Context) (T, error)) (T, error) {
 	var zero, value T
 	if err := ctx.Err(); err != nil {
@@ -38,7 +38,7 @@ func call[T any](ctx context.Context, timeout time.Duration, method func(context
 	}
 }
 
-// do is call for a method without a result.
+// do is like call, for a method that returns only an error.
 func do(ctx context.Context, timeout time.Duration, method func(context.Context) error) error {
 	_, err := call(ctx, timeout, func(ctx context.Context) (struct{}, error) { return struct{}{}, method(ctx) })
 	return err

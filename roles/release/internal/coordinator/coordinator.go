@@ -24,10 +24,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// poll is how often the coordinator looks for work without a wake-up. The scan also asserts the fence.
+// poll is how often the coordinator looks for work without a wake-up. Each scan also checks that this coordinator's epoch is still current.
 const poll = time.Second
 
-// Store is the fenced part of roles/store.
+// Store is the part of roles/store that writes under a role guard.
 type Store interface {
 	RaiseFence(ctx context.Context, g cluster.RoleGuard) error
 	Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error
@@ -71,8 +71,8 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	}
 }
 
-// reconcile marks what the predecessor left in progress as Unknown. The workers fence and inspect each of these
-// before they act; doing it here would let one dead publisher keep the role from becoming active.
+// reconcile marks the publications that the previous coordinator left in progress as Unknown. The workers fence each publisher and inspect
+// its state before they act. Doing that here would let one dead publisher keep the role from becoming active.
 func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	var approved, promoting, unknown int
 	err := c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
@@ -103,11 +103,10 @@ func (c *Coordinator) run(ctx context.Context, g cluster.RoleGuard) error {
 	}).Run(ctx, g)
 }
 
-// maxWorkerBackoff is short, because a channel's next promotion may be the rollback that someone waits for.
+// maxWorkerBackoff is the longest pause after a worker fails. It is short, because the channel's next promotion may be an urgent rollback.
 const maxWorkerBackoff = 4 * time.Second
 
-// globalKey is the worker key of all global channels, which also share one exclusive scope. Every other channel has its
-// own worker.
+// globalKey is the worker key of all global channels, which also share one cluster-wide lock. Every other channel has its own worker.
 const globalKey = "global"
 
 // workers tracks the workers of one run of the loop.
@@ -162,8 +161,8 @@ func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *work
 		}
 	}
 	if scope, _ := exclusive.StateOf(view.View, fsm.ReleaseChannelPromotion); scope != exclusive.Free {
-		// The key is free only if no global promotion is Promoting, so the scope's holder left no write with an unknown
-		// outcome.
+		// Release the cluster-wide lock. This worker key is free only if no global promotion is in
+		// progress, so the lock's holder has left no write with an unknown outcome.
 		w.start(ctx, globalKey, task{}, func(ctx, _ context.Context) error { return c.freeScope(ctx, g) })
 	}
 	return nil
@@ -182,7 +181,8 @@ type task struct {
 
 func (t task) channel() string { return t.Project + "/" + t.Channel }
 
-// Promoting comes first: a global promotion that was taken over must get the worker before a new one.
+// scanSQL finds the coordinator's work. It lists promotions in the state Promoting first, so that a
+// global promotion left by an earlier coordinator gets the worker before a new one.
 const scanSQL = `
 (SELECT p.id, p.project, p.channel, p.state, c.global, coalesce(p.cancelled_by, ''), '', c.after IS NOT NULL
    FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)
@@ -212,7 +212,7 @@ func (c *Coordinator) scan(ctx context.Context, g cluster.RoleGuard) (found []ta
 	held, err := c.applyGates(ctx, g, gated)
 	for i, t := range found {
 		if held[t.ID] && t.State == model.Approved {
-			found[i].State = model.Pending // This keeps workers from claiming it.
+			found[i].State = model.Pending // Treat the promotion as Pending, so that no worker claims it.
 		}
 	}
 	return found, removals, err

@@ -1,4 +1,5 @@
-// This file enforces gates. A promotion stays Pending until its version has passed an environment, and fails if it cannot.
+// This file enforces a channel's gate: a promotion stays Pending until its version has been live and
+// healthy in a given environment, and fails if that becomes impossible.
 
 package coordinator
 
@@ -28,8 +29,8 @@ SELECT p.id, p.state, (SELECT count(*) FROM forge.approvals a WHERE a.promotion_
   FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)
  WHERE p.state IN ('Pending', 'Approved') AND c.after IS NOT NULL AND $1 IN ('', p.id)`
 
-// applyGates updates the promotions whose gates have opened or closed. held contains the approved ones that must not be
-// claimed.
+// applyGates updates the promotions whose gates have opened or closed. The result held
+// lists the approved promotions that must not be claimed yet.
 func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated []gatedPromotion) (held map[string]bool, err error) {
 	held, opened, shut := map[string]bool{}, []string(nil), map[string]string{}
 	for _, p := range gated {
@@ -38,7 +39,8 @@ func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated
 			held[p.ID], shut[p.ID] = true, v.Why
 		case v.State == outcome.Open && p.State == model.Pending && p.Approvals:
 			opened = append(opened, p.ID)
-		case v.State == outcome.Waiting: // This includes approved promotions, because daemons before 0.5.0 approve without waiting for absent hosts.
+		// Hold back approved promotions too, because daemons before 0.5.0 approve without waiting for disconnected hosts to report.
+		case v.State == outcome.Waiting:
 			held[p.ID] = true
 		}
 	}

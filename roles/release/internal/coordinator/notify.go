@@ -1,5 +1,4 @@
-// Webhooks are delivered in order after a promotion is published. They block neither the channel nor the exclusive
-// scope.
+// This file delivers webhooks, in order, after a promotion is published. They block neither the channel nor the cluster-wide promotion lock.
 
 package coordinator
 
@@ -37,7 +36,7 @@ func (c *Coordinator) notify(ctx, calls context.Context, g cluster.RoleGuard, t 
 	var p *promotion
 	var s schedule
 	err := c.write(ctx, g, func(b *pgx.Batch) {
-		p = c.load(b, g, t) // Load first, because the previous state shows whether there was an earlier attempt.
+		p = c.load(b, g, t) // Load the promotion before updating it, because its previous state shows whether there was an earlier attempt.
 		b.Queue(scheduleSQL, t.ID, t.Webhook, publish.ErrGone.Error()).QueryRow(func(row pgx.Row) error {
 			return row.Scan(&s.Published, &s.Now, &s.RetryAt, &s.Disabled)
 		})
@@ -89,7 +88,8 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.
 	if inspector, ok := notifier.(model.Inspector); ok && x.State != model.Pending {
 		received, err := call(ctx, publish.CallTimeout, func(ctx context.Context) (bool, error) { return inspector.Received(ctx, key) })
 		if errors.Is(err, model.ErrRefused) {
-			err = errors.New(err.Error()) // Drop ErrRefused, because a refused inspection leaves the delivery unknown.
+			// Strip ErrRefused from the error. If the receiver refuses the status query, the delivery's outcome is unknown, not failed.
+			err = errors.New(err.Error())
 		}
 		if err != nil {
 			return fmt.Errorf("check whether it was delivered: %w", err)

@@ -1,4 +1,5 @@
-// One promotion from its claim to its decision: resolving in-doubt writes, storing the files and moving the pointers.
+// This file carries one promotion from its claim to its result. It resolves writes with an
+// unknown outcome, stores the files and updates the publishers' pointers.
 
 package coordinator
 
@@ -22,10 +23,11 @@ import (
 // maxBackoff is the longest pause between two attempts of a promotion.
 const maxBackoff = 30 * time.Second
 
-// promote works on a promotion until it is decided. scope is nil unless the channel is global.
+// promote works on a promotion until it is published or has failed. The argument scope is
+// the cluster-wide lock, and is nil unless the channel is global.
 func (c *Coordinator) promote(ctx, calls context.Context, g cluster.RoleGuard, t task, scope *exclusive.Operation) (err error) {
 	if t.State == model.Approved && access.Promotion.BlockedBy(c.cfg.Cluster.View().Maintenance) {
-		return nil // Maintenance began while this worker waited for the scope.
+		return nil // Maintenance began while this worker waited for the cluster-wide lock.
 	}
 	ctx, end := loop.Span(ctx, "release.promote", g, t.ID)
 	defer func() { end(err) }()
@@ -65,7 +67,7 @@ func (p *promotion) failed() *publication {
 	return nil
 }
 
-// summary says which pointers a failed promotion has moved, or may have.
+// summary describes which publishers a failed promotion has switched to the new release, or may have.
 func (p *promotion) summary() (text string) {
 	if moved := p.names(func(x *publication) bool { return x.State == model.Published }); len(moved) > 0 {
 		text += "; the pointer has moved at " + strings.Join(moved, ", ")
@@ -86,7 +88,7 @@ type attempt struct {
 	p     *promotion
 }
 
-// step does one thing at one publisher, and reports whether the pointer now names the promotion.
+// step is one stage of a promotion at one publisher. It reports whether that publisher's pointer now names the promotion.
 type step func(*publication, model.Publisher) (moved bool, err error)
 
 // run takes every publisher through each step before the next step begins. So no pointer moves until all
@@ -99,7 +101,8 @@ func (a attempt) run() error {
 				continue
 			}
 			ok, err := a.take(s, x)
-			if err != nil || !ok && i > 0 { // The first step resolves every in-doubt write, even if one publisher fails.
+			// Run the first step at every publisher even if one fails, so that all writes with an unknown outcome are resolved.
+			if err != nil || !ok && i > 0 {
 				return err
 			}
 			complete = complete && ok
@@ -111,7 +114,8 @@ func (a attempt) run() error {
 	return nil
 }
 
-// take runs a step and records its outcome. ok is false if the publisher failed; err is the coordinator's own failure.
+// take runs a step and records its outcome. The result ok is false if the publisher
+// failed, whereas err is a failure of the coordinator itself.
 func (a attempt) take(s step, x *publication) (ok bool, err error) {
 	if err := a.authorised(); err != nil {
 		return false, err
@@ -141,8 +145,8 @@ func (a attempt) authorised() error {
 	return a.guard.Check()
 }
 
-// promoteGlobally is promote under the ReleaseChannelPromotion scope. After an error the scope stays held:
-// the next worker of the key continues with it or frees it.
+// promoteGlobally runs promote while holding the cluster-wide ReleaseChannelPromotion lock. After an error the lock
+// stays held, and the next worker for global channels either continues with it or releases it.
 func (c *Coordinator) promoteGlobally(ctx, calls context.Context, g cluster.RoleGuard, t task) error {
 	scope, err := c.takeScope(ctx, g)
 	if err != nil {
@@ -154,9 +158,9 @@ func (c *Coordinator) promoteGlobally(ctx, calls context.Context, g cluster.Role
 	return scope.Complete(ctx)
 }
 
-// freeScope completes an exclusive operation whose promotion is decided or was never claimed.
+// freeScope releases the cluster-wide promotion lock if its promotion has finished or was never claimed.
 func (c *Coordinator) freeScope(ctx context.Context, g cluster.RoleGuard) error {
-	_ = backoff.Sleep(ctx, poll) // this node's view may not show yet that the last worker completed it
+	_ = backoff.Sleep(ctx, poll) // Wait, because this node's view may not show yet that the previous worker has released the lock.
 	if state, _ := exclusive.StateOf(c.cfg.Cluster.View().View, fsm.ReleaseChannelPromotion); state == exclusive.Free {
 		return nil
 	}
@@ -178,6 +182,7 @@ func (c *Coordinator) takeScope(ctx context.Context, g cluster.RoleGuard) (scope
 			return nil, fmt.Errorf("acquire the exclusive scope of global channels: %w", err)
 		}
 	}
-	// An abandoned operation's promotion is still Promoting, and is the first to get the worker. Its first step is the inspection.
+	// There is nothing to inspect here. An abandoned operation's promotion is still Promoting, so it
+	// gets the worker first, and its first step inspects the publishers.
 	return scope, scope.Inspect(ctx, func(context.Context) error { return nil })
 }

@@ -38,7 +38,8 @@ type publication struct {
 
 const lockChannelSQL = `SELECT FROM forge.channels WHERE project = $1 AND name = $2 FOR NO KEY UPDATE`
 
-// claimSQL checks the expected release; a trigger checks the approvals. $2 and $3 name the webhooks and their delivery.
+// claimSQL claims a promotion if the channel still has the expected release. A trigger checks the
+// approvals. $2 lists the webhooks, and $3 their delivery guarantees.
 const claimSQL = `
 WITH claimed AS (
   UPDATE forge.promotions p SET state = 'Promoting', seq = c.seq + 1 FROM forge.channels c
@@ -80,7 +81,7 @@ func (c *Coordinator) claim(ctx context.Context, g cluster.RoleGuard, t task) (*
 	return p, nil
 }
 
-// pointerOf returns a channel's pointer with this coordinator's fence and no release.
+// pointerOf returns a channel pointer that names no release, and carries this coordinator's generation and epoch.
 func (c *Coordinator) pointerOf(g cluster.RoleGuard, project, channel string) model.Pointer {
 	return model.Pointer{Project: project, Channel: channel, Cluster: c.cfg.Cluster.Self().Cluster.String(), Generation: g.Generation(), Epoch: g.Epoch()}
 }
@@ -101,7 +102,7 @@ func (c *Coordinator) load(b *pgx.Batch, g cluster.RoleGuard, t task) *promotion
 	return p
 }
 
-// record stores the outcome of one attempt of a publication. Published and Failed close it.
+// record stores the outcome of one attempt to publish to one publisher. The outcomes Published and Failed are final.
 func (c *Coordinator) record(ctx context.Context, g cluster.RoleGuard, p *promotion, x *publication, state model.State, detail string) error {
 	detail = store.Text(detail, maxDetail)
 	err := c.write(ctx, g, func(b *pgx.Batch) {
@@ -187,7 +188,7 @@ func (c *Coordinator) write(ctx context.Context, g cluster.RoleGuard, fill func(
 	return err
 }
 
-// names lists the publishers whose publication matches.
+// names lists the publishers whose publication satisfies the given function.
 func (p *promotion) names(match func(*publication) bool) []string {
 	names := []string{}
 	for _, x := range p.publications {
@@ -198,7 +199,7 @@ func (p *promotion) names(match func(*publication) bool) []string {
 	return names
 }
 
-// unresolved reports whether x is a pointer that has neither moved nor been refused.
+// unresolved reports whether the publication x is at a publisher with a pointer, and has neither succeeded nor been refused yet.
 func unresolved(x *publication) bool {
 	return x.Delivery == model.ByPointer && x.State != model.Published && x.State != model.Failed
 }

@@ -72,7 +72,8 @@ func (c *Coordinator) removeFiles(ctx context.Context, g cluster.RoleGuard, r re
 	if !ok {
 		return model.Refusef("the coordinator's daemon has no such publisher, or it cannot remove files")
 	}
-	// The database may be incomplete: a channel may have dropped this publisher, or this may be a restored copy.
+	// Check the publisher's own pointers too, because the database may not know them all: a channel may
+	// have dropped this publisher, or the database may be a restored copy.
 	for _, channel := range channels {
 		a := attempt{Coordinator: c, ctx: ctx, calls: ctx, guard: g, p: &promotion{pointer: c.pointerOf(g, r.Project, channel)}}
 		found, _, err := a.readPointer(publisher)
@@ -90,7 +91,7 @@ func (c *Coordinator) removeFiles(ctx context.Context, g cluster.RoleGuard, r re
 		if err := g.Check(); err != nil {
 			return err
 		}
-		// The publisher may read the file, to be sure that it is this release's.
+		// Scale the timeout by the file's size, because the publisher may read the file to verify that it belongs to this release.
 		err := do(ctx, callTimeout+time.Duration(f.Size/slowestRate)*time.Second, func(ctx context.Context) error {
 			return remover.RemoveFile(ctx, r.Project, r.Version, f)
 		})

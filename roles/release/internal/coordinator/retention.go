@@ -20,8 +20,8 @@ const (
 	retentionBatch = 100
 )
 
-// expiredSQL keeps each project's newest release. It finds the releases by their age, so it reads none while none is due, and
-// deletes them in the order in which a prune locks them.
+// expiredSQL deletes expired releases, except each project's newest. It finds them by their age, so it reads no rows
+// while none has expired. It locks them in the same order as a prune, to avoid deadlocks.
 const expiredSQL = `
 SELECT project || ' ' || version FROM (
   SELECT project, version FROM (
@@ -49,7 +49,7 @@ func (c *Coordinator) RetentionLoop(age time.Duration) actors.Loop {
 		}
 		c.cfg.Logger.Info("old releases were deleted", "releases", deleted)
 		c.cfg.Changed()
-		c.Wake() // their files must leave the publishers
+		c.Wake() // Wake the coordinator, which removes the deleted releases' files from the publishers.
 		return poll, nil
 	}
 	cfg := loop.Config{Name: "release retention", Wake: loop.NewWake(), Retry: retentionEvery, Writable: c.cfg.Store.Writable, Logger: c.cfg.Logger, Step: step}

@@ -1,4 +1,5 @@
-// This file contains the three steps at a publisher, and the fence in its pointer.
+// This file contains the three steps of a promotion at one publisher. It also fences the
+// publisher, by writing the coordinator's epoch into the channel's pointer.
 
 package coordinator
 
@@ -29,15 +30,15 @@ const (
 	filesAtOnce = 16
 )
 
-// resolve determines the outcome of an earlier write. It first rewrites the pointer under this epoch with its content
-// unchanged. After that, no write that was prepared earlier can succeed, so what it has read stays true.
+// resolve finds out whether an earlier write of the channel's pointer took effect. It first rewrites the pointer with the same content but
+// this coordinator's epoch. After that, no earlier write can still succeed, so the content that it has read is final.
 func (a attempt) resolve(x *publication, publisher model.Publisher) (moved bool, err error) {
 	if !x.inDoubt {
 		return false, nil
 	}
 	found, revision, err := a.readPointer(publisher)
 	if errors.Is(err, errForeign) {
-		x.inDoubt = false // no coordinator replaces that pointer
+		x.inDoubt = false // No coordinator may replace a foreign pointer, so no earlier write can still take effect.
 	}
 	if err != nil {
 		return false, err
@@ -88,7 +89,7 @@ func (a attempt) storeFiles(_ *publication, publisher model.Publisher) (moved bo
 	return false, put(a.calls, f, func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(sums)), nil })
 }
 
-// checksums returns the file that publishers get with a release. Its content is nil if the release has its own.
+// checksums returns the checksum file that is published with a release. Its content is nil if the release already has a file of that name.
 func checksums(files []model.File) (_ model.File, sums []byte) {
 	for _, f := range files {
 		if f.Name == model.Checksums {

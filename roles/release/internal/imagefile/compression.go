@@ -20,19 +20,20 @@ import (
 
 // compressionOf returns the suffix of a media type, such as "+gzip", or "" for uncompressed bytes.
 func compressionOf(r *bufio.Reader) string {
-	head, _ := r.Peek(10) // The caller repeats a failed read.
+	head, _ := r.Peek(10) // Ignore a read error, because the caller's next read returns it again.
 	for suffix, magic := range map[string]string{"+gzip": "\x1f\x8b", "+zstd": "\x28\xb5\x2f\xfd", "+xz": "\xfd7zXZ\x00", "+zip": "PK\x03\x04"} {
 		if strings.HasPrefix(string(head), magic) {
 			return suffix
 		}
 	}
-	if strings.HasPrefix(string(head), "BZh") && strings.HasSuffix(string(head), "1AY&SY") { // a tar file may begin with a name like BZh
+	// Check more than the prefix, because a tar file may begin with a file name such as "BZh".
+	if strings.HasPrefix(string(head), "BZh") && strings.HasSuffix(string(head), "1AY&SY") {
 		return "+bzip2"
 	}
 	return ""
 }
 
-// compressionOfType is compressionOf for a layer's media type, in the spelling of OCI or of Docker.
+// compressionOfType returns the compression that a layer's media type names, in either OCI's or Docker's spelling.
 func compressionOfType(mediaType string) string {
 	for _, name := range []string{"gzip", "zstd"} {
 		if strings.HasSuffix(mediaType, name) {
@@ -61,7 +62,7 @@ func decompress(in *bufio.Reader) (io.ReadCloser, error) {
 	}
 }
 
-// VerifyLayer checks that a layer's stored bytes have its compression, and decompress to its DiffID.
+// VerifyLayer checks that a layer's stored bytes use its declared compression, and that they decompress to its DiffID.
 func VerifyLayer(layer model.Layer, stored io.Reader) error {
 	const maxUncompressed = 64 << 30
 	in, sum := bufio.NewReaderSize(stored, 256<<10), sha256.New()
@@ -82,8 +83,8 @@ func VerifyLayer(layer model.Layer, stored io.Reader) error {
 	return nil
 }
 
-// GzipDiffID returns the digest of what a layer in gzip decompresses to. It returns the zero digest for any other bytes, and for
-// a very large layer. Other compressions would need too much memory for each upload.
+// GzipDiffID returns the digest of what a layer in gzip decompresses to. It returns the zero digest for any other bytes, and for a
+// very large layer. It supports only gzip, because other formats would need too much memory for each upload.
 func GzipDiffID(stored io.Reader) artifact.Digest {
 	const limit = 8 << 30
 	plain, err := gzip.NewReader(bufio.NewReaderSize(stored, 256<<10))
@@ -97,7 +98,8 @@ func GzipDiffID(stored io.Reader) artifact.Digest {
 	return artifact.Digest(sum.Sum(nil))
 }
 
-// IsGzipOf reports whether VerifyLayer would accept a layer for whose bytes GzipDiffID has returned diffID.
+// IsGzipOf reports whether a layer is declared as gzip and has the given diffID, as
+// computed by GzipDiffID. If so, VerifyLayer would accept it.
 func IsGzipOf(layer model.Layer, diffID artifact.Digest) bool {
 	return layer.DiffID == diffID && compressionOfType(layer.MediaType) == "+gzip"
 }

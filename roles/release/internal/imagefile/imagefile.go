@@ -28,14 +28,14 @@ var ErrNoImage = errors.New("it is not what podman save or docker save writes")
 
 const (
 	maxManifest   = 1 << 20
-	maxRemembered = 32 << 20 // bytes of all documents that stay in memory
+	maxRemembered = 32 << 20 // the maximum total size, in bytes, of the JSON documents that are kept in memory
 )
 
 // entry is a file of the archive that has been stored.
 type entry struct {
 	model.File
 	compression string // "+gzip", "+zstd" or ""
-	link        string // Docker stores a repeated layer as a link
+	link        string // the target of a link; Docker stores a repeated layer as a link
 	document    []byte // the content, if it may be JSON
 }
 
@@ -62,7 +62,7 @@ func Expand(archive io.Reader, put Put) ([]model.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	// manifest.json names only the platform of the machine that has saved the image. Newer archives also have an index.
+	// Prefer the OCI index, which newer archives have. Docker's manifest.json names only the platform of the machine that saved the image.
 	all, err := ReadPlatforms(files, func(f model.File) ([]byte, error) { return entries[f.Name].document, nil })
 	if err != nil || len(all) == 1 {
 		all = Platforms{named}
@@ -70,7 +70,7 @@ func Expand(archive io.Reader, put Put) ([]model.File, error) {
 	return all.Layout(put)
 }
 
-// read stores every file, because the manifest that names them usually comes last.
+// read stores every file of the archive, because the manifest that says which ones are needed usually comes last.
 func read(archive io.Reader, put Put) (entries map[string]entry, manifest []byte, err error) {
 	buffered := bufio.NewReader(archive)
 	uncompressed := compressionOf(buffered) == ""

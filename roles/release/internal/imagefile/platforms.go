@@ -1,4 +1,4 @@
-// This file contains the platforms of an OCI layout: reading them, identifying them, and writing a layout of them.
+// This file reads the per-architecture images (platforms) of an OCI layout, computes their ID, and writes them as a new layout.
 
 package imagefile
 
@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	maxDocument  = 4 << 20 // bytes of an index, a manifest or a configuration
+	maxDocument  = 4 << 20 // the maximum size in bytes of an index, a manifest or a configuration
 	maxDocuments = 200
 )
 
@@ -116,7 +116,8 @@ func (r *layoutReader) visit(name string) error {
 			continue
 		}
 		err := r.visit(container.BlobPath(d.Digest))
-		unsaved := errors.Is(err, errIncomplete) && d.Platform != nil && len(doc.Manifests) > 1 // Docker saves only the platforms that it has pulled
+		// A missing platform is not an error, because Docker saves only the platforms that it has pulled.
+		unsaved := errors.Is(err, errIncomplete) && d.Platform != nil && len(doc.Manifests) > 1
 		if err != nil && !unsaved {
 			return err
 		}
@@ -190,7 +191,7 @@ func (all Platforms) ExposedPorts() (ports []int) {
 	return slices.Compact(ports)
 }
 
-// Layout stores new manifests with put, and returns all files of the image's layout.
+// Layout stores new manifests with the function put, and returns all files of the image's layout.
 func (all Platforms) Layout(put Put) (files []model.File, err error) {
 	blob := func(f model.File, mediaType string) v1.Descriptor {
 		f.Name, f.Mode = container.BlobPath(f.Digest.String()), model.Regular
@@ -225,7 +226,7 @@ func (all Platforms) Layout(put Put) (files []model.File, err error) {
 		manifests = append(manifests, d)
 	}
 	top := index(manifests...)
-	if len(all) > 1 { // Podman refuses an index.json with several entries
+	if len(all) > 1 { // Wrap several platforms in a nested index, because Podman refuses an index.json with several entries.
 		top = index(blob(store("", top), v1.MediaTypeImageIndex))
 	}
 	files = append(files, store(v1.ImageIndexFile, top), store(v1.ImageLayoutFile, []byte(container.LayoutMarker)))

@@ -21,7 +21,7 @@ const (
 	// newsAfter is how long a finding must be present, or absent, before that is reported. A restart or a failover
 	// takes less time.
 	newsAfter    = time.Minute
-	undecidedFor = 5 * time.Minute // how long a change stays pending while examinations are inconclusive
+	undecidedFor = 5 * time.Minute // how long a change stays pending while the health checks are inconclusive
 	day          = 24 * time.Hour
 	week         = 7 * day
 	// forgetAfter is how long an alarm's subject, such as a removed machine, may be missing before the alarm is
@@ -47,7 +47,7 @@ func reminderDue(f health.Finding, toldAt, now time.Time) bool {
 	return now.Sub(toldAt).Abs() >= week
 }
 
-// change is a difference between what doctor finds and what was last reported.
+// change is a difference between the current result of the health checks and what was last reported to users.
 type change struct {
 	alarmKey
 	told     health.Severity // the reported severity, or "" for a new finding
@@ -65,10 +65,10 @@ func isWorse(f, told health.Finding) bool {
 // message.
 type pending map[change]time.Time
 
-// alarmNews lists the alarms that one examination changes.
+// alarmNews lists the alarms that one run of the health checks changes.
 type alarmNews struct{ raised, ended, forgotten []health.Finding }
 
-// advance returns the alarms that an examination changes, and the next set of pending changes.
+// advance returns the alarms that one run of the health checks changes, and the new set of pending changes.
 func (p pending) advance(found diagnosis.Alarms, told []alarm, now time.Time) (news alarmNews, next pending) {
 	next = pending{}
 	hasLasted := func(c change) bool {
@@ -90,7 +90,8 @@ func (p pending) advance(found diagnosis.Alarms, told []alarm, now time.Time) (n
 			news.raised = append(news.raised, f)
 		}
 	}
-	// On a busy machine some examinations are incomplete. If they restarted the wait, a lasting failure might never be reported.
+	// Keep a change pending when the health checks are incomplete, as happens on a busy machine. If
+	// that restarted the wait, a lasting failure might never be reported.
 	for c, since := range p {
 		active := slices.ContainsFunc(found.Active, func(f health.Finding) bool { return keyOf(f) == c.alarmKey })
 		undecided := !active && !found.Ended(health.Finding{Code: c.code, Subject: c.subject})

@@ -12,14 +12,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// troubledSQL selects the environments that were last reported as broken, and have had a deployment since.
+// troubledSQL selects the environments that were last reported as broken, and have had a rollout since.
 const troubledSQL = `
 SELECT r.id, r.environment, r.project, r.version, forge.version_facts(e.name, r.version)
   FROM (SELECT subject, position FROM forge.conditions WHERE trouble <> '' AND subject ^@ 'environment/') c
   JOIN forge.environments e ON e.name = substr(c.subject, length('environment/') + 1) AND NOT e.deleted
   JOIN forge.rollouts r ON r.id = e.live AND r.ordinal > c.position AND r.action = 'deploy'`
 
-// recoveredSQL skips a condition row that a rollout has locked, to avoid a deadlock.
+// recoveredSQL records that an environment has recovered. It skips the environment's
+// condition row if a rollout has locked it, to avoid a deadlock.
 const recoveredSQL = `
 SELECT forge.report_condition('environment/' || r.environment, r.ordinal, false, forge.commit_facts(forge.release_build(r.project, r.version)) || $2::jsonb)
   FROM forge.rollouts r
@@ -41,7 +42,7 @@ INSERT INTO forge.notifications (id, message)
 SELECT $2, forge.commit_facts(forge.release_build(p.project, p.version)) || $3::jsonb
   FROM forge.promotions p WHERE p.id = $1 AND p.state IN ('Pending', 'Approved') ON CONFLICT DO NOTHING`
 
-// message is the part of a model.Notification that is written here. The statements add the facts of the version's commit.
+// message holds the fields of a model.Notification that this file sets. The SQL statements add the details of the version's commit.
 type message struct {
 	Kind    model.News `json:"kind"`
 	Project string     `json:"project"`
@@ -92,7 +93,8 @@ func (c *candidates) news() (queue []func(*pgx.Batch)) {
 		queue = append(queue, func(b *pgx.Batch) { b.Queue(sql, append(ids, string(text))...) })
 	}
 	for _, e := range c.troubled {
-		// An environment has recovered only after a watch, so ten versions that the watch rolls back make one message.
+		// An environment counts as recovered only once a version has passed its post-deployment watch period. Ten
+		// versions in a row that are rolled back during that period therefore cause only one message.
 		if e.Facts.Outcome().Watched {
 			add(recoveredSQL, e.recovered(), e.Rollout)
 		}

@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 )
 
-// Chats find mentions, links and entities also inside a code span. An invisible character keeps them from matching.
+// This matches the text that chats turn into mentions, links or entities even inside a
+// code span. Inserting an invisible character prevents that.
 var active = regexp.MustCompile(`(@|&|:/|\pL\.|\d\.\pL)`)
 
 const wordJoiner = "\u2060"
@@ -36,7 +37,7 @@ func inert(text string, limit int) string {
 	return "`" + active.ReplaceAllString(string(chars), "${1}"+wordJoiner) + "`"
 }
 
-// inertAdvice is inert for a text that may have commands. Each command gets a code span of its own, and is never shortened.
+// inertAdvice escapes a text like inert, but the text may contain shell commands. Each command gets its own code span, and is never shortened.
 func inertAdvice(text string, limit int) string {
 	var spans []string
 	for _, part := range diagnosis.SplitAdvice(text) {
@@ -62,7 +63,8 @@ var plainCommand = regexp.MustCompile(`^[\w ./:=,@*+'-]+$`)
 
 var commandWord = regexp.MustCompile(`[\w.@+-]+|:/`)
 
-// inertCommand breaks mentions and links with two quotes, which a shell removes both inside and outside of single quotes.
+// inertCommand keeps a chat from recognising mentions and links in a shell command, by inserting two single quotes
+// into them. A shell removes those quotes, both inside and outside a single-quoted string.
 func inertCommand(command string) string {
 	return commandWord.ReplaceAllStringFunc(command, func(word string) string {
 		if access.Permission(word).Known() {

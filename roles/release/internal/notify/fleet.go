@@ -1,4 +1,4 @@
-// This file implements the loop that runs doctor's checks, and stores their findings about the fleet as notifications.
+// This file implements the loop that runs the health checks of "forgeyard doctor", and stores their findings about the fleet as notifications.
 
 package notify
 
@@ -23,7 +23,8 @@ import (
 
 const (
 	examineEvery = 45 * time.Second
-	// confirmEvery applies while a change is pending, so that two short faults a minute apart are not taken for a long one.
+	// confirmEvery is the shorter interval between health checks while a change is pending. It keeps
+	// two short faults a minute apart from being mistaken for one long fault.
 	confirmEvery = 8 * time.Second
 )
 
@@ -77,7 +78,8 @@ func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Dura
 	return examineEvery, nil
 }
 
-// The position of the condition "generation" is the last generation in which the fleet has sent notifications.
+// These statements use the condition row named "generation". Its column position holds the
+// last recovery generation in which the fleet has sent notifications.
 const (
 	restoredSQL   = `INSERT INTO forge.notifications (id, message) SELECT $2, $3 FROM forge.conditions WHERE subject = 'generation' AND position < $1`
 	generationSQL = `INSERT INTO forge.conditions VALUES ('generation', '', $1) ON CONFLICT (subject) DO UPDATE SET position = $1`

@@ -18,13 +18,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
 )
 
-// The intervals are half a tick short, so that a slightly early tick is not skipped.
+// Each interval is half a tick shorter than its nominal value, so that a tick that comes slightly early is not skipped.
 const (
 	beatPause      = time.Minute - watchEvery/2
 	beatRetryPause = 2*watchEvery - watchEvery/2
 )
 
-// Heartbeat reads the URL, and returns the service that calls it.
+// Heartbeat reads the monitor's URL from its secret, and returns the service that calls that URL periodically.
 func (n Notifier) Heartbeat(host module.Host, url config.SecretRef, transport http.RoundTripper) (actors.Service, error) {
 	target, err := readSecret(url)
 	if err != nil {

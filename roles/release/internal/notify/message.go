@@ -13,7 +13,7 @@ import (
 const (
 	maxName  = 100
 	maxCause = 400
-	// maxDiskCause is longer, because a message about a disk lists what uses it, and has no commit.
+	// maxDiskCause is the higher limit for a message about a full disk, which lists what uses the disk and includes no commit details.
 	maxDiskCause = 550
 )
 
@@ -76,7 +76,7 @@ func headline(n model.Notification) string {
 // chatText is the same for Slack, Mattermost and Discord, so it uses only code spans and a bare link.
 func chatText(n model.Notification) string {
 	lines := []string{headline(n)}
-	if n.Commit != "" && n.Author+n.Title == "" { // a CI job may know only the hash
+	if n.Commit != "" && n.Author+n.Title == "" { // A release that a CI job has shipped may have only the commit's hash, without an author or title.
 		lines = append(lines, fmt.Sprintf("Commit %.7s", n.Commit))
 	} else if n.Commit != "" {
 		lines = append(lines, fmt.Sprintf("Commit %.7s by %s: %s", n.Commit, inert(n.Author, maxName), inert(n.Title, maxName)))

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// How often the loop looks for work. Without a receiver it only keeps the tables small.
+// These intervals say how often the loop looks for work. If no receiver is configured, the loop only deletes old rows.
 const (
 	poll     = time.Second
 	idlePoll = time.Minute
@@ -48,7 +48,7 @@ func (n Notifier) Loop() actors.Loop {
 	})
 }
 
-// messageSQL is the document of a notification n.
+// messageSQL builds the JSON document of the notification with the table alias n.
 const messageSQL = `n.message || jsonb_build_object('id', n.id, 'at', n.at)`
 
 const freshSQL = `SELECT ordinal, ` + messageSQL + ` FROM forge.notifications n WHERE NOT dispatched ORDER BY ordinal LIMIT 100`

@@ -28,9 +28,9 @@ const watchEvery = 10 * time.Second
 // outage tracks what this daemon has reported to one receiver. If the cause changes, the outage remains the same, and
 // the new cause is reported once it has persisted.
 type outage struct {
-	told            alarm // zero if no outage is open
+	told            alarm // the outage that was last reported; zero if there is none
 	began, overFrom time.Time
-	cause           string // the code of the last examination
+	cause           string // the error code that the last health check found
 	causeFrom       time.Time
 }
 
@@ -63,7 +63,7 @@ func (f Fleet) OutageService(r Receiver) actors.Service {
 	return actors.Service{Name: "outages-" + r.Name, Run: func(ctx context.Context) error {
 		s := &outageSender{Fleet: f, receiver: r, file: filepath.Join(f.Host.DataDir, "outage-"+r.Name+".json")}
 		if text, err := os.ReadFile(s.file); err == nil && json.Unmarshal(text, &s.told) != nil {
-			s.told = alarm{} // a damaged file costs one repeated or missing message
+			s.told = alarm{} // Ignore a damaged file. At worst one message is repeated or missed.
 		}
 		return watch(ctx, s.step)
 	}}
@@ -73,7 +73,7 @@ type outageSender struct {
 	Fleet
 	outage
 	receiver Receiver
-	file     string // persists told during an outage, when operators often restart daemons
+	file     string // the file that keeps the field told across restarts, which are common during an outage
 
 	id       string // the id of the message that is being retried
 	failures int

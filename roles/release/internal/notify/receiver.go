@@ -58,13 +58,14 @@ func readSecret(ref config.SecretRef) (string, error) {
 	return value, err
 }
 
-// parseWebURL returns no error, because the parser's error would quote the URL, which is a secret.
+// parseWebURL parses an HTTP or HTTPS URL. It does not return the parser's error, because that would quote the URL, which is a secret.
 func parseWebURL(text string) (_ *url.URL, ok bool) {
 	u, err := url.Parse(text)
 	return u, err == nil && u.Host != "" && slices.Contains([]string{"http", "https"}, u.Scheme)
 }
 
-// isPlainDiscord recognises the URL that Discord shows, which takes Slack's format only with a suffix.
+// isPlainDiscord reports whether this is a Discord webhook URL as Discord displays it. Such a
+// URL accepts Slack's message format only after a suffix is added.
 func isPlainDiscord(u *url.URL) bool {
 	return (u.Host == "discord.com" || u.Host == "discordapp.com") && path.Base(u.Path) != "slack"
 }
@@ -76,13 +77,13 @@ func (r Receiver) wants(n model.Notification) bool {
 			return ok || pattern == "*"
 		})
 	}
-	if n.Code == CodeUndelivered { // The failing receiver may be the only one that subscribes to fleet messages.
+	if n.Code == CodeUndelivered { // Send this to every receiver, because the failing one may be the only one that subscribes to messages about the fleet.
 		return true
 	}
 	if strings.HasPrefix(string(n.Kind), "fleet.") {
 		return r.WantsFleet()
 	}
-	if n.Disk != "" { // It stands for the findings about a daemon or an artifact store on the same disk too.
+	if n.Disk != "" { // A message about a disk also replaces the fleet's own warnings about a daemon or an artifact store on that disk.
 		return r.WantsFleet() || slices.ContainsFunc(n.Environments, func(name string) bool { return matches(r.Projects, path.Dir(name)) })
 	}
 	unfiltered := len(r.Repositories)+len(r.Projects) == 0 && !r.Fleet

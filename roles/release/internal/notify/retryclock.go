@@ -13,7 +13,8 @@ import (
 // retryClock is the database's clock at the loop's last step.
 type retryClock struct{ last *time.Time }
 
-// Before the first step, only the time of the notification itself shows that the clock has gone back.
+// At the loop's first step there is no earlier clock reading. Then only the
+// notification's own timestamp can show that the clock has gone back.
 const correctRetriesSQL = `
 WITH corrected AS (
   UPDATE forge.notification_deliveries d SET retry_at = NULL

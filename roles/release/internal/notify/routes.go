@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// testTimeout lets the answer to a test come within a client's usual 10 seconds.
+// testTimeout limits the sending of a test notification, so that the API responds within a client's usual timeout of 10 seconds.
 const testTimeout = 6 * time.Second
 
 var errNoReceiver = &access.Fault{Status: http.StatusNotFound, Code: "FY-NOTIFY-001", Message: "this daemon has no such receiver",

@@ -14,10 +14,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// CodeUndelivered is the finding of a receiver that has failed for minutes.
+// CodeUndelivered is the code that is reported when deliveries to a receiver have been failing for minutes.
 const CodeUndelivered = "FY-NOTIFY-010"
 
-// testedSQL stores the time of a receiver's last successful test as the position of a condition.
+// testedSQL records the time of a receiver's last successful test message, in the column position of a condition row.
 const testedSQL = `
 INSERT INTO forge.conditions VALUES ('receiver/' || $1, '', extract(epoch FROM coordination.clock()) * 1000)
 ON CONFLICT (subject) DO UPDATE SET position = excluded.position`
@@ -68,7 +68,7 @@ func (n Notifier) Findings(ctx context.Context) (findings []health.Finding) {
 	return findings
 }
 
-// reachesNobody reports whether the fleet has receivers, and none of them gets its messages.
+// reachesNobody reports whether receivers are configured, but none of them gets the messages about the fleet's own health.
 func (n Notifier) reachesNobody(ctx context.Context) bool {
 	return len(n.Receivers) > 0 && len(n.Findings(ctx)) == len(n.Receivers)
 }

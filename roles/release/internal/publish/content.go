@@ -11,7 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// maxPointer is above the size of a pointer with the most and longest file names, in bytes.
+// maxPointer is the size limit of a channel's pointer file, in bytes. It exceeds the
+// size of a pointer with the most and the longest file names.
 const maxPointer = 8 << 20
 
 func encodePointer(p model.Pointer) []byte {

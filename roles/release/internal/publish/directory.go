@@ -1,6 +1,6 @@
 // Package publish holds the built-in publishers: directory, S3 and webhook.
 //
-// This file: the directory publisher.
+// This file implements the directory publisher.
 //
 //	PROJECT/VERSION/…             the files; linked into place, never replaced
 //	PROJECT/channels/NAME/N.json  every write of the pointer; the highest N counts
@@ -34,7 +34,7 @@ const staleAfter = 24 * time.Hour
 // Directory publishes into a directory that every daemon reaches.
 type Directory struct {
 	root string
-	link func(old, new string) error // os.Link; tests pause a writer around it
+	link func(old, new string) error // os.Link, except in tests, which pause a writer before or after the call
 }
 
 // NewDirectory returns the publisher of an absolute path. The directory is created at first use; its parent must exist.
@@ -144,10 +144,10 @@ func (d *Directory) ReadPointer(_ context.Context, project, channel string) (mod
 
 // SwapPointer implements model.Publisher.
 //
-// The new pointer is staged before N.json is linked, and each writer removes the staged files of earlier writers
-// before it renames its own. So a writer that was paused after its link has nothing left to rename over NAME.json.
+// The new pointer is staged before N.json is linked, and each writer removes the staged files of earlier writers before it renames
+// its own. So a writer that was paused after its link cannot later overwrite NAME.json with an old pointer.
 func (d *Directory) SwapPointer(_ context.Context, p model.Pointer, old model.Revision) error {
-	n, _ := strconv.Atoi(string(old)) // "" counts as 0
+	n, _ := strconv.Atoi(string(old)) // An empty revision, which means that there is no pointer yet, counts as 0.
 	n++
 	dir := filepath.Join(d.root, p.Project, "channels", p.Channel)
 	staging := filepath.Join(dir, ".staging")
@@ -163,7 +163,7 @@ func (d *Directory) SwapPointer(_ context.Context, p model.Pointer, old model.Re
 	case err != nil:
 		return refuseIfPermanent(err)
 	}
-	// The pointer has moved, so no later error is a refusal.
+	// The new pointer is already in effect, so no later error may be reported as a refusal.
 	if err := errors.Join(atomicfile.SyncDir(dir), removeEarlier(staging, n)); err != nil || p.Version == "" {
 		return err
 	}
@@ -176,8 +176,9 @@ func (d *Directory) SwapPointer(_ context.Context, p model.Pointer, old model.Re
 	return atomicfile.SyncDir(filepath.Join(d.root, p.Project))
 }
 
-// postdate gives a staged pointer a later second than the one that it replaces. Web servers make Last-Modified, and
-// nginx its ETag, of whole seconds, and would answer 304 to a client that has the older pointer.
+// postdate sets a staged pointer file's modification time to a later second than that of the file it
+// replaces. Web servers derive Last-Modified, and nginx its ETag, from whole seconds. Otherwise they
+// would answer 304 Not Modified to a client that has the older pointer.
 func postdate(staged, current string) {
 	before, err := os.Stat(current)
 	if err != nil {
@@ -185,7 +186,7 @@ func postdate(staged, current string) {
 	}
 	next := time.Unix(before.ModTime().Unix()+1, 0)
 	if info, err := os.Stat(staged); err == nil && info.ModTime().Before(next) {
-		_ = os.Chtimes(staged, time.Time{}, next) // Publishing must also work on a share that forbids setting times.
+		_ = os.Chtimes(staged, time.Time{}, next) // Ignore an error, because publishing must also work on a network share that forbids setting times.
 	}
 }
 

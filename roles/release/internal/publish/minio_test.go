@@ -15,7 +15,7 @@ func TestContractOnMinIO(t *testing.T) {
 	t.Cleanup(miniotest.Stop)
 	keepsTheContract(t, map[string]func(*testing.T) model.Publisher{
 		"MinIO with Object Lock": func(t *testing.T) model.Publisher { return newBucket(t, miniotest.New(t, nil).URL) },
-		"MinIO without quotes": func(t *testing.T) model.Publisher { // a real server accepts the unsigned header
+		"MinIO without quotes": func(t *testing.T) model.Publisher { // A real server must accept the If-Match header although it is not signed.
 			s := newBucket(t, miniotest.New(t, nil).URL)
 			s.unquoted.Store(true)
 			s.probed.Store(true)

@@ -40,7 +40,7 @@ func newBucket(t *testing.T, url string) *S3 {
 	return s
 }
 
-// likeCeph compares If-Match with the bare ETag, so a quoted one never matches.
+// likeCeph makes a fake bucket behave like Ceph, which compares If-Match with the unquoted ETag, so that a quoted one never matches.
 func likeCeph(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	if etag := r.Header.Get("If-Match"); strings.Contains(etag, `"`) {
 		r.Header.Set("If-Match", `"other"`)
@@ -162,7 +162,7 @@ func TestThrottledProbeIsRepeated(t *testing.T) {
 	server := s3test.New(t)
 	var writes atomic.Int32
 	server.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-		if r.Method == http.MethodPut && writes.Add(1) == 2 { // The second write of the probe follows the first at once.
+		if r.Method == http.MethodPut && writes.Add(1) == 2 { // Rate-limit the probe's second write, which follows the first immediately.
 			w.WriteHeader(http.StatusTooManyRequests)
 			return
 		}

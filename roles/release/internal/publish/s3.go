@@ -30,7 +30,8 @@ import (
 // digestHeader holds an object's SHA-256, so that an existing file is compared without a download.
 const digestHeader = "X-Amz-Meta-Sha256"
 
-// Some vendors accept one write a second to a key, but the probe and a pointer are written several times in a row.
+// These constants govern retries after a 429. Some S3 vendors accept only one write a second to a
+// key, but the probe object and a pointer are written several times in a row.
 const (
 	throttlePause     = time.Second
 	throttledAttempts = 3
@@ -42,7 +43,7 @@ type S3 struct {
 	bucket string
 	prefix string
 
-	probing  chan struct{} // probing holds a value while a probe runs.
+	probing  chan struct{} // The channel probing is a lock, which is held while a probe runs.
 	probed   atomic.Bool
 	unquoted atomic.Bool // the server needs If-Match without quotes
 }
@@ -63,7 +64,7 @@ func NewS3(rawURL string, keys artifact.Credentials, transport http.RoundTripper
 	}
 	client, err := minio.NewCore(endpoint, &minio.Options{
 		Creds: creds, Secure: q.Get("insecure") != "true", Region: region, Transport: unquoting{cmp.Or(transport, http.DefaultTransport)},
-		// A repeated conditional write would report the success of the first one as a conflict.
+		// Turn off the client's retries. If a conditional write succeeded and were then retried, the retry would report a conflict.
 		MaxRetries: 1,
 	})
 	if err != nil {
@@ -136,7 +137,7 @@ func (s *S3) ReadPointer(ctx context.Context, project, channel string) (model.Po
 	return p, model.Revision(info.ETag), err
 }
 
-// SwapPointer implements model.Publisher. The body counts its writes, so no earlier ETag recurs.
+// SwapPointer implements model.Publisher. The pointer contains a counter of its writes, so it never has the same ETag twice.
 func (s *S3) SwapPointer(ctx context.Context, p model.Pointer, old model.Revision) error {
 	if err := s.probe(ctx); err != nil {
 		return err
@@ -195,7 +196,8 @@ func (s *S3) classify(key string, err error) error {
 	switch {
 	case err == nil, errors.Is(err, model.ErrRefused):
 		return err
-	case isMissing(err), isConflict(err), answer.Code == "RequestTimeout": // a concurrent write, or a slow one
+	// These errors come from a concurrent write or a slow one, so a retry can succeed.
+	case isMissing(err), isConflict(err), answer.Code == "RequestTimeout":
 	case s3client.Unimplemented(err):
 		return model.Refusef("%w: its server does not implement conditional writes (If-Match, If-None-Match), so its pointers cannot be fenced: %s: %s",
 			errConditions, s.where(key), s3client.Describe(answer))

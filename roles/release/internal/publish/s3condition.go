@@ -12,10 +12,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// condition makes a write succeed only at one revision; "" means that the key is absent.
+// condition makes a write succeed only if the object is at the given revision. An empty revision requires that the object does not exist.
 type condition struct {
 	revision model.Revision
-	// unquoted is for Ceph, which compares If-Match with the ETag without removing the quotes that HTTP requires.
+	// The option unquoted sends the ETag without quotes. Ceph needs that, because it compares
+	// If-Match with the ETag without removing the quotes that HTTP requires.
 	unquoted bool
 }
 
@@ -50,8 +51,8 @@ const probeBody = "{}\n"
 // errConditions marks a refusal because of how the server treats conditional writes.
 var errConditions = errors.New("the bucket is unsuitable")
 
-// CheckConditions returns an error if the server's conditional writes cannot fence a pointer. It returns nil if they can, and
-// also if that cannot be found out now.
+// CheckConditions returns an error if the server's conditional writes are not good enough to stop a replaced coordinator
+// from overwriting a pointer. It returns nil if they are, and also if that cannot be determined now.
 func (s *S3) CheckConditions(ctx context.Context) error {
 	if err := s.probe(ctx); errors.Is(err, errConditions) {
 		return err
@@ -59,8 +60,8 @@ func (s *S3) CheckConditions(ctx context.Context) error {
 	return nil
 }
 
-// probe checks once that the server accepts a write whose condition holds, and refuses those whose condition does not.
-// Without the first no pointer could move twice; without the second a paused coordinator could not be stopped.
+// probe checks once that the server accepts a write whose condition holds, and refuses those whose condition does not. If it refused valid
+// conditions, a pointer could never be updated. If it ignored them, a paused coordinator could overwrite a newer pointer.
 func (s *S3) probe(ctx context.Context) error {
 	if s.probed.Load() {
 		return nil
@@ -108,7 +109,7 @@ func (s *S3) probeMatch(ctx context.Context, key string) (unquoted bool, err err
 			return unquoted, err
 		}
 	}
-	// In an encrypted bucket every write makes a new ETag, so another probe may have written in between.
+	// Read the ETag again. In an encrypted bucket every write makes a new one, so another daemon's probe may have changed it in between.
 	after, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
 	switch {
 	case err != nil:

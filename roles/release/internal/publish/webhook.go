@@ -32,7 +32,7 @@ const (
 // The rules of retries. Standard Webhooks asks for exponential retries over several days.
 const (
 	CallTimeout  = 15 * time.Second
-	GiveUpAfter  = 75 * time.Hour // measured from the event
+	GiveUpAfter  = 75 * time.Hour // how long after the event its delivery is given up
 	firstBackoff = 250 * time.Millisecond
 	maxBackoff   = time.Hour
 )
@@ -55,8 +55,9 @@ type Sender struct {
 // NewSender returns the sender of a URL. With an empty secret it does not sign.
 func NewSender(target, secret string, transport http.RoundTripper) (Sender, error) {
 	s := Sender{url: target, client: &http.Client{
-		Transport:     transport,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // Only configured URLs may be called.
+		Transport: transport,
+		// Do not follow redirects, because only configured URLs may be called.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 	if secret == "" {
 		return s, nil
@@ -105,7 +106,7 @@ func (w webhook) Notify(ctx context.Context, key string, p model.Pointer) error 
 	return w.NotifyAt(ctx, key, p, time.Now())
 }
 
-// NotifyAt is Notify with the time of the event, which stays the same in every retry.
+// NotifyAt is like Notify, but takes the time of the event, which stays the same in every retry.
 func (w webhook) NotifyAt(ctx context.Context, key string, p model.Pointer, published time.Time) error {
 	body, err := json.Marshal(struct {
 		Type      string        `json:"type"`
@@ -118,7 +119,7 @@ func (w webhook) NotifyAt(ctx context.Context, key string, p model.Pointer, publ
 	return w.Post(ctx, key, body)
 }
 
-// Post makes one attempt. key is the same for every repetition.
+// Post makes one delivery attempt. The idempotency key must be the same for every retry.
 func (w Sender) Post(ctx context.Context, key string, body []byte) error {
 	a, err := w.send(ctx, http.MethodPost, w.url, webhookID(key), body)
 	switch {
@@ -149,7 +150,8 @@ func (w inspectedWebhook) Received(ctx context.Context, key string) (bool, error
 	return false, a.failure("the status URL")
 }
 
-// webhookID replaces the dots of a publisher's name: they separate the parts of the signed text.
+// webhookID returns the value of the header webhook-id. It replaces the dots in a
+// publisher's name, because dots separate the parts of the signed text.
 func webhookID(key string) string { return strings.ReplaceAll(key, ".", "~") }
 
 type answer struct {
@@ -177,7 +179,7 @@ func (w Sender) send(ctx context.Context, method, target, id string, body []byte
 	}
 	resp, err := w.client.Do(req)
 	if failed := (*url.Error)(nil); errors.As(err, &failed) {
-		err = failed.Err // the URL may hold a secret, and API callers read this error
+		err = failed.Err // Leave out the URL, because it may contain a secret and API callers can read this error.
 	}
 	if err != nil {
 		return answer{}, err
@@ -185,7 +187,7 @@ func (w Sender) send(ctx context.Context, method, target, id string, body []byte
 	defer resp.Body.Close()
 	start, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer)) // Only the status determines the result.
 	text := strings.Join(strings.Fields(string(start)), " ")
-	// Error pages often quote the path, and redirects the whole URL.
+	// Remove the URL's tokens from the response's text, because error pages often quote the path, and redirects the whole URL.
 	for _, part := range strings.FieldsFunc(req.URL.RequestURI(), func(r rune) bool { return strings.ContainsRune("/?&=", r) }) {
 		if len(part) >= shortestToken {
 			text = strings.ReplaceAll(text, part, "REDACTED")

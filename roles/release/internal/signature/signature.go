@@ -26,8 +26,8 @@ type Keys struct {
 
 var prefixed = regexp.MustCompile(`(?:^|\s)(whsec_|whsk_)`)
 
-// Parse reads keys that start with whsec_ (HMAC) or whsk_ (Ed25519), separated by white space.
-// Any other secret is one HMAC key as it stands, which releases before 0.3.0 allowed.
+// Parse reads keys that start with whsec_ (HMAC) or whsk_ (Ed25519), separated by white space. Any other
+// secret is used unchanged as one HMAC key, as releases before 0.3.0 allowed.
 func Parse(secret string) (k Keys, err error) {
 	starts := prefixed.FindAllStringSubmatchIndex(secret, -1)
 	switch {
@@ -42,7 +42,7 @@ func Parse(secret string) (k Keys, err error) {
 		if i+1 < len(starts) {
 			end = starts[i+1][0]
 		}
-		// openssl wraps long lines, and some tools leave the padding out.
+		// Ignore white space and missing padding, because openssl wraps long lines and some tools omit the padding.
 		prefix, text := secret[at[2]:at[3]], strings.Join(strings.Fields(secret[at[3]:end]), "")
 		key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "="))
 		if err != nil {
