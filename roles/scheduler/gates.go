@@ -123,7 +123,7 @@ func (s *Scheduler) openGates(ctx context.Context, g cluster.RoleGuard) (changed
 		return false, err
 	}
 	if superseded > 0 {
-		s.cfg.Dispatched() // This makes the daemons that hold the agents' sessions send the cancellations.
+		s.cfg.Dispatched() // Notify the daemons that the agents are connected to, so that they send the cancellations.
 	}
 	if moved+reused > 0 {
 		s.leases.Notify()

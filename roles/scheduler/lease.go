@@ -58,7 +58,7 @@ type epochState struct {
 	known  bool       // whether the round-robin order of the queues has been loaded from the database
 	turns  turns
 	warmth warmth
-	wants  map[string][]want // the caches and repository copies that each recently read job can use, by job id
+	wants  map[string][]want // for each recently read job, by id, the caches and repository copies that it can reuse on an agent
 	picks  []pick            // the plan for the next batch
 	from   windowCursor      // the position in the queues from which the next read of jobs starts
 	lastID uint64            // the number of lease ids that were generated in this epoch
@@ -180,7 +180,7 @@ func (s *Scheduler) queueLeases(b *pgx.Batch, ids [][16]byte, picks []pick, made
 // lets a new leader work out which queue is next, and keeps index inserts at one end.
 func (l *epochState) ids(n int) [][16]byte {
 	salt := make([]byte, 4*n)
-	_, _ = rand.Read(salt) // It never fails.
+	_, _ = rand.Read(salt) // rand.Read never fails.
 	ids := make([][16]byte, n)
 	for i := range ids {
 		l.lastID++
@@ -212,7 +212,7 @@ func (s *Scheduler) lease(ctx context.Context, g cluster.RoleGuard) (time.Durati
 	defer l.mu.Unlock()
 	switch {
 	case len(l.picks) > 0 && n == 0:
-		return s.cfg.Tick / 10, nil // The planned rows are locked, so back off.
+		return s.cfg.Tick / 10, nil // No planned lease was created because the rows are locked, so back off.
 	case l.pending():
 		return 0, nil
 	}

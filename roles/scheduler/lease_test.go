@@ -100,7 +100,7 @@ func TestLeaseExpiryUsesDBTime(t *testing.T) {
 			p := newPlane(t, Config{Tick: time.Hour})
 			require.NoError(t, p.database.ShiftClock(t.Context(), shift))
 			g := p.lead()
-			_, err := p.Recover(t.Context(), g) // From here on, the tick uses the shifted clock.
+			_, err := p.Recover(t.Context(), g) // Recover now, so that the scheduler's last tick is recorded with the shifted clock.
 			require.NoError(t, err)
 			p.agent("a", 1)
 			p.submit(1, nil)
@@ -130,7 +130,7 @@ func TestLeasingMakesNoRaftProposal(t *testing.T) {
 	require.Equal(t, before, p.backend.View().Index)
 }
 
-// An epoch that has been superseded cannot create, restamp or expire anything, and the refusal revokes its guard.
+// An epoch that has been superseded cannot create or expire leases or update dispatches, and the refusal revokes its guard.
 func TestReplacedSchedulerCannotWriteToTheDatabase(t *testing.T) {
 	acts := map[string]func(*plane, cluster.RoleGuard) error{
 		"lease":   func(p *plane, g cluster.RoleGuard) error { _, err := p.LeaseBatch(p.Context(), g); return err },

@@ -150,7 +150,7 @@ func TestQueueOrderSurvivesFailovers(t *testing.T) {
 	require.Equal(t, []string{"queue-0", "queue-1", "queue-2", "queue-0", "queue-1", "queue-2", "queue-0", "queue-1", "another", "queue-2"}, orders[0][:10])
 }
 
-// ages returns how many leases ago each queue was served.
+// ages returns, for each queue, how many leases have been created since it was last served.
 func (t turns) ages() map[string]uint64 {
 	ages := map[string]uint64{}
 	for q := range t.lastOf {
@@ -159,7 +159,7 @@ func (t turns) ages() map[string]uint64 {
 	return ages
 }
 
-// Kinds of job that no agent can run must not block the others, even if there are more of them than one window covers.
+// Kinds of job that no agent can run must not block the others, even if there are more of them than one read of the queues covers.
 func TestUnplaceableJobsDoNotBlockOthers(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.agent("a", 10, "zzz")
@@ -209,7 +209,7 @@ func TestLeaseIDsIncreaseWithinAndAcrossEpochs(t *testing.T) {
 				require.Equal(t, byte('8'), s[12], "the version")
 				last = s
 			}
-			l.lastID += 1<<30 - 100 // Cross the boundary between the two fields of the counter.
+			l.lastID += 1<<30 - 100 // Move the counter close to the point where it carries over from one field of the UUID into the next.
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestRoleIsReleasedWhenPostgresIsUnreachable(t *testing.T) {
 		"a statement is refused": {func(p *plane) { p.exec(`REVOKE SELECT ON forge.jobs FROM PUBLIC, forgeyard_app`) }, false},
 		"no session is taken": {func(p *plane) {
 			p.database.Refuse(p)
-			// Use no session in the meantime, because losing one during a write would cost the epoch.
+			// Wait without using a database session, because losing one during a write would revoke the scheduler's epoch.
 			require.Eventually(p, func() bool { ok, since := p.store.Writable(); return !ok && since > loop.Outage }, soon, 10*time.Millisecond)
 		}, true},
 	} {

@@ -60,7 +60,7 @@ func plan(w window, t turns, limit int) []pick {
 	})
 	var picks []pick
 	for len(ring) > 0 {
-		kept := ring[:0] // the queues that were served in this round, in order
+		kept := ring[:0] // the queues that got a lease in this round, in order
 		for _, l := range ring {
 			if len(picks) >= limit {
 				return picks
@@ -166,7 +166,7 @@ type pool struct {
 	kinds   []*kind
 	wanted  map[string]bool // the labels that at least one queued job requires
 	warmth  warmth
-	claimed map[holding]bool // the cached assets that this plan has already assigned to a job
+	claimed map[holding]bool // the caches on agents that this plan has already assigned to a job
 }
 
 // kind is a group of agents with the same labels. Its heap holds those that have free slots, with the most free one

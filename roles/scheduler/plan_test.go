@@ -61,7 +61,7 @@ func TestPlanAssignsJobsByPriorityLabelsAndFreeCapacity(t *testing.T) {
 	}
 }
 
-// world generates a random window and round-robin state.
+// world generates random queued jobs, free agents and round-robin state.
 func world(t *rapid.T) (window, turns) {
 	label := rapid.SampledFrom([]string{"x", "y", "z"})
 	labels := rapid.SliceOfNDistinct(label, 0, 3, rapid.ID)

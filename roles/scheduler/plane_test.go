@@ -83,7 +83,7 @@ func (p *plane) closeService() {
 	}
 }
 
-// endTrees reports TreeEnded for the epochs below the given one.
+// endTrees tells the service that the role instances of all epochs below the given one have stopped.
 func (p *plane) endTrees(below fsm.Epoch) {
 	for e := fsm.Epoch(1); e < below; e++ {
 		p.service.Report(fsm.SchedulerLeader, e, cluster.TreeEnded, "", "")
@@ -137,7 +137,7 @@ func (p *plane) overtake(g cluster.RoleGuard) {
 	p.exec(`SELECT coordination.raise_fence(1::smallint, $1, $2, 'another node', 'another process')`, int64(g.Generation()), int64(g.Epoch())+1)
 }
 
-// Writable lets the test stores that embed a plane implement Store.
+// Writable lets the test stores that embed this fixture implement Store.
 func (p *plane) Writable() (bool, time.Duration) { return p.store.Writable() }
 
 func (p *plane) exec(sql string, args ...any) int64 {

@@ -1,4 +1,4 @@
-// This file tests what a new epoch scans, extends, restamps and expires.
+// This file tests what a new scheduler epoch does when it starts: counting work, extending and expiring leases, and updating dispatches.
 
 package scheduler
 
@@ -232,8 +232,8 @@ func TestExpiredLeaseRequeuesItsJobUntilTheAttemptLimit(t *testing.T) {
 	require.ErrorContains(t, err, "jobs_attempt_limit")
 }
 
-// A new epoch leaves delivered dispatches alone, restamps the open ones before its first lease, and voids those whose
-// lease is no longer active.
+// A new scheduler leaves delivered dispatches alone, sets its own epoch on the undelivered ones
+// before its first lease, and cancels those whose lease is no longer active.
 func TestNewLeaderUpdatesOrCancelsUndeliveredLeaseMessages(t *testing.T) {
 	p := newPlane(t, Config{})
 	old := p.lead()
@@ -242,7 +242,7 @@ func TestNewLeaderUpdatesOrCancelsUndeliveredLeaseMessages(t *testing.T) {
 	require.Equal(t, 3, p.batch(old))
 	leases := all[string](p, `SELECT l.id::text FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id ORDER BY j.seq`)
 	p.exec(`UPDATE forge.dispatch SET state = 'delivered', delivered_at = now() WHERE lease_id = $1::text::uuid`, leases[0])
-	p.complete(leases[2]) // For example after a resync, so its dispatch was never marked as delivered.
+	p.complete(leases[2]) // Complete a lease whose dispatch was never marked as delivered, as can happen after an agent resynchronises.
 
 	next := p.lead()
 	found, err := p.Recover(t.Context(), next)
@@ -256,7 +256,7 @@ func TestNewLeaderUpdatesOrCancelsUndeliveredLeaseMessages(t *testing.T) {
 	require.Equal(t, "open "+epoch(next), order(1), "whoever sent it under the old epoch reads it again")
 	require.Equal(t, "void "+epoch(old), order(2))
 
-	// A daemon reopens a delivered dispatch, and housekeeping must restamp it.
+	// A daemon reopens a delivered dispatch, and housekeeping must set the current epoch on it.
 	p.exec(`UPDATE forge.dispatch SET state = 'open' WHERE lease_id = $1::text::uuid`, leases[0])
 	_, err = p.maintain(t.Context(), next)
 	require.NoError(t, err)

@@ -81,13 +81,13 @@ type removed struct {
 	Garbage   int64 `json:"collections"`
 }
 
-// scanBatches limits how many batches of rows a pass scans in order to get past rows that must be kept. Run ids and
-// lease ids increase over time, so the oldest rows are at the start of their indexes.
+// scanBatches limits how many batches of rows a retention pass reads while it skips rows that must be kept. Run ids
+// and lease ids increase over time, so the oldest rows are at the start of their indexes.
 const scanBatches = 20
 
-// oldestSQL returns a subquery that selects a table's first rows by key, which must be the first column of order. It
-// stops after a hundred rows that are too recent to delete, because otherwise each pass would read more as the table
-// grows. The value last must be greater than every key.
+// oldestSQL returns a subquery that selects a table's first rows by the column key, which must be the first column of
+// the argument order. It stops after a hundred rows that are too recent to delete, because otherwise each pass would
+// read more as the table grows. The argument last must be greater than every key.
 func oldestSQL(table, key, order, columns, at, last string) string {
 	return fmt.Sprintf(`(SELECT %[4]s FROM forge.%[1]s WHERE %[2]s <= coalesce((
       SELECT %[2]s FROM (SELECT %[2]s, %[5]s FROM forge.%[1]s ORDER BY %[3]s LIMIT $3::bigint) head

@@ -68,8 +68,8 @@ func queuesHandler(b *surveyCache) http.HandlerFunc {
 	}
 }
 
-// surveyCache caches the queue statistics for surveyShare times the query's duration, and for at least a second. Many
-// polling clients therefore cost no more than one.
+// surveyCache caches the queue statistics, so that many polling clients cost no more than one. A result is
+// kept for surveyShare times as long as its query took, and for at least a second.
 type surveyCache struct {
 	db  Database
 	now func() time.Time

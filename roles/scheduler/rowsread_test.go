@@ -47,8 +47,8 @@ func TestPeriodicQueriesDoNotScanFinishedJobs(t *testing.T) {
 	counted := &countingStore{Store: p.store}
 	s := New(Config{Store: counted})
 	for name, step := range map[string]func(context.Context, cluster.RoleGuard) (time.Duration, error){"upkeep": s.upkeepStep, "survey": s.survey, "retention": s.prune} {
-		// Retention reads one batch of events. Its first pass marks dead index entries, unless another session's
-		// snapshot can still see them.
+		// Retry, because retention's first pass over the events also reads dead index entries. It marks them
+		// for later passes, but only once no other session's snapshot can see them.
 		require.Eventually(t, func() bool {
 			counted.read = 0
 			_, err := step(t.Context(), g)

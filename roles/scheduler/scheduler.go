@@ -89,7 +89,7 @@ type Scheduler struct {
 	leases *loop.Wake // wakes the lease loop
 	upkeep *loop.Wake // wakes the housekeeping loop
 	meter  *meter
-	pruned atomic.Pointer[string] // the lease id after which retention continues its search for small logs; "" for the start
+	pruned atomic.Pointer[string] // the lease id after which retention continues to look for old logs in lease rows; "" for the start
 
 	mu         sync.Mutex
 	epochState *epochState // the state of the latest epoch

@@ -36,12 +36,12 @@ func TestJobIsLeasedOrSkippedOnceItsDependenciesFinish(t *testing.T) {
 	}
 	require.Equal(t, 2, p.batch(g), "what is blocked is not leased")
 	p.complete(p.leaseOf("1"))
-	p.exec(`UPDATE forge.jobs SET unmet = unmet - 1 WHERE '1' = ANY (needs)`) // The transaction of a completion does this.
+	p.exec(`UPDATE forge.jobs SET unmet = unmet - 1 WHERE '1' = ANY (needs)`) // Update the dependents, as the transaction that completes a job does.
 	require.True(t, p.upkeepNow(g).work, "the upkeep wakes the lease loop")
 	require.Equal(t, 1, p.batch(g))
 	require.Equal(t, []string{"1 succeeded", "2 leased", "3 blocked", "4 blocked", "5 leased"}, p.states())
 
-	// The last attempt of job 2 is lost, so job 3 never runs, and neither does job 4.
+	// Job 2's lease expires on its last attempt, so job 3 never runs, and neither does job 4.
 	p.exec(`UPDATE forge.jobs SET attempt_limit = 1 WHERE name = '2'`)
 	p.end(p.leaseOf("2"))
 	next, err := p.upkeepStep(t.Context(), g)

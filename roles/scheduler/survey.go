@@ -43,7 +43,7 @@ SELECT f.what, f.queue, f.labels, f.n::bigint, greatest(0, extract(epoch
 
 const activeSQL = `SELECT count(*) FROM forge.leases WHERE state = 'active'`
 
-// queueSurvey adds the survey's queries to the batch. They have filled in out when the batch has run.
+// queueSurvey adds the queries for the queue statistics to the batch. They store their results in the argument out when the batch runs.
 func queueSurvey(b *pgx.Batch, agentTTL time.Duration, out *Survey) {
 	b.Queue(surveySQL, agentTTL, Listed).Query(func(rows pgx.Rows) error {
 		*out = Survey{Queues: []QueueDepth{}, Labels: []LabelDepth{}}
@@ -58,7 +58,7 @@ func queueSurvey(b *pgx.Batch, agentTTL time.Duration, out *Survey) {
 				return err
 			}
 			rest.OldestWait = runner.Duration(time.Duration(seconds * float64(time.Second)).Round(time.Millisecond))
-			if what == "queue" { // Every job is counted in exactly one queue row.
+			if what == "queue" { // Sum only the rows of queues, because each job is counted in exactly one of them.
 				out.Depth += rest.Depth
 				out.OldestWait = max(out.OldestWait, rest.OldestWait)
 			}

@@ -71,8 +71,8 @@ func TestHousekeepingSkipsLockedJobRows(t *testing.T) {
 	p.exec(`UPDATE forge.jobs SET attempt_limit = 1`)
 	require.Equal(t, 3, p.batch(g))
 	lost, alone := p.leaseOf("11"), p.leaseOf("21")
-	// The finishing job has a higher id than its dependent. A completion that held 02 would wait for 22, while
-	// housekeeping did the reverse.
+	// Give the finishing job a higher id than its dependent. A completion that has locked job 02 would then wait
+	// for job 22, and would deadlock if housekeeping locked them in the opposite order.
 	p.job(run(2), "22", "default")
 	p.job(run(2), "02", "default", "22")
 	p.job(run(3), "23", "default", "31")

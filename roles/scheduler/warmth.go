@@ -1,6 +1,5 @@
-// This file guesses which agents have a job's caches and a base copy of its repository, from the jobs that they were
-// last given. The guess is only a preference among free agents. A wrong guess costs time, but never delays the lease of
-// a job.
+// This file guesses which agents have a job's caches and a local copy of its repository, from the jobs that they were last given. The
+// guess is only a preference among free agents. A wrong guess costs time, but never delays the lease of a job.
 
 package scheduler
 
@@ -16,12 +15,11 @@ import (
 const keepsSQL = `CASE WHEN j.env ?| '{=caches,FORGEYARD_REPO}' THEN ARRAY[coalesce(j.env->>'=cache-scope', ''), coalesce(j.env->>'=cache-fallback', ''),
        coalesce(j.env->>'=image', ''), coalesce(j.env->>'=caches', ''), coalesce(j.env->>'FORGEYARD_REPO', '')] END`
 
-// asset is something that an agent keeps for later jobs. It is a cache or, if only scope is set, the base copy of a
-// repository.
+// asset is something that an agent keeps for later jobs. It is a cache or, if only scope is set, the agent's copy of a repository.
 type asset struct{ scope, image, path string }
 
-// worth is the relative benefit for a job of finding an asset on its agent. A cache saves minutes, and a base copy
-// saves a download.
+// worth is the relative benefit for a job of finding an asset on its agent. A cache
+// saves minutes, and a copy of the repository saves a download.
 type worth int
 
 const (
@@ -94,8 +92,8 @@ type holding struct {
 // surplus labels. Among all agents with equally few, takeWarm picks the one that has most of the job's caches and its
 // repository. If none has any, it picks the agent in best with the most free slots.
 //
-// A running job has exclusive use of its cache, so a plan counts each cache once, and further jobs are spread over
-// other agents. A base copy alone is not a reason to pick an agent that has at most half as many free slots as another.
+// A running job has exclusive use of its cache, so a plan counts each cache once, and further jobs are spread over other agents. A copy
+// of the repository alone is not a reason to pick an agent that has at most half as many free slots as another.
 func (p *pool) takeWarm(j job, c *class, best *option) string {
 	if len(j.wants) == 0 {
 		return best.kind.takeAt(0)

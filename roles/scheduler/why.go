@@ -167,7 +167,8 @@ func (s situation) needsMessage(j waiting) string {
 // those has a free slot. It returns false if an agent can take it.
 func (s situation) placement(j waiting) (Reason, bool) {
 	var fitting, others []AgentFit
-	pool, trusted := model.PoolOf(j.labels), 0 // trusted counts the agents that refuse the job only because they are trusted
+	// The variable trusted counts the agents that refuse the job only because they are reserved for builds with secrets.
+	pool, trusted := model.PoolOf(j.labels), 0
 	for _, h := range s.agents {
 		f := h.fit(j.labels)
 		switch {

@@ -21,8 +21,8 @@ const takesSQL = `a.link IS NOT NULL AND a.last_seen > (SELECT coordination.cloc
 // freeSQL selects the agents that accept work, with their free capacity, which is their slots minus their active
 // leases. An agent whose last lease expired unaccepted has only one slot until it accepts a lease.
 //
-// BETWEEN and ORDER BY force the query planner to use the index by agent. With "=" it may use the other index of active
-// leases, and then reads all of them once for each agent.
+// In freeSQL, BETWEEN and ORDER BY force the query planner to use the index by agent. With "=" it may use
+// the other index of active leases, and then reads all of them once for each agent.
 const freeSQL = `
 SELECT a.id, forge.placement_labels(a.labels, pool.pool, a.id IN (SELECT agent_id
   FROM forge.trusted_agents)) AS labels, CASE WHEN a.unaccepted > 0 THEN 1 ELSE a.slots END - held.n AS free, a.unaccepted > 0 AS doubted
@@ -74,8 +74,8 @@ type windowCursor struct {
 
 func (p windowCursor) start() bool { return p.queue == "" }
 
-// queueWindow adds windowSQL to the batch. It reads the free agents and at most BatchSize jobs, plus the first job of
-// each further queue. w and next are set when the batch has run.
+// queueWindow adds windowSQL to the batch. It reads the free agents and at most BatchSize jobs, plus the first job
+// of each further queue. The arguments w and next are filled in when the batch has run.
 func (s *Scheduler) queueWindow(b *pgx.Batch, from windowCursor, w *window, next *windowCursor) {
 	if from.labels == nil {
 		from.labels = []string{}

@@ -66,10 +66,10 @@ type LabelDepth struct {
 type RoleState struct {
 	Active bool   `json:"active"`
 	Owner  string `json:"owner,omitempty"`  // node name or id; "" when nobody is assigned
-	Reason string `json:"reason,omitempty"` // why it is not active: no quorum, no PostgreSQL, maintenance, given up
+	Reason string `json:"reason,omitempty"` // why it is not active: no quorum, no PostgreSQL, maintenance, or the role was released
 }
 
-// ReasonCode names a reason to wait. The set is closed.
+// ReasonCode identifies why a job is waiting. The set of codes is fixed.
 type ReasonCode string
 
 // The reasons.
@@ -78,7 +78,7 @@ const (
 	WaitsForCancel    ReasonCode = "cancel"    // its cancellation was requested and is not complete
 	WaitsForNeeds     ReasonCode = "needs"     // the jobs listed in Needs have not succeeded
 	WaitsForBackoff   ReasonCode = "backoff"   // its last attempt failed; it is repeated at Until
-	WaitsForLabels    ReasonCode = "labels"    // no agent carries its labels: Agents are the closest, with what each lacks
+	WaitsForLabels    ReasonCode = "labels"    // no agent has the job's labels; Agents lists the closest matches and the labels that each lacks
 	WaitsForCapacity  ReasonCode = "capacity"  // no agent with its labels accepts work now; Agents says why
 	WaitsForTurn      ReasonCode = "turn"      // an agent is free, but other jobs (Ahead) or queues (Queues) come first
 	WaitsForGroup     ReasonCode = "group"     // an earlier run of its concurrency group has not finished
@@ -93,11 +93,11 @@ type Reason struct {
 	Agents  []AgentFit  `json:"agents,omitempty"`
 	Until   *time.Time  `json:"until,omitempty"`  // database time
 	Ahead   int         `json:"ahead,omitempty"`  // jobs of the same queue that come first, at most AheadShown
-	More    bool        `json:"more,omitempty"`   // there may be more than Ahead
+	More    bool        `json:"more,omitempty"`   // whether the count hit its limit, so that more jobs than Ahead may come first
 	Queues  int         `json:"queues,omitempty"` // other queues with waiting jobs
 }
 
-// NeedState is a needed job that has not succeeded.
+// NeedState is a dependency of a job that has not succeeded.
 type NeedState struct {
 	Job   string `json:"job"`
 	State string `json:"state"`
