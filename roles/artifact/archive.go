@@ -30,13 +30,13 @@ func Pack(ctx context.Context, root string, paths []string, limits Limits, w io.
 	return tarball.Pack(ctx, root, paths, limits, w)
 }
 
-// PackZstd is Pack in one zstd frame, which is how trees are stored. The same
-// tree gives the same bytes as long as the binary is the same.
+// PackZstd is like Pack, but compresses the tar as one zstd frame, which is how trees are stored. The
+// same tree gives the same bytes as long as Forgeyard's binary is the same.
 func PackZstd(ctx context.Context, root string, paths []string, limits Limits, w io.Writer) (Packed, error) {
 	return tarball.PackZstd(ctx, root, paths, limits, w)
 }
 
-// PackTree is PackZstd with options.
+// PackTree is like PackZstd, but takes options.
 func PackTree(ctx context.Context, root string, o PackOptions, w io.Writer) (Packed, error) {
 	return tarball.PackTree(ctx, root, o, w)
 }
@@ -61,11 +61,12 @@ func InspectZstd(ctx context.Context, r io.Reader, limits Limits) (Contents, err
 	return tarball.InspectZstd(ctx, r, limits)
 }
 
-// TreeDigest identifies what PackTree wrote by what a version control system keeps: names, contents, link targets and
-// the executable bit. Times and other permission bits, which depend on the checkout, do not count.
+// TreeDigest returns a digest of an archive that PackTree wrote. It covers only what a version control system keeps: names, contents,
+// link targets and the executable bit. Times and other permission bits depend on the checkout, and are ignored.
 func TreeDigest(ctx context.Context, r io.Reader) (Digest, error) {
 	return tarball.TreeDigest(ctx, r)
 }
 
-// LinkStaysInside reports whether an archive may hold a symbolic link to target at a path.
+// LinkStaysInside reports whether a symbolic link at the given path, with the given
+// target, stays inside the tree, and so is allowed in an archive.
 func LinkStaysInside(at, target string) bool { return tarball.Inside(at, target) }

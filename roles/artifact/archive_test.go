@@ -95,7 +95,7 @@ func compressed(t testing.TB, b []byte) []byte {
 	return z.EncodeAll(b, nil)
 }
 
-// sparse is a file of a terabyte of holes, in a few hundred bytes.
+// sparse returns a tar of a few hundred bytes that holds a sparse file of a terabyte.
 func sparse(t testing.TB) []byte {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -108,7 +108,8 @@ func sparse(t testing.TB) []byte {
 	_, err := w.Write(body)
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
-	// The writer rejects the real names. The placeholders have the same length, because each record stores its length.
+	// Go's tar writer rejects the real names of the sparse records, so write placeholders and replace
+	// them. They have the same length, because each record stores its length.
 	return bytes.ReplaceAll(b.Bytes(), []byte("VEN.sparse"), []byte("GNU.sparse"))
 }
 
@@ -223,7 +224,7 @@ func onlyEmpty(t require.TestingT, parent, dest string, exists bool) {
 	require.Empty(t, held)
 }
 
-// A million entries are refused at the limit and not after the millionth.
+// An archive with a million entries must be refused as soon as it exceeds the limit, without reading the rest.
 func TestHugeArchiveIsRefusedAtTheEntryLimit(t *testing.T) {
 	pr, pw := io.Pipe()
 	written := make(chan int, 1)
@@ -267,7 +268,7 @@ func TestCompressionBombsAreRefused(t *testing.T) {
 	var wide bytes.Buffer
 	z, err = zstd.NewWriter(&wide, zstd.WithWindowSize(64<<20))
 	require.NoError(t, err)
-	for range 4 { // flushed, or the frame would be declared as small as it is
+	for range 4 { // Flush several times, or the encoder would declare the frame's real, small size.
 		_, err := z.Write(zeros)
 		require.NoError(t, errors.Join(err, z.Flush()))
 	}

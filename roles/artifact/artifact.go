@@ -13,7 +13,7 @@ import (
 // Blob describes one stored sequence of bytes.
 type Blob struct {
 	Digest   Digest
-	Size     int64     // bytes
+	Size     int64     // the size in bytes
 	Modified time.Time // the time of the newest copy, by the store's clock
 }
 
@@ -43,11 +43,11 @@ type Store interface {
 	// Delete removes the copies of a blob that were last modified at or before
 	// notAfter, and reports whether the blob is gone. A missing blob is gone.
 	Delete(ctx context.Context, d Digest, notAfter time.Time) (gone bool, err error)
-	// List calls fn for each blob with a digest above after, in order, until fn fails.
+	// List calls fn for each blob whose digest is greater than the argument after, in order. It stops when fn returns an error.
 	List(ctx context.Context, after Digest, fn func(Blob) error) error
-	// Tidy removes what interrupted calls left behind at or before notAfter, and counts it.
+	// Tidy removes the leftovers of interrupted calls that date from notAfter or earlier, and returns their number.
 	Tidy(ctx context.Context, notAfter time.Time) (int, error)
-	// Now is the store's own clock, the one behind Blob.Modified.
+	// Now returns the time by the store's own clock, which is also the source of Blob.Modified.
 	Now(ctx context.Context) (time.Time, error)
 	// Health reports whether the store answers and belongs to this cluster.
 	Health(ctx context.Context) error

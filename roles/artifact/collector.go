@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
-// The grace periods of garbage collection. A Put can reuse a copy that is up to Fresh old, and protects it for another
-// Fresh, so the minimum is twice that.
+// These are the grace periods of garbage collection. A Put can reuse an existing copy whose age is up to Fresh, and then
+// promises to keep it for another Fresh. The minimum grace period is therefore twice Fresh.
 const (
 	DefaultGrace = 24 * time.Hour
 	MinGrace     = 2 * Fresh
@@ -28,11 +28,11 @@ type CollectorConfig struct {
 	Store Store
 	DB    Database
 	Node  string        // this daemon, as its reports name it
-	Begin Begin         // acquires the scope that excludes other collections
+	Begin Begin         // acquires the cluster-wide lock that excludes other collections
 	Grace time.Duration // defaults to DefaultGrace; at least MinGrace
 	Every time.Duration // the interval between the runs of Loop; defaults to 6 h
 
-	SpareKept bool // leave the kept area alone: it has blobs that the database does not list
+	SpareKept bool // do not collect the area for release files (the kept area), because it has blobs that the database does not list
 
 	Logger *slog.Logger // if nil, nothing is logged
 }
@@ -60,8 +60,8 @@ func NewCollector(cfg CollectorConfig) (*Collector, error) {
 	return &Collector{cfg: cfg}, nil
 }
 
-// Loop collects periodically until ctx is cancelled. It is not an error if another process holds the scope, because one
-// collection is enough for the fleet.
+// Loop collects periodically until ctx is cancelled. It is not an error if another process holds
+// the cluster-wide lock, because one collection is enough for the fleet.
 func (c *Collector) Loop(ctx context.Context) {
 	t := time.NewTicker(c.cfg.Every)
 	defer t.Stop()
@@ -84,17 +84,16 @@ func (c *Collector) Loop(ctx context.Context) {
 	}
 }
 
-// Collect runs one collection under the exclusive scope; a dry run deletes
-// nothing. It fails with exclusive.ErrHeld while another runs, with FENCED when
-// the scope is lost, and with the errors of the store and the database; what it
-// deleted until then is in the report.
+// Collect runs one garbage collection under the cluster-wide lock. A dry run deletes nothing. It returns
+// exclusive.ErrHeld while another collection runs, FENCED if it loses the lock, and any error of the store or
+// the database. Even after an error, the report lists what was deleted.
 func (c *Collector) Collect(ctx context.Context, dryRun bool) (r Report, err error) {
 	scope, err := c.cfg.Begin(ctx)
 	if err != nil {
 		return Report{}, fmt.Errorf("collect garbage: %w", err)
 	}
 	defer func() {
-		// Free the scope even if ctx is cancelled, or no other process could collect until this one exits.
+		// Release the cluster-wide lock even if ctx is cancelled, or no other process could collect until this one exits.
 		free, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
 		if failed := scope.Complete(free); failed != nil {
@@ -113,8 +112,8 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (r Report, err err
 
 // The batch sizes of a collection.
 const (
-	markPage  = 5000 // references read at a time
-	sweepPage = 2000 // garbage checked again and deleted at a time
+	markPage  = 5000 // the number of references that are read at a time
+	sweepPage = 2000 // the number of unreferenced blobs that are rechecked and deleted at a time
 )
 
 // collection is the state of one run of the collector.
@@ -127,7 +126,7 @@ type collection struct {
 	batch  []Blob // garbage, to be checked again
 
 	garbageSQL  string // selects those of the given digests that are garbage now
-	markedUntil string // the files of all releases created before this time are marked; "" outside the kept area
+	markedUntil string // all releases created before this time have had their files marked as needed; "" unless release files are being collected
 }
 
 func (c *collection) run(ctx context.Context) error {
@@ -136,7 +135,8 @@ func (c *collection) run(ctx context.Context) error {
 		return err
 	}
 	c.report.At, c.cutoff = now, now.Add(-c.cfg.Grace)
-	if err := MayDelete(ctx, c.cfg.Store); err != nil { // Check in a dry run too, or another site's blobs would be reported as garbage.
+	// Check that this site may delete even in a dry run. Otherwise blobs that another copy of the cluster needs would be reported as garbage.
+	if err := MayDelete(ctx, c.cfg.Store); err != nil {
 		return err
 	}
 	if err := c.raiseFence(ctx); err != nil {
@@ -179,8 +179,8 @@ func (c *collection) sweepAll(ctx context.Context) error {
 	return err
 }
 
-// mark reads which blobs are referenced. It misses a reference that is added to a page it has already read. That is
-// harmless, because such a blob was put within Fresh of the reference, and is too new to be swept.
+// mark reads which blobs are referenced. It misses a reference that is added to a page it has already read. That is harmless,
+// because such a blob was stored at most Fresh before the reference was added, and so is too new to be deleted.
 func (c *collection) mark(ctx context.Context) error {
 	for _, sql := range markSQL {
 		var a, b string
@@ -244,7 +244,7 @@ func (c *collection) sweep(ctx context.Context) error {
 	return nil
 }
 
-// delete checks the fence once, and then deletes the blobs concurrently.
+// delete checks once that this collector has not been replaced, and then deletes the blobs concurrently.
 func (c *collection) delete(ctx context.Context, blobs []Blob) error {
 	c.report.Garbage += int64(len(blobs))
 	if err := c.checkFence(ctx); err != nil {

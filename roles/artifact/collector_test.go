@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// scope is a held operation that a test can take away.
+// scope is a fake cluster-wide lock that a test can take away from its holder.
 type scope struct {
 	mu        sync.Mutex
 	steps     int // the number of steps still allowed; negative means unlimited
@@ -144,7 +144,7 @@ func collectUntilFenced(t *testing.T, p *plane) {
 	require.Equal(t, 1, held.completed)
 }
 
-// numbered is a scope whose holder never learns that it has lost it.
+// numbered is a fake cluster-wide lock with an epoch. Its holder never learns that it has lost the lock.
 type numbered struct {
 	*scope
 	at      fence
@@ -173,7 +173,7 @@ func collectAfterASuccessor(t *testing.T, p *plane) {
 	}
 	checks := 0
 	report, err := collect(r, fence{1, 7}, func() {
-		if checks++; checks == len(markSQL)+1 { // it has chosen its garbage, and is paused before the first deletion
+		if checks++; checks == len(markSQL)+1 { // The collector has now chosen its garbage, and is paused before the first deletion.
 			_, err := collect(newFileRig(t), fence{1, 9}, func() {}) // Use an empty store, so that the garbage stays.
 			require.NoError(t, err)
 		}
@@ -221,7 +221,7 @@ func collectFailures(t *testing.T, p *plane) {
 	wg.Wait()
 }
 
-// More references than a page of each kind, so that the cursors are used.
+// collectPages stores more than a page of each kind of reference, so that the collector must page through them.
 func collectPages(t *testing.T, p *plane) {
 	r := newFileRig(t)
 	lease := p.run(nil)
@@ -285,7 +285,8 @@ func collectRace(t *testing.T, p *plane) {
 	})
 }
 
-// A new column with a digest must be marked, or its blobs are collected.
+// collectSchema checks that the collector reads every column that holds a digest.
+// Otherwise the blobs that a new column refers to would be deleted.
 func collectSchema(t *testing.T, p *plane) {
 	rows, err := p.super.Query(t.Context(), `SELECT table_name || '.' || column_name FROM information_schema.columns
 		WHERE table_schema = 'forge' AND data_type = 'bytea' ORDER BY 1`)
@@ -299,7 +300,8 @@ func collectSchema(t *testing.T, p *plane) {
 	require.NoError(t, rows.Err())
 	noBlob := []string{"deploy_targets.manifest", "fleet_backup.folder", "leases.output_tail", "promotions.request_digest", "runs.request_digest", "secret_versions.ciphertext"}
 	marked := []string{"artifacts.digest", "log_chunks.digest", "runs.source", "source_bases.digest", "source_bases.listing", "source_changes.whole"}
-	want := slices.Concat(noBlob, marked, []string{"source_changes.digest", "image_blobs.image"}) // a run and an output keep those blobs
+	// The blobs in these columns are also referenced by a run or an output.
+	want := slices.Concat(noBlob, marked, []string{"source_changes.digest", "image_blobs.image"})
 	slices.Sort(want)
 	require.Equal(t, want, columns, "a new column: name it in markSQL and unreferencedSQL, or here as one without a blob")
 	require.Len(t, markSQL, len(marked))
@@ -309,7 +311,7 @@ func collectSchema(t *testing.T, p *plane) {
 func TestStepsOfPutAndCollectionInAnyOrder(t *testing.T) {
 	r := newFileRig(t)
 	s := r.Store.(*fileStore)
-	s.sync = func(*os.File) error { return nil } // nothing crashes here
+	s.sync = func(*os.File) error { return nil } // Skip fsync, because this test simulates no crash.
 	b := []byte("content")
 	d := DigestOf(b)
 	seen := map[string]int{}

@@ -166,7 +166,7 @@ func TestPutRenewsAnOldBlob(t *testing.T) {
 			b := []byte(name)
 			put(t, r, b)
 			first := all(t, r)
-			require.NoError(t, renew(b)) // nothing to do
+			require.NoError(t, renew(b)) // The blob is still fresh, so there is nothing to renew.
 			require.Equal(t, first, all(t, r), "a fresh blob is not stored anew")
 			r.pass(3 * time.Hour)
 			require.NoError(t, renew(b))
@@ -188,7 +188,7 @@ func TestPutRenewsAnOldBlob(t *testing.T) {
 	})
 }
 
-// What Put has confirmed is there, however many deletions of the old copy run at the same time.
+// A blob must exist after Put has confirmed it, no matter how many deletions of its old copy run at the same time.
 func TestConcurrentDeleteNeverRemovesANewlyPutBlob(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		rounds := 60
@@ -284,7 +284,7 @@ func TestClustersRaceForAnEmptyStore(t *testing.T) {
 		wg.Wait()
 		won := 0
 		for i, err := range errs {
-			if err == nil && r.distant { // Without conditional writes, a loser may learn of the winner only now.
+			if err == nil && r.distant { // Without conditional writes, a cluster that has lost the race may find out only at this health check.
 				err = stores[i].Health(t.Context())
 			}
 			if err == nil {

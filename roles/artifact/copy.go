@@ -11,11 +11,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
-// copiesAtOnce hides the round trips to a bucket. Each large blob also needs its size in the spool.
+// copiesAtOnce is the number of blobs that are copied concurrently, to hide a bucket's
+// latency. Each large blob also takes its size in temporary disk space.
 const copiesAtOnce = 16
 
-// Copy adds the blobs of one store to another, those of the kept area included. Both must come from Open, and no daemon may use
-// the source. Copy can be repeated, and skips what it has copied. It leaves out damaged blobs, and returns their number.
+// Copy adds the blobs of one store to another, including those of releases and deployments (the kept
+// area). Both must come from Open, and no daemon may use the source. Copy can be repeated, and skips what
+// it has copied. It leaves out damaged blobs, and returns their number.
 func Copy(ctx context.Context, to, from Store) (damaged int, err error) {
 	keptTo, err := keptArea(to)
 	if err != nil {
@@ -34,7 +36,7 @@ func Copy(ctx context.Context, to, from Store) (damaged int, err error) {
 }
 
 func copyArea(ctx context.Context, to, from Store, damaged *atomic.Int64) error {
-	if _, err := from.Tidy(ctx, time.Time{}); err != nil { // List omits the blobs of an interrupted Delete
+	if _, err := from.Tidy(ctx, time.Time{}); err != nil { // Tidy first, because List omits the blobs that an interrupted Delete has left in the trash.
 		return err
 	}
 	copies := parallel.NewGroup(ctx, copiesAtOnce)

@@ -32,7 +32,7 @@ func TestCopyFinishesWhenItIsRepeated(t *testing.T) {
 	_, err = Copy(t.Context(), to.Store, from.Store)
 	require.ErrorIs(t, err, ErrRefused)
 
-	refuseUploads("/kept/") // the first try has copied that area
+	refuseUploads("/kept/") // Refuse uploads to the kept area, which the first attempt has already copied.
 	damaged, err := Copy(t.Context(), to.Store, from.Store)
 	require.NoError(t, err)
 	require.Equal(t, 1, damaged)

@@ -56,7 +56,7 @@ func FuzzOpenURL(f *testing.F) {
 	})
 }
 
-// A chunk of a log is at most MaxChunk bytes, whatever its frame says.
+// FuzzLogChunk checks that a decoded log chunk is at most MaxChunk bytes, whatever size its zstd frame claims.
 func FuzzLogChunk(f *testing.F) {
 	l, err := NewLogs(nil, nil)
 	require.NoError(f, err)

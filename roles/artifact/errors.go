@@ -61,7 +61,7 @@ var (
 
 // The reasons to refuse an archive; the message names the entry.
 var (
-	// ErrEscape (FY-TAR-001) means that a path is absolute, climbs with "..", or passes through a link.
+	// ErrEscape (FY-TAR-001) means that a path is absolute, leaves the tree with "..", or passes through a link.
 	ErrEscape = tarball.ErrEscape
 	// ErrLink (FY-TAR-002) means that a link leads, or may lead, out of the tree.
 	ErrLink = tarball.ErrLink

@@ -16,7 +16,8 @@ import (
 // fence orders collections. The generation is compared before the epoch.
 type fence struct{ generation, epoch int64 }
 
-// fenced is a Scope that Exclusively has taken. An embedder's own Scope has no epoch, and only its Check applies.
+// fenced is a cluster-wide lock that Exclusively has acquired, and so has an epoch. A
+// custom Scope has no epoch, so only its Check method protects it.
 type fenced interface{ fence() fence }
 
 const (
@@ -27,7 +28,8 @@ ON CONFLICT (singleton) DO UPDATE SET (generation, epoch) = ($1, $2) WHERE (f.ge
        EXISTS (SELECT FROM forge.fleet_backup WHERE lease_until - coordination.clock() BETWEEN '0' AND '1 minute')`
 )
 
-// raiseFence stops every earlier collection. A dry run deletes nothing, and writes nothing either.
+// raiseFence records this collection's epoch in the database, which stops every earlier
+// collection. A dry run skips that, because it deletes nothing.
 func (c *collection) raiseFence(ctx context.Context) error {
 	if c.report.DryRun {
 		return nil
@@ -52,8 +54,8 @@ func (c *collection) checkFence(ctx context.Context) error {
 	}
 }
 
-// askFence runs statements with the collection's fence as their arguments, and then requires that the fence is still
-// current.
+// askFence runs statements with the collection's generation and epoch as their arguments,
+// and returns an error unless that epoch is still the current one.
 func (c *collection) askFence(ctx context.Context, statements ...string) (backingUp bool, err error) {
 	scope, ok := c.scope.(fenced)
 	if !ok {

@@ -76,7 +76,7 @@ func (s *fileStore) Put(ctx context.Context, r io.Reader, want Want) (Blob, erro
 	if err != nil {
 		return Blob{}, explainFile(err)
 	}
-	defer os.Remove(f.Name()) // After a link, this removes only the temporary name.
+	defer os.Remove(f.Name()) // Remove the temporary name. If the file was linked to the blob's name, it stays under that name.
 	defer f.Close()
 	b, err := s.write(ctx, f, r, want)
 	if err != nil {
@@ -106,7 +106,7 @@ func (s *fileStore) write(ctx context.Context, f *os.File, r io.Reader, want Wan
 	return Blob{Digest: d, Size: in.size, Modified: info.ModTime()}, nil
 }
 
-// name gives a written file the blob's name, unless a good and fresh copy has it.
+// name gives a written file the blob's final name, unless an intact and recent copy already has that name.
 func (s *fileStore) name(written string, b Blob) (Blob, error) {
 	path := s.path(b.Digest)
 	if err := s.makeShard(filepath.Dir(path)); err != nil {
@@ -123,14 +123,14 @@ func (s *fileStore) name(written string, b Blob) (Blob, error) {
 		old, err := s.intact(path, b)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			continue // deleted between the two calls
+			continue // The existing copy was deleted between the two calls, so try again.
 		case err != nil:
 			return Blob{}, err
 		case old != nil && b.Modified.Sub(old.Modified) < Fresh:
 			return *old, nil
 		}
-		// The name refers to the same content either way. The file is new, which a Delete that has checked the old one
-		// will notice.
+		// Replace the old copy. The name refers to the same content either way, and a Delete that
+		// has checked the old file will notice that this one is newer.
 		if err := os.Rename(written, path); err != nil {
 			return Blob{}, err
 		}
@@ -138,7 +138,7 @@ func (s *fileStore) name(written string, b Blob) (Blob, error) {
 	}
 }
 
-// intact describes the copy at path; nil when its bytes are not the blob's.
+// intact describes the copy at path, or returns nil if its content does not match the blob's digest.
 func (s *fileStore) intact(path string, b Blob) (*Blob, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -201,7 +201,7 @@ func (s *fileStore) find(ctx context.Context, d Digest) (*os.File, Blob, error) 
 	if errors.Is(err, fs.ErrNotExist) {
 		f, err = s.openTrashed(d)
 	}
-	if errors.Is(err, fs.ErrNotExist) { // It may have been restored before the trash was read.
+	if errors.Is(err, fs.ErrNotExist) { // Look under the blob's name again, because it may have been moved back before the trash was read.
 		f, err = os.Open(s.path(d))
 	}
 	if errors.Is(err, fs.ErrNotExist) {
@@ -263,7 +263,7 @@ func (s *fileStore) listShard(ctx context.Context, shard string, after Digest, f
 	for _, e := range entries {
 		d, err := model.ParseHex(shard + e.Name())
 		if err != nil || d.Compare(after) <= 0 {
-			continue // not a blob, or not asked for
+			continue // Skip a file that is not a blob, or that comes before the requested range.
 		}
 		if err := ctx.Err(); err != nil {
 			return err

@@ -93,7 +93,7 @@ func TestPausedDeletePutsANewCopyBack(t *testing.T) {
 	require.Empty(t, left)
 }
 
-// A Delete that crashed after its rename: the blob is readable all the while and returns to its place.
+// If a Delete crashes after moving a blob to the trash, the blob must stay readable, and must later return to its place.
 func TestCrashedDeleteLosesNothing(t *testing.T) {
 	r := newFileRig(t)
 	b := []byte("content")
@@ -127,7 +127,7 @@ func TestLostMountIsNotTreatedAsAnEmptyStore(t *testing.T) {
 	put(t, r, b)
 	aside := files(r).dir + ".aside"
 	require.NoError(t, os.Rename(files(r).dir, aside))
-	require.NoError(t, os.Mkdir(files(r).dir, 0o700)) // the bare mount point
+	require.NoError(t, os.Mkdir(files(r).dir, 0o700)) // Leave an empty directory, like a mount point without its file system.
 	_, err := r.Put(t.Context(), bytes.NewReader(b), Want{})
 	require.ErrorIs(t, err, ErrUnavailable)
 	_, _, err = r.Get(t.Context(), DigestOf(b))
@@ -178,7 +178,7 @@ func TestKilledWriterLeavesNoBlob(t *testing.T) {
 	require.NoError(t, err)
 	_, err = in.Write([]byte("half of it"))
 	require.NoError(t, err)
-	_, err = io.ReadFull(out, line) // the first half was taken
+	_, err = io.ReadFull(out, line) // Wait until the child has written the first half of the blob.
 	require.NoError(t, err)
 	require.NoError(t, cmd.Process.Kill())
 	require.Error(t, cmd.Wait())

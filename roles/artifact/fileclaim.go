@@ -75,7 +75,7 @@ func (s *fileStore) writeMarker() error {
 	return s.syncDir(s.dir)
 }
 
-// mounted distinguishes a missing blob from a store that is not mounted.
+// mounted returns an error if the store's file system is not mounted, so that this is not mistaken for a missing blob.
 func (s *fileStore) mounted() error {
 	_, err := os.Stat(filepath.Join(s.dir, markerName))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// Delete implements Store. Between the two renames readers find the copy in the trash.
+// Delete implements Store. While it checks a copy in the trash, readers can still find the copy there.
 func (s *fileStore) Delete(ctx context.Context, d Digest, notAfter time.Time) (bool, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return false, err
@@ -44,12 +44,12 @@ func (s *fileStore) discard(d Digest, notAfter time.Time) (bool, error) {
 	}
 	info, err := os.Stat(trashed)
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil // a Tidy has put it back
+		return false, nil // A concurrent Tidy has moved the copy back from the trash.
 	}
 	if err != nil {
 		return false, explainFile(err)
 	}
-	if info.ModTime().After(notAfter) { // It was renewed after the first check.
+	if info.ModTime().After(notAfter) { // A Put has renewed the blob since the first check.
 		return false, s.putBack(trashed, d)
 	}
 	return true, ignoreMissing(os.Remove(trashed))
@@ -91,7 +91,7 @@ func (s *fileStore) Tidy(ctx context.Context, notAfter time.Time) (int, error) {
 	for _, e := range left {
 		info, err := e.Info()
 		if err != nil || info.ModTime().After(notAfter) {
-			continue // gone meanwhile, or being written
+			continue // Skip a file that has vanished meanwhile, or is still being written.
 		}
 		if err := ignoreMissing(os.Remove(filepath.Join(s.tmp(), e.Name()))); err != nil {
 			return removed, err

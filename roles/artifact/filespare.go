@@ -1,5 +1,6 @@
-// This file collects garbage on a full disk. A collection must read the store's clock and ask whether another site uses the store,
-// and that site must be able to answer. Each of these writes has a spare file, which is overwritten in place when no new file fits.
+// This file lets garbage collection work on a full disk. A collection must write in order to read the store's clock, and to ask
+// whether another copy of the cluster (a site) uses the store. That site must be able to write its answer. Each of these writes
+// has a preallocated spare file, which is overwritten in place when no new file fits.
 
 package artifact
 
@@ -12,22 +13,22 @@ import (
 )
 
 const (
-	spareSize  = 4096 // bytes
+	spareSize  = 4096 // the size of a spare file, in bytes
 	spareClock = "clock"
 )
 
 func (s *fileStore) spare(name string) string { return filepath.Join(s.dir, "spare", name) }
 
-// makeSpares creates the missing spare files if there is room. The file for the answer comes first, because a question
-// that nobody can answer would be mistaken for proof that this site is alone.
+// makeSpares creates the missing spare files if there is room. The file for the answer comes first. If another
+// site could not answer, this one would wrongly conclude that it is the store's only user.
 func (s *fileStore) makeSpares() {
 	for _, name := range []string{"answer", "question", spareClock} {
 		if info, err := os.Stat(s.spare(name)); err == nil && info.Size() >= spareSize {
 			continue
 		}
-		_ = os.Mkdir(s.spare(""), 0o700) // it may exist
+		_ = os.Mkdir(s.spare(""), 0o700) // The directory may already exist.
 		if _, err := s.writeSpare(name, os.O_CREATE, nil); err != nil {
-			return // the next check of the marker tries again
+			return // The next check of the store's marker file tries again.
 		}
 	}
 }

@@ -85,7 +85,7 @@ func TestRandomArchivesStayInside(t *testing.T) {
 func FuzzUnpack(f *testing.F) {
 	parent := f.TempDir()
 	f.Fuzz(func(t *testing.T, raw []byte) {
-		_ = harmless(t, parent, raw) // its own checks are the test
+		_ = harmless(t, parent, raw) // The helper makes all the assertions, so its result does not matter.
 	})
 }
 
@@ -98,12 +98,12 @@ func FuzzUnpackZstd(f *testing.F) {
 	})
 }
 
-// Every hand-made archive is in the corpora that fuzzing starts from. UPDATE_GOLDEN=1 writes them.
+// Every hand-made malicious archive must be in the fuzzers' seed corpora. UPDATE_GOLDEN=1 writes them.
 func TestCorporaHoldEveryHostileArchive(t *testing.T) {
 	kept := 0
 	for name, c := range hostile(t) {
 		if len(c.archive) > 16<<10 {
-			continue // large by repetition only
+			continue // Skip the large archives, which only repeat the same entries.
 		}
 		kept++
 		name = strings.ReplaceAll(name, " ", "-")

@@ -1,4 +1,4 @@
-// This file contains the kept area of a store: blobs of releases and deployments, which no run references.
+// This file implements the kept area, the part of a store that holds the blobs of releases and deployments. No run references those blobs.
 
 package artifact
 
@@ -17,8 +17,9 @@ const (
 	kept      area = "kept"
 )
 
-// Kept stores blobs under the prefix kept/ of a Store, which the collector of a daemon before 0.2.0 never lists.
-// A blob there is collected unless the SQL function forge.kept_blobs lists it, or CollectorConfig.SpareKept is set.
+// Kept stores the blobs of releases and deployments under the prefix kept/ of a Store. The garbage
+// collector of a daemon before 0.2.0 never looks there. A blob there is collected unless the SQL
+// function forge.kept_blobs lists it, or CollectorConfig.SpareKept is set.
 //
 // The methods behave as those of Store, except that Stat returns ErrMissing for a blob that is known to be damaged.
 // A blob in one area is not visible in the other.
@@ -28,7 +29,8 @@ type Kept interface {
 	Stat(ctx context.Context, d Digest) (Blob, error)
 }
 
-// KeptIn returns the kept area of a store that Open returned. It is usable until the store is closed.
+// KeptIn returns the kept area, which holds the blobs of releases and deployments, of a
+// store that Open returned. It is usable until the store is closed.
 func KeptIn(s Store) (Kept, error) {
 	k, err := keptArea(s)
 	if err != nil {
@@ -46,7 +48,7 @@ func keptArea(s Store) (Store, error) {
 			if err := s.admit.pass(ctx); err != nil {
 				return err
 			}
-			if err := explainFile(k.checkMarker()); err != nil { // also creates kept/sha256
+			if err := explainFile(k.checkMarker()); err != nil { // This also creates the directory kept/sha256.
 				return err
 			}
 			return explainFile(k.syncArea())

@@ -1,4 +1,4 @@
-// This file tests the kept area.
+// This file tests the kept area, which holds the blobs of releases and deployments.
 
 package artifact
 
@@ -25,7 +25,7 @@ func TestKeptBlobsAreOutOfTheCollectorsReach(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, all(t, r.Store), "the collector lists no kept blob")
 
-		// The same bytes as a job's output are collected; the kept copy stays.
+		// Store the same bytes as a job's output. That copy is collected, but the one in the kept area must stay.
 		put(t, r.Store, data)
 		future := cutoff(t, r.Store, -time.Hour)
 		gone, err := r.Store.Delete(ctx, b.Digest, future)
@@ -53,7 +53,7 @@ func TestDamagedKeptBlobIsMissingUntilItIsRepaired(t *testing.T) {
 		ofOtherDaemon, err := KeptIn(r.Store)
 		require.NoError(t, err)
 		area := k.(damageNoting)
-		r.Store = area.Store // so that rot damages the kept copy
+		r.Store = area.Store // Point the fixture at the kept area, so that its method rot corrupts that copy.
 		d := put(t, area, data)
 		for name, repairer := range map[string]Store{"by a build": area, "by a backup or an older daemon, which leave the note": area.Store} {
 			r.rot(d)

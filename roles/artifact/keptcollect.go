@@ -1,4 +1,4 @@
-// Garbage collection of the kept area: what no release, deployment or image needs is deleted after the grace period.
+// This file collects garbage in the kept area. Blobs that no release, deployment or image needs are deleted after the grace period.
 
 package artifact
 
@@ -11,16 +11,18 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
-// The database lists what is needed, so that the tables of a newer build are honoured too.
+// unneededSQL selects the blobs that nothing needs. It asks a function in the database,
+// so that references in the tables of a newer build count too.
 const unneededSQL = `SELECT decode(substr(digest, length('sha256:') + 1), 'hex')
   FROM (SELECT 'sha256:' || encode(unnest($1::bytea[]), 'hex') EXCEPT SELECT forge.kept_blobs()) unneeded (digest)`
 
-// These rows keep no blob and give no access any more, so deleting them needs no fence.
+// forgetImagesSQL deletes obsolete rows of pushed images. They no longer protect a blob
+// or grant access to one, so the deletion need not be fenced.
 const forgetImagesSQL = `DELETE FROM forge.image_blobs b WHERE NOT forge.image_blob_needed(b)`
 
-// collectKept continues a collection in the kept area, and adds to its report. The files of releases are marked once.
-// Each batch of other old blobs is checked against the current rows, except for the releases that were marked. The
-// sweep asks MayDelete, as for any other blob.
+// collectKept collects the garbage among the blobs of releases and deployments (the kept area), and adds to the report. It
+// first marks the files of all releases as needed, once. Each batch of other old blobs is checked against the current rows,
+// except for the releases that were marked. The sweep asks MayDelete, as for any other blob.
 func (c *collection) collectKept(ctx context.Context) error {
 	if !c.report.DryRun {
 		if err := c.cfg.DB.Batch(ctx, func(b *pgx.Batch) { b.Queue(forgetImagesSQL) }); err != nil {
@@ -47,7 +49,8 @@ func (c *collection) collectKept(ctx context.Context) error {
 const releasePage = 200
 
 const (
-	// A release can commit after the marking has passed its ordinal. The margin is far longer than a transaction may last.
+	// Only releases older than this margin count as marked, because a new release can commit after the scan
+	// has passed its ordinal. The margin is far longer than a transaction may last.
 	markedUntilSQL  = `SELECT to_json(coordination.clock() - interval '1 hour') #>> '{}'`
 	skipMarkedSQL   = `SELECT set_config('forgeyard.releases_since', $1, true)`
 	markReleasesSQL = `
@@ -66,7 +69,7 @@ func (c *collection) markReleases(ctx context.Context) error {
 			b.Queue(markReleasesSQL, after, releasePage).QueryRow(func(row pgx.Row) error { return row.Scan(&count, &after, &digests) })
 		})
 		for _, text := range digests {
-			if d, malformed := model.ParseDigest(text); malformed == nil { // any other text names no blob
+			if d, malformed := model.ParseDigest(text); malformed == nil { // Skip a text that is not a digest, because it cannot name a blob.
 				c.named.add(d)
 			}
 		}

@@ -25,7 +25,7 @@ SELECT lpad(n::text, 26, '0'), kind, pg_temp.of(name), CASE kind WHEN 'image' TH
        ) t (n, kind, name, state) ORDER BY n;
 RESET session_replication_role`
 
-// otherSite is a site that may not delete.
+// otherSite is a Site that is not allowed to delete from the store.
 type otherSite struct{ Site }
 
 var errOtherSite = errors.New("the store names another database")
@@ -105,7 +105,7 @@ func TestCollectionReadsOldReleasesOnceAndSparesALateOne(t *testing.T) {
 
 	c, expanded := p.collector(r.Store, unlimited()), 0
 	c.cfg.DB = beforeCheck{c.cfg.DB, func(b *pgx.Batch) {
-		release(1, 1, "1 min") // it took its ordinal before the marking, and commits only now
+		release(1, 1, "1 min") // This release got its ordinal before the collector marked the releases, but commits only now.
 		b.Queue(`SELECT count(*) FROM forge.kept_blobs()`).QueryRow(func(row pgx.Row) error { return row.Scan(&expanded) })
 	}}
 	report, err := c.Collect(t.Context(), false)

@@ -1,7 +1,7 @@
 // This file remembers which blobs of the kept area are damaged.
 //
-// A build or a release does not send a layer that the store says it has. So a daemon that reads a damaged blob leaves a
-// note in the store, and every daemon then reports that blob as missing until it is stored again.
+// A build or a release does not upload a layer that the store claims to have, so a damaged blob would never be repaired. A daemon that reads one
+// therefore leaves a note in the store, and every daemon then reports that blob as missing until it is stored again.
 
 package artifact
 
@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// recheckTimeout limits how long Stat reads a blob with a note, to see whether a backup has replaced the blob.
+// recheckTimeout limits how long Stat spends rereading a blob that is noted as damaged, to see whether it has been restored from a backup.
 const recheckTimeout = 10 * time.Second
 
 // unreadable is the prefix of the note for a read that failed with EIO. A network file system also gives EIO for an
@@ -26,7 +26,7 @@ const damagePrefix = "damaged-"
 
 func damageNote(d Digest) string { return damagePrefix + d.Hex() }
 
-// damageNoting is a kept area that remembers damage.
+// damageNoting wraps the kept area, and records which of its blobs were found to be damaged.
 type damageNoting struct {
 	Store
 	notes Notes
@@ -38,7 +38,7 @@ func (k damageNoting) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, 
 		return nil, 0, err
 	}
 	return damageReporter{r, func(damage error) error {
-		// The reader's own client may have noticed the damage first, and hung up.
+		// Record the damage even if ctx is cancelled, because the client may have noticed it first and disconnected.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recheckTimeout)
 		defer cancel()
 		if v, ok := r.(*verifier); ok && k.replaced(ctx, v.stored) {
@@ -70,8 +70,8 @@ func (k damageNoting) Stat(ctx context.Context, d Digest) (Blob, error) {
 	rechecking, cancel := context.WithTimeout(ctx, recheckTimeout)
 	defer cancel()
 	err = readThrough(rechecking, k.Store, d)
-	// An EIO must happen again to count. Otherwise a short outage would permanently hide an intact blob that is too
-	// large for the recheck.
+	// A blob noted for an I/O error (EIO) counts as damaged only if the error happens again. Otherwise a short
+	// outage would permanently hide an intact blob that is too large to reread in time.
 	timedOut := rechecking.Err() != nil && ctx.Err() == nil && !isDamage(err)
 	if timedOut && bytes.HasPrefix(note, []byte(unreadable)) {
 		err = nil
@@ -84,7 +84,8 @@ func (k damageNoting) Stat(ctx context.Context, d Digest) (Blob, error) {
 
 func (k damageNoting) Put(ctx context.Context, r io.Reader, want Want) (Blob, error) {
 	b, err := k.Store.Put(ctx, r, want)
-	if _, remote := k.Store.(*s3Store); err != nil || remote && b.Size < spoolAbove { // Stat can always recheck a small blob, and removes its note.
+	// For a small blob in S3, leave the note: Stat can always reread such a blob in time, and then removes the note.
+	if _, remote := k.Store.(*s3Store); err != nil || remote && b.Size < spoolAbove {
 		return b, err
 	}
 	if note, err := k.notes.ReadNote(ctx, damageNote(b.Digest)); note == nil || err != nil {
@@ -105,7 +106,7 @@ func (r damageReporter) Read(p []byte) (int, error) {
 	n, err := r.ReadCloser.Read(p)
 	if isDamage(err) {
 		if unreported := r.report(err); unreported != nil {
-			// Only the damage is wrapped, since a retry would not help the reader.
+			// Wrap only the error about the damage, so that the result is not retryable. A retry would not help the reader.
 			err = fmt.Errorf("%w (and the damage could not be noted: %v)", err, unreported)
 		}
 	}

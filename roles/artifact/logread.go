@@ -11,11 +11,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
-// Tail is where a read of a log ended.
+// Tail describes the position at which a read of a log ended.
 type Tail struct {
 	End      int64 // the offset of the next byte, from which to continue
 	Complete bool  // the agent has finished the log and all of it was read
-	Expired  bool  // the lease has expired: more comes only if its agent returns
+	Expired  bool  // the lease has expired, so the log continues only if its agent reconnects
 }
 
 const (
@@ -24,7 +24,8 @@ const (
 	// A reader fetches at most aheadChunks chunks, or aheadBytes, beyond those that it has delivered.
 	aheadChunks = 96
 	aheadBytes  = 16 * MaxChunk
-	// aheadAtFirst applies until the first chunk has arrived, so that the first output does not queue behind the rest.
+	// aheadAtFirst is the smaller read-ahead limit that applies until the first chunk has
+	// arrived, so that the first output is not delayed by later chunks.
 	aheadAtFirst = 8
 )
 
@@ -36,9 +37,9 @@ type chunk struct {
 	raw    []byte // the whole content of a small log, which then has no digest
 }
 
-// Read calls fn with the bytes of a lease's log from an offset to its present end, in order, each piece at most
-// MaxChunk bytes and valid during the call. Errors: ErrNoLease, those of the store and the database, and fn's
-// unchanged; Tail.End is the offset up to which fn has received the log.
+// Read calls fn with the bytes of a lease's log, in order, from an offset to its current end. Each piece has at most
+// MaxChunk bytes, and is valid only during the call. Read returns ErrNoLease, an error of the store or the database, or
+// fn's error unchanged. Tail.End is the offset up to which fn has received the log.
 func (l *Logs) Read(ctx context.Context, lease string, from int64, fn func(start int64, raw []byte) error) (Tail, error) {
 	tail := Tail{End: max(0, from)}
 	for {
@@ -67,7 +68,8 @@ func (l *Logs) Read(ctx context.Context, lease string, from int64, fn func(start
 	}
 }
 
-// fetchInOrder calls deliver with the result of each chunk as soon as it and those before it have arrived, until deliver fails.
+// fetchInOrder calls the function deliver with the result of each chunk as soon as it
+// and those before it have arrived, until that function fails.
 func (l *Logs) fetchInOrder(ctx context.Context, chunks []chunk, deliver func(chunk, []byte, error) error) error {
 	mayStart := func(awaited, i int) bool {
 		return i-awaited < aheadChunks && chunks[i].start-chunks[awaited].start < aheadBytes && (awaited > 0 || i < aheadAtFirst)

@@ -22,7 +22,7 @@ const (
 
 // Database is what logs and collection need of roles/store.
 type Database interface {
-	// Batch runs what fill queues as one transaction; see store.Store.
+	// Batch runs the statements that the function fill queues, as one transaction; see store.Store.
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 }
 
@@ -52,7 +52,7 @@ func NewLogs(s Store, db Database) (*Logs, error) {
 // Close frees the decoder. The Logs must not be used afterwards.
 func (l *Logs) Close() { l.dec.Close() }
 
-// Place is where a chunk belongs.
+// Place is the position of a chunk in the log of a lease.
 type Place struct {
 	Lease string // the lease id
 	Agent string // the id in the appending agent's certificate; must match the lease's agent

@@ -160,7 +160,7 @@ func logDaemonsAppendTheSameLogAtOnce(t *testing.T, p *plane) {
 				var end int64
 				end, errs[i] = l.Append(t.Context(), Place{lease, agent, int64(at)}, whole[at:min(at+step, len(whole))])
 				if Retryable(errs[i]) {
-					errs[i] = nil // It lost the race three times, so retry.
+					errs[i] = nil // Append lost the race with the other daemon three times, so retry.
 					continue
 				}
 				at = int(end)
@@ -227,7 +227,7 @@ func logDamagedChunkEndsTheRead(t *testing.T, p *plane) {
 	require.EqualValues(t, 5, tail.End)
 }
 
-// A frame may not make a reader allocate more than a chunk.
+// logChunkThatUnpacksTooFar checks that a compressed chunk cannot make a reader allocate more than MaxChunk bytes.
 func logChunkThatUnpacksTooFar(t *testing.T, p *plane) {
 	r := newFileRig(t)
 	lease := p.run(nil)

@@ -26,7 +26,7 @@ import (
 // ages makes objects older by changing the times in the server's answers, because its clock cannot be set.
 type ages struct {
 	mu sync.Mutex
-	of map[string]time.Duration // by key
+	of map[string]time.Duration // the extra age of each object, by key
 }
 
 func (a *ages) pass(d time.Duration) {
@@ -64,9 +64,9 @@ func (a *ages) modifyListing(resp *http.Response) error {
 	defer a.mu.Unlock()
 	body = listedObject.ReplaceAllFunc(body, func(entry []byte) []byte {
 		m := listedObject.FindSubmatch(entry)
-		key, _ := url.QueryUnescape(string(m[1])) // the server wrote both
+		key, _ := url.QueryUnescape(string(m[1])) // This cannot fail, because the server wrote the key and the time.
 		at, _ := time.Parse(time.RFC3339, string(m[2]))
-		return bytes.Replace(entry, m[2], at.Add(-a.of[key]).AppendFormat(nil, time.RFC3339), 1) // whole seconds, as in headers
+		return bytes.Replace(entry, m[2], at.Add(-a.of[key]).AppendFormat(nil, time.RFC3339), 1) // Use whole seconds, as HTTP headers do.
 	})
 	resp.Header.Set("Content-Length", strconv.Itoa(len(body)))
 	err, resp.Body = resp.Body.Close(), io.NopCloser(bytes.NewReader(body))

@@ -26,7 +26,7 @@ type Options struct {
 	Spool  string       // the directory in which an s3 store hashes large uploads before sending them; defaults to os.TempDir()
 	TLS    *tls.Config  // the TLS settings of an s3 store; nil trusts the system's authorities
 	Logger *slog.Logger // if nil, nothing is logged
-	Site   Site         // decides about claiming and deleting; nil allows both
+	Site   Site         // decides whether this cluster may claim the store and delete from it; nil allows both
 
 	// Failed is called whenever a request to an s3 store fails. It may be nil, and must not block.
 	Failed func()

@@ -16,8 +16,9 @@ type Renewable interface {
 	Now(ctx context.Context) (time.Time, error)
 }
 
-// Renew protects a stored blob for Fresh, as a Put of its bytes would. Call it before storing a reference to a digest
-// that arrived without its content. It returns ErrMissing if the blob is gone, and the content must then be uploaded.
+// Renew protects a stored blob from garbage collection for the duration Fresh, as a Put of its bytes
+// would. Call it before storing a reference to a digest that arrived without its content. It returns
+// ErrMissing if the blob is gone, and the content must then be uploaded.
 func Renew(ctx context.Context, s Renewable, d Digest) (Blob, error) {
 	b, err := s.Stat(ctx, d)
 	if err != nil {

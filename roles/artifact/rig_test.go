@@ -28,7 +28,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if dir := os.Getenv(putInto); dir != "" { // this process plays a daemon that is killed, see TestKilledWriterLeavesNoBlob
+	if dir := os.Getenv(putInto); dir != "" { // This process acts as a daemon that gets killed; see TestKilledWriterLeavesNoBlob.
 		putUntilKilled(dir)
 		os.Exit(1)
 	}
@@ -94,7 +94,7 @@ func newFileRig(t testing.TB) *rig {
 		for _, sub := range []string{"tmp", "trash", "blobs", "kept"} {
 			require.NoError(t, filepath.WalkDir(filepath.Join(dir, sub), func(path string, e fs.DirEntry, err error) error {
 				if err != nil || e.IsDir() {
-					return ignoreMissing(err) // kept is made at its first use
+					return ignoreMissing(err) // The directory "kept" is created only when it is first used.
 				}
 				info, err := e.Info()
 				if err != nil {
@@ -121,7 +121,7 @@ func newFileRig(t testing.TB) *rig {
 	return r
 }
 
-// s3Rig also shows each request to a test before it is served.
+// s3Rig is a rig for the S3 store that lets a test intercept each request before it is served.
 type s3Rig struct {
 	*rig
 	backend *s3mem.Backend
@@ -135,7 +135,7 @@ const bucket = "yard"
 
 func newS3Rig(t testing.TB) *s3Rig { return newVendorRig(t, nil) }
 
-// newVendorRig is like newS3Rig, but shows every request to vendor first, from the claim of the bucket on.
+// newVendorRig is like newS3Rig, but passes every request to the interceptor vendor first, including the one that claims the bucket.
 func newVendorRig(t testing.TB, vendor interceptor) *s3Rig {
 	s := &s3Rig{clock: &fakeClock{now: time.Date(2031, 1, 2, 3, 4, 5, 0, time.FixedZone("GMT", 0))}}
 	s.backend = s3mem.New(s3mem.WithTimeSource(s.clock))
@@ -225,7 +225,7 @@ func all(t testing.TB, s Store) (blobs []Blob) {
 	return blobs
 }
 
-// cutoff is the moment before which a collection of this grace would delete.
+// cutoff returns the time before which a collection with the given grace period would delete blobs.
 func cutoff(t testing.TB, s Store, grace time.Duration) time.Time {
 	t.Helper()
 	now, err := s.Now(t.Context())

@@ -5,10 +5,8 @@
 //	<prefix>/blobs/sha256/ab/cdef…/nonce  one copy of one blob
 //	<prefix>/kept/sha256/ab/cdef…/nonce   one copy of a blob of a release or a deployment
 //
-// S3 cannot delete "only if unchanged". So a copy's key is never used twice: a
-// Put that renews an old blob adds a copy, and a Delete, even one that arrives
-// late or twice, removes only keys that it has listed and checked. The price is one
-// listing for each read.
+// S3 has no conditional delete. So a copy's key is never used twice: a Put that renews an old blob adds a copy, and a Delete, even one that
+// arrives late or twice, removes only keys that it has listed and checked. The price is one listing for each read.
 
 package artifact
 
@@ -61,8 +59,8 @@ func (s *s3Store) parseKey(key string) (Digest, bool) {
 	return d, err == nil
 }
 
-// attempts bounds how often a read looks for a copy: the one it found may be
-// surplus and deleted before it is opened.
+// attempts limits how often a read looks for a copy of a blob. It may need several tries, because the
+// copy that it has found can be a duplicate that is deleted before it is opened.
 const attempts = 3
 
 // Get implements Store.
@@ -134,7 +132,7 @@ func (s *s3Store) List(ctx context.Context, after Digest, fn func(Blob) error) e
 	if !after.IsZero() {
 		opts.StartAfter = s.folder(after)
 	}
-	var b Blob // the copies of a blob follow each other
+	var b Blob // The listing has all copies of a blob next to each other.
 	for o := range s.client.ListObjectsIter(ctx, s.bucket, opts) {
 		if o.Err != nil {
 			return explainS3(o.Err)

@@ -27,7 +27,7 @@ func answer(w http.ResponseWriter, status int, code string) bool {
 	return true
 }
 
-// A deletion that was sent before the blob was stored again, and arrives after.
+// A deletion is sent before the blob is stored again, but arrives afterwards. It must not remove the new copy.
 func TestLateDeletionDoesNotRemoveANewCopy(t *testing.T) {
 	r := newS3Rig(t)
 	b := []byte("content")
@@ -222,7 +222,7 @@ func TestCredentialsFromTheEnvironment(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
-// A new daemon's data directory has no folder for the spool.
+// A new daemon's data directory has no folder for buffering large uploads yet, so the store must create it.
 func TestLargeUploadCreatesTheSpool(t *testing.T) {
 	s, large := newS3Rig(t), content(1, 2*spoolAbove)
 	s.s3().spool += "/cache"

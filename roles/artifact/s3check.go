@@ -21,14 +21,15 @@ const (
 
 // Health implements Store.
 func (s *s3Store) Health(ctx context.Context) error {
-	check := s.admit.pass // It reads the marker too.
+	check := s.admit.pass // This check also reads the marker that names the store's owner.
 	if s.admit.passed() {
 		check = s.checkMarker
 	}
 	if err := check(ctx); err != nil || s.traffic.WroteWithin(probeEvery) {
 		return err
 	}
-	if err := s.putNamed(ctx, probeName, []byte("now\n"), s3http.PutOptions()); !isThrottled(err) { // Other daemons write the same key.
+	// Other daemons write the same key, so a vendor may rate-limit this write.
+	if err := s.putNamed(ctx, probeName, []byte("now\n"), s3http.PutOptions()); !isThrottled(err) {
 		return explainS3(err)
 	}
 	return nil

@@ -56,7 +56,7 @@ func (s *s3Store) Tidy(ctx context.Context, notAfter time.Time) (int, error) {
 
 func (s *s3Store) abortUploads(ctx context.Context, notAfter time.Time) (aborted int, err error) {
 	listing, cancel := context.WithCancel(ctx)
-	defer cancel() // ends the listing when this returns early
+	defer cancel() // Cancelling stops the listing if this function returns early.
 	for u := range s.client.ListIncompleteUploads(listing, s.bucket, s.blobs(), true) {
 		if u.Err != nil {
 			if minio.ToErrorResponse(u.Err).Code == minio.NoSuchUpload { // Some servers return this error instead of an empty list.

@@ -31,7 +31,7 @@ func explainS3(err error) error {
 	return explainConnection(err)
 }
 
-// explainAnswer returns the error and the hint for a refusal.
+// explainAnswer returns the store's error and a hint for an error response from S3.
 func explainAnswer(answer minio.ErrorResponse) *cluster.Error {
 	if advice := s3client.RegionAdvice(answer); advice != "" {
 		return ErrRefused.Hinted("%s, cas.url", advice)

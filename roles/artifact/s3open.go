@@ -94,7 +94,8 @@ func (s *s3Store) claim(ctx context.Context) error {
 	return explainS3(written)
 }
 
-// markerSettles is how long a cluster waits for a rival's marker in a bucket without conditional writes.
+// markerSettles is how long a cluster waits after writing its ownership marker to a bucket
+// without conditional writes, to see whether another cluster overwrites it.
 const markerSettles = 2 * time.Second
 
 // writeMarker writes the marker unless there is one. Without conditional writes the last of two clusters wins. The other

@@ -23,7 +23,7 @@ func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 		return Blob{}, err
 	}
 	in := newIntake(ctx, r, want)
-	body, err := s3http.Hold(in, s.spool) // The key is the digest, which is known only at the end.
+	body, err := s3http.Hold(in, s.spool) // Buffer the upload, because the object's key is its digest, which is known only after the last byte.
 	if err != nil {
 		return Blob{}, unmark(err)
 	}
@@ -37,7 +37,7 @@ func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 		return old.Blob, err
 	}
 	stored, err := s.addCopy(ctx, body, Blob{Digest: d, Size: in.size})
-	if err == nil && state == damaged { // A reader could not tell which of two copies from the same second is the newer one.
+	if err == nil && state == damaged { // Remove the damaged copy. If both copies were from the same second, a reader could not tell which one is newer.
 		err = s.remove(ctx, old.key)
 	}
 	return stored, err
@@ -47,9 +47,9 @@ func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 type copyState int
 
 const (
-	absentOrOld copyState = iota // The Put adds a copy.
+	absentOrOld copyState = iota // There is no recent copy, so the Put adds one.
 	reusable                     // The copy is fresh and intact.
-	damaged                      // The Put adds a copy, and removes this one.
+	damaged                      // The copy is damaged, so the Put adds a new one and removes it.
 )
 
 func (s *s3Store) examine(ctx context.Context, d Digest, size int64) (copyOf, copyState, error) {
@@ -86,7 +86,8 @@ func (s *s3Store) addCopy(ctx context.Context, body io.ReaderAt, b Blob) (Blob, 
 	if err != nil {
 		return Blob{}, explainS3(err)
 	}
-	if b.Size < spoolAbove { // The server has verified the checksums, and one more request would be a third of the cost.
+	// Do not check a small blob with another request. The server has verified the checksums, and that request would add a third to the cost.
+	if b.Size < spoolAbove {
 		b.Modified, err = clock.Now()
 		return b, explainS3(err)
 	}

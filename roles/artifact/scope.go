@@ -1,4 +1,4 @@
-// This file contains the exclusive scope that makes a collection the only one in the fleet.
+// This file contains the cluster-wide lock (an exclusive scope) that allows only one garbage collection in the fleet at a time.
 
 package artifact
 
@@ -12,18 +12,18 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Scope is a held exclusive operation; see exclusive.Operation.
+// Scope is a cluster-wide lock that a collection holds; see exclusive.Operation.
 type Scope interface {
-	Check() error                   // nil while the next step may be taken
-	Complete(context.Context) error // frees the scope; called once, at the end
+	Check() error                   // returns nil while the lock is still held, so that the next step may be taken
+	Complete(context.Context) error // releases the lock; called once, at the end
 }
 
-// Begin takes the scope of garbage collection.
+// Begin acquires the cluster-wide lock for garbage collection.
 type Begin func(context.Context) (Scope, error)
 
-// Exclusively returns a Begin that acquires GlobalGcCoordination. It takes over an abandoned collection at once,
-// because each deletion was correct by itself and there is nothing to inspect or undo. It also reuses a scope that this
-// process still holds after a failed Complete or Begin. Otherwise no process could collect until this one exits.
+// Exclusively returns a Begin that acquires GlobalGcCoordination. It takes over an abandoned collection at once, because each
+// deletion was correct by itself and there is nothing to inspect or undo. It also reuses a lock that this process still holds
+// after a failed Complete or Begin. Otherwise no process could collect until this one exits.
 func Exclusively(ops *exclusive.Operations, view func() cluster.View) Begin {
 	turn := make(chan struct{}, 1) // allows one collection at a time in this process
 	return func(ctx context.Context) (Scope, error) {
@@ -57,8 +57,7 @@ func take(ctx context.Context, ops *exclusive.Operations, view func() cluster.Vi
 	return op, op.Inspect(ctx, nothing)
 }
 
-// taken is an acquired scope. Completing it lets this process's next collection start, even if the scope could not be
-// freed.
+// taken is an acquired lock. Completing it lets this process's next collection start, even if the cluster-wide lock could not be released.
 type taken struct {
 	*exclusive.Operation
 	generation fsm.Generation

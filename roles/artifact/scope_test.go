@@ -1,4 +1,4 @@
-// This file tests the exclusive scope of garbage collection against a real state machine.
+// This file tests the cluster-wide lock of garbage collection against a real state machine.
 
 package artifact
 
@@ -62,7 +62,7 @@ func (u *unreachable) Propose(ctx context.Context, p fsm.Proposal) (cluster.Comm
 	return u.Backend.Propose(ctx, p)
 }
 
-// A scope that could not be freed does not keep this process from collecting ever again.
+// If this process fails to release the lock, it must still be able to collect again later.
 func TestScopeThatWasNotFreedIsUsedAgain(t *testing.T) {
 	b, err := local.Open(local.Config{})
 	require.NoError(t, err)

@@ -1,5 +1,6 @@
-// A store and the site that uses it. A copy of a cluster's database has the cluster's id too, so the marker alone
-// cannot say who may delete. The rules are the caller's (Options.Site); this file applies them and keeps their notes.
+// This file decides which site may claim a store and delete from it. A copy of a cluster's database has the same
+// cluster id, so the store's ownership marker alone cannot decide that. The caller supplies the rules (Options.Site).
+// This file applies them, and stores the notes that sites leave for each other.
 
 package artifact
 
@@ -21,7 +22,7 @@ import (
 type Site interface {
 	// MayClaim is called before this cluster claims a store without a marker. The store's call fails with its error.
 	MayClaim(ctx context.Context) error
-	// MayDelete returns nil if this site's database alone decides which blobs of the store are needed.
+	// MayDelete returns nil if no other site uses the store, so that this site's database alone decides which blobs are needed.
 	MayDelete(ctx context.Context) error
 }
 
@@ -66,7 +67,7 @@ func NotesIn(s Store) (Notes, error) {
 	return nil, fmt.Errorf("artifact: a store of type %T cannot store notes", s)
 }
 
-const maxNote = 64 << 10 // bytes
+const maxNote = 64 << 10 // the maximum size of a note, in bytes
 
 func (s *fileStore) usedBy() Site { return s.site }
 
@@ -75,7 +76,7 @@ func (s *fileStore) ReadNote(ctx context.Context, name string) ([]byte, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return nil, err
 	}
-	// Opening the directory makes an NFS client check what it has cached of the names in it.
+	// Open the directory first, which makes an NFS client revalidate its cached list of the directory's files.
 	if dir, err := os.Open(s.dir); err == nil {
 		defer dir.Close()
 	}

@@ -31,12 +31,14 @@ SELECT start, length, digest FROM forge.log_chunks
  WHERE lease_id = ` + leaseID + ` AND start > $2::bigint - 262144 AND start + length > $2
  ORDER BY start LIMIT $3`
 
-// A log that came with its completion has no chunks: the lease's output tail is all of it.
+// smallLogSQL reads a log that arrived together with its job's completion. Such a log has no
+// chunks, and is stored entirely in the lease's column output_tail.
 const smallLogSQL = `
 SELECT output_tail FROM forge.leases WHERE id = ` + leaseID + ` AND log_final AND log_bytes > $2 AND log_bytes = length(output_tail)`
 
-// markSQL reads every reference in pages by primary key: a cursor of two columns, and the digest. Every new column that
-// holds a digest needs an entry here, or its blobs are collected; a test compares them with the schema.
+// markSQL lists the queries that read every reference to a blob. Each pages by primary key, and returns a
+// cursor of two columns and the digest. Every new column that holds a digest needs an entry here, or its
+// blobs are deleted as garbage. A test compares the list with the schema.
 var markSQL = [...]string{
 	`SELECT id, '', source FROM forge.runs WHERE source IS NOT NULL AND id > $1 AND $2 = '' ORDER BY id LIMIT $3`,
 	`SELECT lease_id::text, name, digest FROM forge.artifacts

@@ -18,11 +18,12 @@ import (
 const (
 	// listingPage is the number of keys in one answer of a listing.
 	listingPage = 1000
-	// worthAPage is the number of blobs that a page must settle to be faster than concurrent requests for each.
+	// worthAPage is how many of the wanted blobs one page of a listing must cover for the
+	// listing to be faster than concurrent requests for each blob.
 	worthAPage = 2 * parallel.Requests
 )
 
-// StatAll is Stat for many blobs. The result lacks those for which Stat would return ErrMissing.
+// StatAll is like Stat for many blobs. The result omits those for which Stat would return ErrMissing.
 func StatAll(ctx context.Context, k Kept, digests []Digest) (map[Digest]Blob, error) {
 	digests = slices.Compact(slices.SortedFunc(slices.Values(digests), Digest.Compare))
 	area, _ := k.(damageNoting)
@@ -71,8 +72,8 @@ func statEach(ctx context.Context, k Kept, digests []Digest, found map[Digest]Bl
 	})
 }
 
-// scan looks for sorted digests in one listing of the area. In a store so large that the pages are mostly of other blobs,
-// it stops after a page and returns the digests that the listing has not passed.
+// scan looks for sorted digests in one listing of the store's area. If the store is so large that a page holds mostly other
+// blobs, scan stops after that page, and returns the digests that the listing has not reached.
 func (s *s3Store) scan(ctx context.Context, wanted []Digest) (found map[Digest]Blob, unsettled []Digest, err error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return nil, nil, err

@@ -29,7 +29,7 @@ import (
 // interceptor sees a request before the server does, and reports whether it has answered it.
 type interceptor = func(http.ResponseWriter, *http.Request) (served bool)
 
-// The next three functions are the behaviors of testkit/internal/farbucket, which this package may not import.
+// The next three functions simulate vendors' limits. They duplicate testkit/internal/farbucket, which this package may not import.
 
 func delayed(by time.Duration) interceptor {
 	return func(http.ResponseWriter, *http.Request) bool { <-time.After(by); return false }

@@ -54,7 +54,7 @@ type sourceError struct{ err error }
 func (e *sourceError) Error() string { return e.err.Error() }
 func (e *sourceError) Unwrap() error { return e.err }
 
-// unmark distinguishes a failure of the input from one of the file system that is being written.
+// unmark tells an error from reading a Put's input apart from an error of the file system that is being written.
 func unmark(err error) error {
 	var source *sourceError
 	if errors.As(err, &source) {
@@ -98,7 +98,7 @@ func readThrough(ctx context.Context, s Store, d Digest) error {
 		return err
 	}
 	defer r.Close()
-	defer context.AfterFunc(ctx, func() { _ = r.Close() })() // reading a file ignores ctx
+	defer context.AfterFunc(ctx, func() { _ = r.Close() })() // Close the reader when ctx is cancelled, because reading a file ignores contexts.
 	_, err = io.Copy(io.Discard, r)
 	return err
 }
@@ -113,7 +113,7 @@ func ReadAll(ctx context.Context, s Store, d Digest, limit int64) ([]byte, error
 	if size > limit {
 		return nil, ErrTooLarge.Because("blob %s has %d bytes, more than the expected %d", d, size, limit)
 	}
-	b := make([]byte, 0, size+1) // one more, so that the last Read finds the end without growing
+	b := make([]byte, 0, size+1) // Allocate one extra byte, so that the last Read can report EOF without growing the buffer.
 	for {
 		if len(b) == cap(b) {
 			return nil, ErrCorrupt.Because("blob %s is damaged: it has more than its %d bytes", d, size)

@@ -50,7 +50,7 @@ func ParseHex(s string) (d Digest, err error) {
 	return d, nil
 }
 
-// DigestFromBytes reads the database's form.
+// DigestFromBytes converts the 32 bytes that the database stores into a Digest.
 func DigestFromBytes(b []byte) (Digest, error) {
 	if len(b) != sha256.Size {
 		return Digest{}, fmt.Errorf("a digest has %d bytes, not %d", sha256.Size, len(b))
@@ -58,13 +58,13 @@ func DigestFromBytes(b []byte) (Digest, error) {
 	return Digest(b), nil
 }
 
-// String is the text form.
+// String returns "sha256:" followed by the digest in hexadecimal.
 func (d Digest) String() string { return digestPrefix + d.Hex() }
 
 // Hex is the text form without "sha256:".
 func (d Digest) Hex() string { return hex.EncodeToString(d[:]) }
 
-// Bytes is the database's form.
+// Bytes returns the 32 bytes that the database stores.
 func (d Digest) Bytes() []byte { return d[:] }
 
 // IsZero reports whether d is the zero digest.
@@ -97,7 +97,7 @@ type Collection struct {
 // garbage.
 type Retention struct {
 	Removed map[string]int64 `json:"removed"`             // rows so far, by table
-	Passed  *time.Time       `json:"passed_at,omitempty"` // when nothing more was left to remove, by the database's clock
+	Passed  *time.Time       `json:"passed_at,omitempty"` // when retention last found nothing more to delete, by the database's clock
 }
 
 // CollectRequest is the body of POST /v1/gc.

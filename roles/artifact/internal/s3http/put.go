@@ -34,7 +34,8 @@ func PutOptions() minio.PutObjectOptions {
 
 // Put writes size bytes whose SHA-256 is given in hexadecimal.
 func (o Object) Put(ctx context.Context, body io.ReaderAt, size int64, sha256 string) error {
-	if size > PartSize && !s3utils.IsGoogleEndpoint(*o.Client.EndpointURL()) { // The library never sends parts to Google either.
+	// Never use a multipart upload with Google Cloud Storage; the client library does not either.
+	if size > PartSize && !s3utils.IsGoogleEndpoint(*o.Client.EndpointURL()) {
 		return o.putParts(ctx, body, size)
 	}
 	md5, err := s3client.ContentMD5(io.NewSectionReader(body, 0, size))
@@ -70,7 +71,7 @@ func (o Object) putParts(ctx context.Context, body io.ReaderAt, size int64) erro
 	if err != nil {
 		aborting, cancel := context.WithTimeout(context.WithoutCancel(ctx), dialTimeout)
 		defer cancel()
-		_ = o.Client.AbortMultipartUpload(aborting, o.Bucket, o.Key, id) // Otherwise the garbage collection aborts it.
+		_ = o.Client.AbortMultipartUpload(aborting, o.Bucket, o.Key, id) // If this fails, garbage collection aborts the upload later.
 	}
 	return err
 }

@@ -12,7 +12,7 @@ import (
 // SpoolAbove is the size in bytes from which an upload is held on disk instead of in memory.
 const SpoolAbove = 1 << 20
 
-// Held is an upload that can be sent, and sent again.
+// Held is a buffered upload, which can be sent more than once.
 type Held interface {
 	io.ReaderAt
 	io.Closer
@@ -26,7 +26,7 @@ type onDisk struct{ *os.File }
 
 func (f onDisk) Close() error { return errors.Join(f.File.Close(), os.Remove(f.Name())) }
 
-// Hold reads an upload to its end. It returns the errors of the reader and of the directory spool.
+// Hold reads an upload to its end and buffers it. It returns any error from the reader, or from writing to the temporary directory spool.
 func Hold(upload io.Reader, spool string) (Held, error) {
 	var start bytes.Buffer
 	if _, err := io.CopyN(&start, upload, SpoolAbove); errors.Is(err, io.EOF) {

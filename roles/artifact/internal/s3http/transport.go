@@ -22,17 +22,18 @@ import (
 // The limits of one request to an S3 store. A transfer may take any time as long as bytes move.
 const (
 	dialTimeout   = 3 * time.Second
-	AnswerTimeout = 8 * time.Second  // from the end of the request to the header of the answer; all attempts fit into a client's 30 s
-	stallTimeout  = 20 * time.Second // without one byte moving
-	idleTimeout   = 30 * time.Second // before an unused connection is closed
-	pieceSize     = 64 << 10         // bytes that are written under one deadline
-	maxIdle       = 128              // idle connections, enough for the concurrent requests of a log and an upload
+	AnswerTimeout = 8 * time.Second  // the time from the end of a request to the response's header; all attempts together fit into a client's 30 s
+	stallTimeout  = 20 * time.Second // how long a transfer may go without moving a byte
+	idleTimeout   = 30 * time.Second // how long an unused connection stays open
+	pieceSize     = 64 << 10         // the number of bytes that are written under one deadline
+	maxIdle       = 128              // the maximum number of idle connections, enough for the concurrent requests of a log and an upload
 
 	maxThrottlePause = 5 * time.Second
 	logFailuresEvery = 10 * time.Second
 )
 
-// NewTransport returns a transport that gives up on a silent server. trust may be nil for the system's authorities.
+// NewTransport returns a transport that gives up on a silent server. If the argument
+// trust is nil, it trusts the system's certificate authorities.
 func NewTransport(trust *tls.Config) *http.Transport {
 	dialer, names := &net.Dialer{Timeout: dialTimeout, Control: limitUnsent}, &lookup.Cache{}
 	return &http.Transport{
@@ -60,7 +61,7 @@ func (c *movingConn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// Write renews the read deadline too: net/http waits for the answer all the while it sends the request.
+// Write extends the read deadline too, because net/http is already waiting for the response while it sends the request.
 func (c *movingConn) Write(p []byte) (written int, err error) {
 	for piece := range slices.Chunk(p, pieceSize) {
 		if err := c.SetDeadline(time.Now().Add(stallTimeout)); err != nil {
@@ -79,7 +80,7 @@ func (c *movingConn) Write(p []byte) (written int, err error) {
 type Observer struct {
 	Next   http.RoundTripper
 	Logger *slog.Logger
-	Failed func() // Failed may be nil.
+	Failed func() // Failed is called when a request fails. It may be nil.
 
 	mu     sync.Mutex
 	wrote  time.Time // wrote is when a write last succeeded. It is zero if one has failed since.
@@ -104,11 +105,14 @@ func (o *Observer) RoundTrip(r *http.Request) (*http.Response, error) {
 		defer o.mu.Unlock()
 		o.wrote = time.Now()
 	case status < 300, status == http.StatusNotFound, status == http.StatusPreconditionFailed, status == http.StatusConflict:
-	case status == http.StatusNotImplemented && r.Header.Get("If-None-Match") != "": // The caller repeats it without the condition.
+	// This is not a failure: the server does not support conditional writes, and the caller retries without the condition.
+	case status == http.StatusNotImplemented && r.Header.Get("If-None-Match") != "":
 	case status == http.StatusTooManyRequests:
-		// The library's retries would all fall into the same second, in which some vendors accept only one write to a key.
-		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After"))                                        // Without a number, the pause is one second.
-		_ = backoff.Sleep(r.Context(), min(time.Duration(max(seconds, 1))*time.Second, maxThrottlePause)) // The library checks the context.
+		// Pause after a 429. Otherwise the client library's retries would all fall into the same
+		// second, and some vendors accept only one write a second to a key.
+		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After")) // Without a number, the pause is one second.
+		// Ignore a cancellation here, because the client library checks the context itself.
+		_ = backoff.Sleep(r.Context(), min(time.Duration(max(seconds, 1))*time.Second, maxThrottlePause))
 	default:
 		o.reportFailure(r, resp.Status)
 	}
@@ -140,7 +144,7 @@ func (o *Observer) WroteWithin(d time.Duration) bool {
 	return time.Since(o.wrote) < d
 }
 
-// ServerClock holds the Date header of the last answer to a request with its context.
+// ServerClock records the Date header of the last response to any request that was made with its context.
 type ServerClock struct{ date atomic.Pointer[time.Time] }
 
 type serverClockKey struct{}

@@ -27,7 +27,7 @@ func uploadSlowly(t *testing.T, readAtMost int) (*http.Response, error) {
 				return
 			}
 			if read == size {
-				go func() { _, _ = io.Copy(io.Discard, server) }() // as many bytes as the header had
+				go func() { _, _ = io.Copy(io.Discard, server) }() // Discard the rest of the body, which is as many bytes as the request's header had.
 				<-time.After(time.Second)
 				_, _ = io.WriteString(server, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 				return

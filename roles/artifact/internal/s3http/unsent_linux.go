@@ -8,10 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limitUnsent makes a write return only when little waits to be sent. Otherwise megabytes of a slow upload sit in the
-// socket while the wait for the answer has begun. Bytes in flight are not limited, so a fast link stays fast.
+// limitUnsent makes a write to the socket block until little data is waiting to be sent. Otherwise megabytes of a slow upload would still be in
+// the socket's buffer when the response timeout starts. Bytes in flight are not limited, so a fast link stays fast.
 func limitUnsent(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 2*pieceSize) // uploads work without it
+		// Ignore an error, because uploads also work without this option.
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 2*pieceSize)
 	})
 }

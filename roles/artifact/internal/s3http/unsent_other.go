@@ -1,4 +1,4 @@
-// Other systems keep their own bound on unsent bytes.
+// This file leaves the limit on a socket's unsent bytes at its default on systems other than Linux.
 
 //go:build !linux
 

@@ -11,7 +11,7 @@ import (
 
 // The reasons to refuse an archive; the message names the entry.
 var (
-	// ErrEscape (FY-TAR-001) means that a path is absolute, climbs with "..", or passes through a link.
+	// ErrEscape (FY-TAR-001) means that a path is absolute, leaves the tree with "..", or passes through a link.
 	ErrEscape = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-001", Message: "an entry's path leaves the archive's tree"}
 	// ErrLink (FY-TAR-002) means that a link leads, or may lead, out of the tree.
 	ErrLink = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-002", Message: "a link leads out of the archive's tree"}

@@ -69,9 +69,9 @@ type Contents struct {
 // rules validates the entries of one archive in order, without using the file system. An accepted entry stays inside
 // the destination, no matter which program later follows its links.
 //
-// A symbolic link climbs only with leading "..", no further than its directory is deep, and nothing lies below a link.
-// So every link starts in a real directory, climbs over real directories, stays inside, and descends from there through
-// names for which the same holds.
+// A symbolic link's target may have ".." only at its start, and no more of them than its directory is deep. No
+// entry may lie below a link. So every link starts in a real directory, goes up only through real directories
+// within the tree, and then goes down through names that obey the same rules.
 type rules struct {
 	limits   Limits
 	seen     map[string]kind
@@ -91,7 +91,7 @@ type entry struct {
 	mode   fs.FileMode
 	time   time.Time // a file's modification time
 	size   int64
-	again  bool // the path was there before, as the same kind
+	again  bool // whether an earlier entry had the same path and kind
 }
 
 // fileMode and directoryMode keep permissions, except that the owner can always use the entry and nobody else can write to it.
@@ -185,7 +185,7 @@ func Inside(at, target string) bool {
 	if target == "" || strings.HasPrefix(target, "/") || strings.ContainsRune(target, 0) {
 		return false
 	}
-	room := strings.Count(at, "/") // how many directories it lies in
+	room := strings.Count(at, "/") // the number of directories above the link, and so of the ".." that it may use
 	descending := false
 	for part := range strings.SplitSeq(target, "/") {
 		switch part {

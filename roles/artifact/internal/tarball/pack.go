@@ -32,7 +32,7 @@ type PackOptions struct {
 	Paths  []string // below the root; none means all of it
 	Limits Limits
 	Modes  bool // keep permission bits, except write permission for group and others
-	Times  bool // keep the modification times of files, so that make sees what is stale
+	Times  bool // keep the modification times of files, so that make(1) can tell what is out of date
 	Git    bool // keep entries named .git
 	// Exclude is called for each entry below Paths, a directory before its contents. It may be nil.
 	Exclude func(name string, dir bool) (bool, error)
@@ -69,13 +69,13 @@ func pack(ctx context.Context, root string, o PackOptions, w io.Writer) (Packed,
 	return Packed{Contents: p.rules.contents, Skipped: p.skipped, Dangling: p.dangling()}, nil
 }
 
-// PackZstd is Pack in one zstd frame, which is how trees are stored. The same
-// tree gives the same bytes as long as the binary is the same.
+// PackZstd is like Pack, but compresses the tar as one zstd frame, which is how trees are stored. The
+// same tree gives the same bytes as long as Forgeyard's binary is the same.
 func PackZstd(ctx context.Context, root string, paths []string, limits Limits, w io.Writer) (Packed, error) {
 	return PackTree(ctx, root, PackOptions{Paths: paths, Limits: limits}, w)
 }
 
-// PackTree is PackZstd with options.
+// PackTree is like PackZstd, but takes options.
 func PackTree(ctx context.Context, root string, o PackOptions, w io.Writer) (Packed, error) {
 	z, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(maxWindow))
 	if err != nil {
@@ -127,7 +127,7 @@ type packer struct {
 
 type link struct{ name, target string }
 
-// dangling lists the packed links that lead to something in the tree but to nothing in the archive.
+// dangling lists the packed symbolic links whose targets exist in the tree but were not packed.
 func (p *packer) dangling() (names []string) {
 	for _, l := range p.links {
 		to := path.Join(path.Dir(l.name), l.target)
@@ -145,7 +145,7 @@ func (p *packer) dangling() (names []string) {
 	return names
 }
 
-// add packs a path and everything below it, and before it the directories above that are not packed yet.
+// add packs a path and everything below it. It first packs any parent directories that are not packed yet.
 func (p *packer) add(top string) error {
 	if !filepath.IsLocal(top) {
 		return ErrEscape.Because("%q does not lie below the directory to pack", shown(top))
@@ -240,7 +240,7 @@ func (p *packer) entry(name string, info fs.FileInfo) error {
 
 // file packs a regular file using the metadata of the opened file, which may have changed since the walk.
 func (p *packer) file(h *tar.Header) error {
-	// A pipe that took the file's place must not make this wait for a writer.
+	// Open without blocking, in case the file has been replaced by a named pipe, which would wait for a writer.
 	f, err := p.root.OpenFile(h.Name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return err
@@ -261,7 +261,7 @@ func (p *packer) file(h *tar.Header) error {
 		h.Mode = int64(fileMode(info.Mode()))
 	}
 	if p.options.Times {
-		h.ModTime, h.Format = info.ModTime(), tar.FormatPAX // the other formats round to seconds
+		h.ModTime, h.Format = info.ModTime(), tar.FormatPAX // Use the PAX format, because the other tar formats round times to seconds.
 	}
 	if err := p.header(h); err != nil {
 		return err

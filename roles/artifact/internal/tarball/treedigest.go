@@ -9,8 +9,8 @@ import (
 	"io"
 )
 
-// TreeDigest identifies what PackTree wrote by what a version control system keeps: names, contents, link targets and
-// the executable bit. Times and other permission bits, which depend on the checkout, do not count.
+// TreeDigest returns a digest of an archive that PackTree wrote. It covers only what a version control system keeps: names, contents,
+// link targets and the executable bit. Times and other permission bits depend on the checkout, and are ignored.
 func TreeDigest(ctx context.Context, r io.Reader) ([sha256.Size]byte, error) {
 	z, err := decompress(r)
 	if err != nil {

@@ -142,8 +142,8 @@ func scan(ctx context.Context, r io.Reader, limits Limits, fn func(entry, io.Rea
 	return rules.contents, nil
 }
 
-// bounded reads no more raw bytes than an archive within the limits can have,
-// whatever an entry's header claims, and remembers why reading failed.
+// bounded is a reader that stops at the largest size that an archive within the limits can have,
+// whatever an entry's header claims. It remembers why reading failed.
 type bounded struct {
 	ctx  context.Context
 	r    io.Reader
@@ -189,13 +189,13 @@ func (b *bounded) explain(err error) error {
 // unpacking must not look older than the unpacked ones.
 const clockTick = 10 * time.Millisecond
 
-// unpacker writes entries below a root that no name can leave.
+// unpacker writes an archive's entries below a root directory, which no path can escape.
 type unpacker struct {
 	root   *os.Root
 	began  time.Time
 	buffer []byte
 
-	// The directory of the last entry stays open. Walking down from the root for each call costs more than the writing.
+	// The directory of the last entry stays open. Opening it from the root for each entry would cost more than writing the entry.
 	dir     *os.File
 	dirPath string
 }
@@ -217,7 +217,7 @@ func (u *unpacker) enter(dir string) (err error) {
 
 func (u *unpacker) leave() {
 	if u.dir != nil {
-		_ = u.dir.Close() // nothing was written through it that closing could lose
+		_ = u.dir.Close() // Closing a directory cannot lose data.
 		u.dir = nil
 	}
 }
@@ -260,7 +260,7 @@ func (u *unpacker) place(e entry, r io.Reader) error {
 }
 
 func (u *unpacker) file(e entry, r io.Reader) error {
-	// The name has one component and the file is new, so no link is followed. Package os would double the system calls.
+	// The name has one component and the file is new, so no link is followed. Use raw system calls, because package os would make twice as many.
 	dir, name := int(u.dir.Fd()), path.Base(e.path)
 	var fd int
 	err := uninterrupted("open", name, func() (err error) {
@@ -275,8 +275,8 @@ func (u *unpacker) file(e entry, r io.Reader) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	// Files without a time all get the same one, or make(1) would see later names as newer. A time in the future would
-	// cause endless rebuilds.
+	// Give the time at which unpacking began to files without a time, or make(1) would see those that are unpacked
+	// later as newer. Do the same for a time in the future, which would cause endless rebuilds.
 	if e.time.Unix() <= 0 || e.time.After(u.began) {
 		e.time = u.began
 	}
