@@ -159,7 +159,7 @@ func TestMailboxOfAStuckActorHoldsAtMostOneTick(t *testing.T) {
 	})
 }
 
-func TestDeadLettersAreCounted(t *testing.T) {
+func TestUndeliverableMessagesAreCounted(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.sys.send(instancePath(role, 99), &failed{errTest})
 		h.sys.proto.Root.Send(h.sys.pid(instancePath(role, 99)), &failed{errTest})

@@ -24,7 +24,7 @@ func activeCell() *guardCell {
 }
 
 // A guard must already fail its checks after only one of the steps of a revocation.
-func TestPartlyRevokedGuardFailsItsCheck(t *testing.T) {
+func TestGuardFailsItsCheckAfterAnySingleRevocationStep(t *testing.T) {
 	c := activeCell()
 	require.NoError(t, RoleGuard{c}.CheckActive())
 	c.valid.Store(false)

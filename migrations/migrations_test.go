@@ -38,7 +38,7 @@ func sqlstate(err error) string {
 	return ""
 }
 
-func TestUpIsRepeatableAndConcurrent(t *testing.T) {
+func TestMigrationsCanRunRepeatedlyAndConcurrently(t *testing.T) {
 	db := pgtest.NewEmpty(t)
 	files, err := fs.Glob(migrations.Sources(), "*.sql")
 	require.NoError(t, err)
@@ -68,7 +68,7 @@ func TestUpIsRepeatableAndConcurrent(t *testing.T) {
 	require.Zero(t, locks)
 }
 
-func TestPgLocksTxWaiterGivesUpAndNamesTheHolder(t *testing.T) {
+func TestWaitForTheMigrationLockTimesOutAndNamesTheHolder(t *testing.T) {
 	db := pgtest.NewEmpty(t)
 	holder := session(t, db.Direct+" application_name='forgeyard migrate alpha'")
 	_, err := holder.Exec(t.Context(), "SELECT pg_advisory_lock($1)", int64(0x46590002))
@@ -166,7 +166,7 @@ func TestPrivilegedFunctionsHaveAFixedSearchPath(t *testing.T) {
 }
 
 // The functions that ordinary writes call must resolve the same objects, whatever the caller's search path is.
-func TestWritePathIgnoresTheSearchPath(t *testing.T) {
+func TestWritesDoNotDependOnThePostgresSearchPath(t *testing.T) {
 	db := pgtest.New(t)
 	super := session(t, db.Super)
 	_, err := super.Exec(t.Context(), `

@@ -72,7 +72,7 @@ func filled(t *testing.T) *pgtest.Database {
 	return db
 }
 
-func TestEveryColumnHasAWriter(t *testing.T) {
+func TestEveryColumnIsListedInTheOwnershipDocuments(t *testing.T) {
 	columns, _ := design(t)
 	modules, err := filepath.Glob("modules/*/OWNERSHIP.md")
 	require.NoError(t, err)
@@ -106,7 +106,7 @@ func refusal(err error) string {
 	return ""
 }
 
-func TestColumnsRefuseTheWrongWriter(t *testing.T) {
+func TestColumnsRejectUpdatesFromAnyoneButTheirOwner(t *testing.T) {
 	columns, _ := design(t)
 	c := session(t, filled(t).App)
 	want := map[string][]string{
@@ -131,7 +131,7 @@ func TestColumnsRefuseTheWrongWriter(t *testing.T) {
 }
 
 // Completing a job needs no fence, whereas a leader's state transition does.
-func TestStateMovesRefuseTheWrongWriter(t *testing.T) {
+func TestStateTransitionsAreRejectedFromTheWrongWriter(t *testing.T) {
 	columns, moves := design(t)
 	db := filled(t)
 	super, app := session(t, db.Super), session(t, db.App)
@@ -174,7 +174,7 @@ func dropChecks(t *testing.T, super *pgx.Conn, table string) {
 }
 
 // In a fenced transaction the leader may make all these writes, and the rows record the fence's epoch.
-func TestLeaderWritesUnderItsFence(t *testing.T) {
+func TestCurrentLeaderMayWriteAndItsRowsRecordItsEpoch(t *testing.T) {
 	db := filled(t)
 	columns, _ := design(t)
 	c := session(t, db.App)

@@ -188,7 +188,7 @@ func TestNetworkErrorsReportWhetherTheRequestMayHaveArrived(t *testing.T) {
 }
 
 // The number of attempts to reach an unreachable peer is limited, however often it is called.
-func TestReconnectBacksOff(t *testing.T) {
+func TestReconnectAttemptsToAnUnreachablePeerBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(3)
 		ca := authority(t)

@@ -53,7 +53,7 @@ func TestSampleConfigurationLoadsUnchanged(t *testing.T) {
 	require.Equal(t, "default", l.Origins["http.listen"].String())
 }
 
-func TestExampleLoadsAndNamesEverySetting(t *testing.T) {
+func TestExampleConfigurationLoadsAndContainsEverySetting(t *testing.T) {
 	text := Example()
 	l, err := Load(Options{File: write(t, text)})
 	require.NoError(t, err)
@@ -66,7 +66,7 @@ func TestExampleLoadsAndNamesEverySetting(t *testing.T) {
 	}
 }
 
-func TestShowLoadsAgainAndHidesPasswords(t *testing.T) {
+func TestShownConfigurationCanBeLoadedAndHidesPasswords(t *testing.T) {
 	path := write(t, `(postgres: (app: "postgres://app:s3cret@db/forgeyard?sslpassword=alsosecret", owner: "host=db user=o password='s3 cret'"))`)
 	l, err := Load(Options{File: path})
 	require.NoError(t, err)
@@ -169,7 +169,7 @@ func TestValidationErrorsNameLineAndKey(t *testing.T) {
 	}
 }
 
-func TestAPIInPublicNeedsTLS(t *testing.T) {
+func TestAPIOnANonLoopbackAddressRequiresTLS(t *testing.T) {
 	l, err := Load(Options{
 		File:    write(t, `(http: (listen: "0.0.0.0:7480"), api: (tls: true, hosts: ["ci.example.org"], metrics: Public))`),
 		Environ: []string{"FORGEYARD_API_TOKENS_KEYS=/etc/forgeyard/tokens,/k.pub"},
@@ -189,7 +189,7 @@ func TestAllErrorsAreReportedTogether(t *testing.T) {
 	require.Len(t, all, 3)
 }
 
-func TestFaultsOfEnvironmentAndFlags(t *testing.T) {
+func TestInvalidEnvironmentVariablesAndFlagsAreRefused(t *testing.T) {
 	_, err := Load(Options{Environ: []string{"FORGEYARD_CLUSTER_LISTEN=nowhere"}})
 	requireCode(t, err, CodeInvalid)
 	require.EqualError(t, err, `FORGEYARD_CLUSTER_LISTEN: cluster.listen: "nowhere" is not an address with a port`)
@@ -203,7 +203,7 @@ func TestFaultsOfEnvironmentAndFlags(t *testing.T) {
 	require.Equal(t, "did you mean FORGEYARD_CLUSTER_LISTEN?", e.Hint)
 }
 
-func TestElectionTimeoutMargin(t *testing.T) {
+func TestInconsistentRaftTimersAreRefused(t *testing.T) {
 	load := func(timers string) error {
 		_, err := Load(Options{File: write(t, "(cluster: (timers: ("+timers+")))")})
 		return err
@@ -218,7 +218,7 @@ func TestElectionTimeoutMargin(t *testing.T) {
 	require.ErrorContains(t, load(`multiplier: 0.2, max_rtt: "20ms"`), "must be at least 10 times max_rtt")
 }
 
-func TestTLSKeyMustBeAReference(t *testing.T) {
+func TestInlineTLSKeyInTheConfigurationIsRefused(t *testing.T) {
 	for _, src := range []string{`File("/k")`, `"file:/k"`} {
 		l, err := Load(Options{File: write(t, `(cluster: (tls: (key: `+src+`)))`)})
 		require.NoError(t, err)
@@ -255,7 +255,7 @@ func TestSecretReferencesAreResolved(t *testing.T) {
 
 // There is no cluster-wide shared secret anywhere in the configuration:
 // every secret is a reference or a connection string, and no setting is named like one.
-func TestNoSharedSecretKey(t *testing.T) {
+func TestConfigurationHasNoSettingForASharedSecret(t *testing.T) {
 	for _, s := range Settings() {
 		typ := reflect.TypeFor[Config]().FieldByIndex(s.index).Type
 		// Public keys are not secret.
@@ -270,7 +270,7 @@ func TestNoSharedSecretKey(t *testing.T) {
 	requireCode(t, err, CodeSyntax)
 }
 
-func TestRoleChoicesAreTheRoles(t *testing.T) {
+func TestRolesSettingOffersExactlyTheBuiltinRoles(t *testing.T) {
 	var names []string
 	for _, r := range fsm.BuiltinRoles() {
 		names = append(names, r.String())

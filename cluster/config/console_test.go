@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestConsoleNeedsANameThatCanWork(t *testing.T) {
+func TestUnusableConsoleNameOrAddressListIsRefused(t *testing.T) {
 	const account = "FORGEYARD_ACME_DIRECTORY=https://acme.example.org/directory"
 	for problem, settings := range map[string][]string{
 		"":                           {"FORGEYARD_CONSOLE_NAME=console.example.org", account, "FORGEYARD_ACME_EMAIL=ops@example.org"},

@@ -22,7 +22,7 @@ func mint() NodeState {
 	return NodeState{Cluster: fsm.ClusterID(ulid.Make()), Node: fsm.NodeID(ulid.Make())}
 }
 
-func TestNodeIDPersisted(t *testing.T) {
+func TestNodeIDIsKeptAcrossRestarts(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "identity")
 	first := mint()
 	got, err := Persist(dir, first, true)
@@ -120,7 +120,7 @@ func TestChangedIdentityIsRefused(t *testing.T) {
 }
 
 // An identity file without a checksum is accepted, and rewritten with one.
-func TestIdentityOfAnEarlierBuild(t *testing.T) {
+func TestIdentityFileWithoutAChecksumIsAcceptedAndRewritten(t *testing.T) {
 	first := mint()
 	dir := t.TempDir()
 	path := filepath.Join(dir, nodeStateFile)

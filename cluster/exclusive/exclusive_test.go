@@ -145,7 +145,7 @@ func TestAbandonedOperationMustBeInspectedByItsSuccessor(t *testing.T) {
 }
 
 // A replaced process can neither continue nor complete its operation.
-func TestNewIncarnationInvalidatesAnOperation(t *testing.T) {
+func TestReplacedProcessCannotContinueItsExclusiveOperation(t *testing.T) {
 	n := newNode(t)
 	op, err := New(n, nil).Begin(t.Context(), Request{Scope: fsm.TrustRootRotation})
 	require.NoError(t, err)
@@ -156,9 +156,9 @@ func TestNewIncarnationInvalidatesAnOperation(t *testing.T) {
 	require.Equal(t, Unknown, n.state(fsm.TrustRootRotation))
 }
 
-func TestTrustRotationScope(t *testing.T) { oneAtATime(t, fsm.TrustRootRotation) }
+func TestTrustRotationLockHasOneHolderAtATime(t *testing.T) { oneAtATime(t, fsm.TrustRootRotation) }
 
-func TestGlobalGCScopeHasOneHolder(t *testing.T) { oneAtATime(t, fsm.GlobalGcCoordination) }
+func TestGarbageCollectionLockHasOneHolderAtATime(t *testing.T) { oneAtATime(t, fsm.GlobalGcCoordination) }
 
 // oneAtATime lets two members acquire the scope's lock in turn, and checks that only one can hold it at a time.
 func oneAtATime(t *testing.T, scope fsm.Scope) {
@@ -180,7 +180,7 @@ func oneAtATime(t *testing.T, scope fsm.Scope) {
 }
 
 // Only one migration runs at a time. The owner of the MigrationCoordinator role holds its lock, and the role's next owner takes the lock over.
-func TestClusterMigrationScope(t *testing.T) {
+func TestMigrationLockIsTakenOverByTheCoordinatorRolesNextOwner(t *testing.T) {
 	n := newNode(t)
 	ops := New(n, nil)
 	service := cluster.NewService(cluster.ServiceConfig{Backend: n, Roles: fsm.Roles()})

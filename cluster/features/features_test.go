@@ -23,7 +23,7 @@ func TestCompatibilityMatrixMatchesTheManual(t *testing.T) {
 	require.Contains(t, string(script), "commit="+PreviousRelease, "the upgrade test must start from the declared release")
 }
 
-func TestReleasesHaveNumbers(t *testing.T) {
+func TestMakefileAndManualNameTheCurrentReleaseNumbers(t *testing.T) {
 	latest := fsm.LatestFeature()
 	makefile, err := os.ReadFile("../../Makefile")
 	require.NoError(t, err)
@@ -34,7 +34,7 @@ func TestReleasesHaveNumbers(t *testing.T) {
 	require.Contains(t, string(manual), fmt.Sprintf("| %s | this build | %d |", Release(latest), latest))
 }
 
-func TestFindingsFollowAnUpgrade(t *testing.T) {
+func TestVersionFindingsAreReportedUntilAnUpgradeIsActivated(t *testing.T) {
 	latest := fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
 	v := fsm.View{Members: []fsm.Member{{Name: "a", Protocol: latest}, {Name: "b", Build: "old", Protocol: fsm.VersionRange{Min: 1, Max: 1}}}}
 	require.Contains(t, Of(v).Findings[0].Summary, "held back by b (build old)")

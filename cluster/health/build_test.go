@@ -255,7 +255,7 @@ func TestHighAvailabilityNeedsThreeVoters(t *testing.T) {
 	}
 }
 
-func TestMemberHealth(t *testing.T) {
+func TestMemberRowsReflectContactAndHealthReports(t *testing.T) {
 	t.Run("lag", func(t *testing.T) {
 		in := fleet(3, 2)
 		in.Facts.Applied += 7
@@ -284,7 +284,7 @@ func TestMemberHealth(t *testing.T) {
 }
 
 // Healthy, lagging and unreachable members must be reported differently.
-func TestAliveButLagging(t *testing.T) {
+func TestLaggingMemberIsDistinguishedFromAnUnreachableOne(t *testing.T) {
 	in := fleet(3, 1)
 	in.Facts.Applied += 1000
 	in.Facts.Peers[0].MatchIndex = in.Facts.Applied
@@ -297,7 +297,7 @@ func TestAliveButLagging(t *testing.T) {
 	require.Equal(t, MemberUnreachable, Build(in).Members[2].Health)
 }
 
-func TestUnreachableMembersKeepTheirRows(t *testing.T) {
+func TestStatusStillListsUnreachableMembers(t *testing.T) {
 	in := fleet(5, 1)
 	cutOff(&in, time.Minute)
 	s := Build(in)
@@ -356,7 +356,7 @@ func TestUnregisteredRoleIsNotAFailure(t *testing.T) {
 	require.Equal(t, Healthy, s.Headline)
 }
 
-func TestRolesThatDoNotWorkComeFirst(t *testing.T) {
+func TestRoleListShowsInactiveRolesFirst(t *testing.T) {
 	in := fleet(3, 1)
 	in.View.Roles[1] = fsm.RoleGrant{Role: fsm.ReleaseCoordinator, Epoch: 7}
 	in.Own.Roles[0].State = cluster.GuardFenced
@@ -367,7 +367,7 @@ func TestRolesThatDoNotWorkComeFirst(t *testing.T) {
 	require.Equal(t, []fsm.Role{fsm.ReleaseCoordinator, fsm.SchedulerLeader, fsm.DeploymentCoordinator, fsm.MigrationCoordinator}, order)
 }
 
-func TestClusterHealthShape(t *testing.T) {
+func TestStatusJSONHasTheExpectedKeysAndNoNullLists(t *testing.T) {
 	doc, err := json.Marshal(Build(fleet(3, 2)))
 	require.NoError(t, err)
 	var m map[string]any

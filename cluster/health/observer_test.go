@@ -76,7 +76,7 @@ func observed(self uint64, change func(c *Config)) (*stage, *Observer) {
 	return st, New(cfg)
 }
 
-func TestLeaderFactsAreAges(t *testing.T) {
+func TestLeaderReportsAgesInsteadOfTimestamps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, o := observed(1, func(c *Config) {
 			c.Backoff = func() []placement.Delay {
@@ -96,7 +96,7 @@ func TestLeaderFactsAreAges(t *testing.T) {
 	})
 }
 
-func TestFollowerAsksTheLeader(t *testing.T) {
+func TestFollowerFetchesStatusFactsFromTheLeaderWithATimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, leader := observed(1, func(*Config) {})
 		var asked fsm.NodeID

@@ -42,7 +42,7 @@ func grant(t *testing.T, b *Backend, role fsm.Role) fsm.Epoch {
 	return propose(t, b, fsm.AssignRole{Leader: v.LeaderEpoch, Role: role, ExpectedEpoch: v.Role(role).Epoch, Owner: self.Node, Incarnation: self.Incarnation}).Epoch
 }
 
-func TestBackendConformance(t *testing.T) {
+func TestLocalBackendPassesTheConformanceSuite(t *testing.T) {
 	t.Run("memory", func(t *testing.T) {
 		conformance.Backend(t, func(t *testing.T) cluster.Backend { return open(t, Config{}) })
 	})
@@ -84,7 +84,7 @@ func TestFirstEpochIsOne(t *testing.T) {
 	require.Equal(t, fsm.Epoch(1), commit.Epoch)
 }
 
-func TestReplayWindowSurvivesARestart(t *testing.T) {
+func TestRetriedRequestIsStillRecognisedAfterARestart(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, Config{Dir: dir})
 	p := fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{State: fsm.ReadOnly}}
@@ -98,7 +98,7 @@ func TestReplayWindowSurvivesARestart(t *testing.T) {
 	require.Equal(t, first.Epoch, again.Epoch)
 }
 
-func TestDirectoryIsRefused(t *testing.T) {
+func TestUnusableStateDirectoryIsRefusedAndLeftUnchanged(t *testing.T) {
 	made := func(t *testing.T) string {
 		dir := t.TempDir()
 		b := open(t, Config{Dir: dir})
@@ -174,7 +174,7 @@ func TestTornWriteKeepsTheOldState(t *testing.T) {
 	require.Equal(t, e, b.View().Role(fsm.SchedulerLeader).Epoch)
 }
 
-func TestStorageFailureStopsAuthority(t *testing.T) {
+func TestStorageFailureEndsLeadershipAndInvalidatesGuards(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	b := open(t, Config{Dir: dir})
 	e := grant(t, b, fsm.SchedulerLeader)

@@ -113,7 +113,7 @@ func TestPeersAreAdmittedByMembershipState(t *testing.T) {
 	require.ErrorIs(t, a.Admit(agent, raft, ""), &transport.Error{Code: transport.CodeWrongKind})
 }
 
-func TestJoinerTrustsTheVotersOfItsReply(t *testing.T) {
+func TestJoiningNodeAdmitsOnlyTheVotersNamedInTheJoinReply(t *testing.T) {
 	c, self, voter, learner := cluster.NewClusterID(), cluster.NewNodeID(), cluster.NewNodeID(), cluster.NewNodeID()
 	a := NewAdmission(cluster.Identity{Cluster: c, Node: self}, nil, nil)
 	defer a.Close()
@@ -131,7 +131,7 @@ func TestJoinerTrustsTheVotersOfItsReply(t *testing.T) {
 	require.Error(t, admit(voter))
 }
 
-func TestUnknownPeerNeedsAMajorityOfKnownVoters(t *testing.T) {
+func TestUnknownPeerIsAdmittedOnlyIfAMajorityOfVotersConfirmsIt(t *testing.T) {
 	self, a, b, unknown := cluster.NewNodeID(), cluster.NewNodeID(), cluster.NewNodeID(), cluster.NewNodeID()
 	all := []fsm.NodeID{self, a, b}
 	for name, x := range map[string]struct {

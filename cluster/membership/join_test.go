@@ -57,7 +57,7 @@ func TestClusterGrowsFromOneNodeToThree(t *testing.T) {
 	})
 }
 
-func TestJoinThroughAFollowerAndPromoteFromAnyNode(t *testing.T) {
+func TestJoinAndPromotionWorkThroughAFollower(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(3)
 		m := f.add()
@@ -119,7 +119,7 @@ func TestInvalidJoinsAreRefused(t *testing.T) {
 	})
 }
 
-func TestMemberAndRemovedIDsMayNotJoin(t *testing.T) {
+func TestIDOfACurrentOrRemovedMemberCannotJoinAgain(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(2)
 		leader, other := f.leader(), f.other()
@@ -148,7 +148,7 @@ func TestMemberAndRemovedIDsMayNotJoin(t *testing.T) {
 	})
 }
 
-func TestPromoteTooEarlyIsRefusedWithNumbers(t *testing.T) {
+func TestPrematurePromotionIsRefusedAndNamesTheMissedLimits(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		first := f.nodes[0]
@@ -173,7 +173,7 @@ func TestPromoteTooEarlyIsRefusedWithNumbers(t *testing.T) {
 }
 
 // A node that advertises a wrong address must do no harm: it gets neither a vote nor the Raft log.
-func TestUnreachableJoinerChangesNoQuorum(t *testing.T) {
+func TestUnreachableJoiningNodeDoesNotAffectTheQuorum(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		first := f.nodes[0]
@@ -218,7 +218,7 @@ func TestJoinWaitsForPostgres(t *testing.T) {
 	})
 }
 
-func TestBootstrapBesideAClusterIsRefused(t *testing.T) {
+func TestBootstrapIsRefusedIfASeedAlreadyBelongsToACluster(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		m := f.add()
@@ -286,7 +286,7 @@ func TestCommittedPromotionIsFinishedByTheNextLeader(t *testing.T) {
 	})
 }
 
-func TestManyJoinAtOnce(t *testing.T) {
+func TestConcurrentJoinsAllSucceed(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		first := f.nodes[0]

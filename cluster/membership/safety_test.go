@@ -58,7 +58,7 @@ func TestUnsafeMembershipChangesAreRefused(t *testing.T) {
 	}
 }
 
-func TestVerdictNamesWhatMoves(t *testing.T) {
+func TestStopCheckReportsWhetherLeadershipAndRolesWouldMove(t *testing.T) {
 	v, up := sketch("VVVVD")
 	v.Leader, v.Roles = fsm.NodeID{1}, []fsm.RoleGrant{{Role: fsm.SchedulerLeader, Owner: fsm.NodeID{2}}, {Role: fsm.ReleaseCoordinator}}
 	got := CanStop(v, up, fsm.NodeID{1}, fsm.NodeID{2})

@@ -18,7 +18,7 @@ import (
 )
 
 // For one second, the seed accepts connections although its Raft node has not started yet.
-func TestStartingSeedIsWaitedFor(t *testing.T) {
+func TestJoinWaitsForASeedThatIsStillStarting(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		first, m := f.nodes[0], f.add()
@@ -50,7 +50,7 @@ func TestJoinSkipsASeedThatIsStillStarting(t *testing.T) {
 
 // A restarted leader listens again before its engine is open, and before its followers have noticed. Their proposals
 // and requests must wait or be retryable. No follower may be rejected as a non-member.
-func TestStartingLeaderTakesProposalsLater(t *testing.T) {
+func TestProposalsToARestartingLeaderAreRetriedUntilItIsReady(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(3)
 		leader, follower := f.leader(), f.other()

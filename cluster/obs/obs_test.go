@@ -144,7 +144,7 @@ func propose(t *testing.T, b cluster.Backend, c fsm.Command) fsm.Epoch {
 	return commit.Epoch
 }
 
-func TestCoordinationMetricNamesAndValues(t *testing.T) {
+func TestCoordinationMetricsHaveTheExpectedNamesAndValues(t *testing.T) {
 	n := newNode(t)
 	self := n.Self()
 	told := &spans{}
@@ -217,7 +217,7 @@ func TestCoordinationMetricNamesAndValues(t *testing.T) {
 }
 
 // The metrics of a node that does not lead, and of one that knows no leader.
-func TestFollowerMetrics(t *testing.T) {
+func TestRaftMetricsShowWhenANodeFollowsOrKnowsNoLeader(t *testing.T) {
 	f := follower{view: cluster.View{RaftTerm: 7, KnownLeader: cluster.NewNodeID()}}
 	got := gather(t, NewRaft(&f, nil))
 	require.Equal(t, 1.0, got["raft_state{follower}"])
@@ -244,7 +244,7 @@ func (f *follower) Leadership() (cluster.Leadership, bool) { return cluster.Lead
 func (f *follower) Peers() []cluster.Peer                  { return nil }
 
 // The next tracer sees every event, and a revoked grant does not count as a transition.
-func TestGuardsForwardEveryEvent(t *testing.T) {
+func TestGuardMetricsPassEveryEventToTheNextTracer(t *testing.T) {
 	rec := &trace.Recorder{}
 	g := NewGuards(rec)
 	for _, e := range []trace.Event{

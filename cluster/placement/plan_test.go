@@ -27,7 +27,7 @@ func TestOnlyTheLeaderPlans(t *testing.T) {
 	require.Equal(t, in.Backoff, next)
 }
 
-func TestCommandsCarryExactExpectations(t *testing.T) {
+func TestPlannedAssignmentsNameTheEpochTheyExpectToReplace(t *testing.T) {
 	s := newSim(t, 3)
 	s.elect(1)
 	cmds, _ := Plan(s.input())
@@ -101,7 +101,7 @@ func TestBackoffIsResetByANewLeadership(t *testing.T) {
 
 // An owner counts as silent only after cluster.OwnerSilence has passed. By then it has revoked its own guard, at
 // cluster.ConfirmationBound.
-func TestRoleIsVacatedOnlyAfterTheOwnerSilenceLimit(t *testing.T) {
+func TestUnresponsiveOwnerLosesItsRoleOnlyAfterTheTimeout(t *testing.T) {
 	require.Less(t, cluster.ConfirmationBound, cluster.OwnerSilence, "revocation comes before vacating")
 	s := newSim(t, 2)
 	s.node(1).pg = false
@@ -129,7 +129,7 @@ func TestPlanIgnoresReportsOfAnEarlierProcess(t *testing.T) {
 	require.Empty(t, cmds)
 }
 
-func TestTheLeaderNeedsNoPingFromItself(t *testing.T) {
+func TestLeaderKeepsItsRolesWithoutPingingItself(t *testing.T) {
 	s := newSim(t, 3)
 	s.elect(1)
 	s.settle()
@@ -210,7 +210,7 @@ func TestFleetIsSettledOnlyIfEveryConditionHolds(t *testing.T) {
 	require.True(t, Settled(s.input()), "nobody can run the other three")
 }
 
-func TestSickDaemonGetsRolesOnlyIfNoOtherCanRunThem(t *testing.T) {
+func TestSlowDaemonGetsRolesOnlyIfNoOtherCanRunThem(t *testing.T) {
 	s := newSim(t, 3)
 	s.elect(1)
 	in := s.input()
@@ -228,7 +228,7 @@ func TestSickDaemonGetsRolesOnlyIfNoOtherCanRunThem(t *testing.T) {
 	require.Equal(t, in.Self, cmds[0].(fsm.AssignRole).Owner)
 }
 
-func TestRoleLeavesASickFollower(t *testing.T) {
+func TestRoleIsMovedAwayFromASlowFollower(t *testing.T) {
 	s := newSim(t, 3)
 	s.elect(1)
 	s.settle()

@@ -120,7 +120,7 @@ func requireEligible(t *rapid.T, in Input, c fsm.AssignRole) {
 	}
 }
 
-func TestEveryPlanIsLegalAndSettles(t *testing.T) {
+func TestPlansAreValidAndConvergeUnderRandomFaults(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, rapid.IntRange(1, 5).Draw(t, "voters"))
 		s.elect(1)
@@ -147,7 +147,7 @@ func TestEveryPlanIsLegalAndSettles(t *testing.T) {
 
 // From any state, a fleet that is healthy again has every role owned and active under the current leadership within the
 // longest back-off.
-func TestEveryRoleIsPlacedInTheEnd(t *testing.T) {
+func TestEveryRoleGetsAnOwnerOnceTheFleetIsHealthy(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, 3)
 		s.elect(1)

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLostFileIsNoticed(t *testing.T) {
+func TestRunningNodeDetectsADeletedRaftFile(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
 		m.start(bootstrap, func(c *Config) { c.ProbeDisk = func() error { return nil } })

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestFileRoundTrip(t *testing.T) {
+func TestTraceEventsAreReadBackAsWritten(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "trace")
 	f, err := Open(path)
 	require.NoError(t, err)
@@ -34,7 +34,7 @@ func TestFileRoundTrip(t *testing.T) {
 	require.Equal(t, want, got[0])
 }
 
-func TestAppendKeepsWhatIsThere(t *testing.T) {
+func TestReopeningATraceFileKeepsEarlierEvents(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "trace")
 	for range 2 {
 		f, err := Open(path)
@@ -73,7 +73,7 @@ func TestConcurrentWritersKeepLinesWhole(t *testing.T) {
 	require.Len(t, got, 1600)
 }
 
-func TestReadLeavesOutATornLastLineOnly(t *testing.T) {
+func TestReadSkipsAnIncompleteLineOnlyAtTheEndOfTheFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "trace")
 	line := `{"mono_ns":5,"kind":"grant"}` + "\n"
 	require.NoError(t, os.WriteFile(path, []byte(line+`{"mono_ns":6,"ki`), 0o600))
@@ -94,7 +94,7 @@ func TestCloseReportsALostWrite(t *testing.T) {
 	require.ErrorIs(t, f.Close(), os.ErrClosed)
 }
 
-func TestMonoIsVirtualInABubble(t *testing.T) {
+func TestMonotonicClockUsesVirtualTimeUnderSynctest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Recorder
 		r.Trace(Event{Kind: Grant, Role: fsm.SchedulerLeader, Epoch: 1})

@@ -79,7 +79,7 @@ func TestRefusedPutStoresNothing(t *testing.T) {
 	})
 }
 
-func TestDaemonsStoreTheSameBlobAtOnce(t *testing.T) {
+func TestConcurrentPutsOfTheSameBlobSucceed(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		other, err := r.open(t, r.own)
 		require.NoError(t, err)
@@ -151,7 +151,7 @@ func TestDeleteKeepsRecentBlobs(t *testing.T) {
 	})
 }
 
-func TestPutRenewsAnOldBlob(t *testing.T) {
+func TestPutRefreshesTheTimestampOfAnExistingBlob(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		for name, renew := range map[string]func(b []byte) error{
 			"put": func(b []byte) error {
@@ -270,7 +270,7 @@ func TestStoreBelongsToOneCluster(t *testing.T) {
 	})
 }
 
-func TestClustersRaceForAnEmptyStore(t *testing.T) {
+func TestOnlyOneOfSeveralClustersClaimsAnEmptyStore(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		empty := &rig{url: r.url + "x"} // another directory
 		if s, ok := r.Store.(*s3Store); ok {

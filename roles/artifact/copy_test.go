@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCopyFinishesWhenItIsRepeated(t *testing.T) {
+func TestInterruptedStoreCopyFinishesWhenItIsRepeated(t *testing.T) {
 	from, to := newFileRig(t), newS3Rig(t)
 	keptFrom, err := keptArea(from.Store)
 	require.NoError(t, err)

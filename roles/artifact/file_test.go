@@ -77,7 +77,7 @@ func TestPutHealsADamagedCopyAtOnce(t *testing.T) {
 }
 
 // A Delete checks an old copy, is paused, and resumes after the blob was stored again.
-func TestPausedDeletePutsANewCopyBack(t *testing.T) {
+func TestPausedDeleteKeepsABlobThatWasStoredAgain(t *testing.T) {
 	r := newFileRig(t)
 	b := []byte("content")
 	d := put(t, r, b)
@@ -108,7 +108,7 @@ func TestCrashedDeleteLosesNothing(t *testing.T) {
 	holds(t, r, b)
 }
 
-func TestTidySparesWhatIsBeingWritten(t *testing.T) {
+func TestTidyKeepsFilesThatAreStillBeingWritten(t *testing.T) {
 	r := newFileRig(t)
 	old, young := filepath.Join(files(r).tmp(), "put-old"), filepath.Join(files(r).tmp(), "put-young")
 	require.NoError(t, os.WriteFile(old, []byte("half"), 0o600))

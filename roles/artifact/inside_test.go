@@ -54,7 +54,7 @@ func harmless(t require.TestingT, parent string, raw []byte) error {
 	return os.RemoveAll(dest)
 }
 
-func TestRandomArchivesStayInside(t *testing.T) {
+func TestRandomArchivesNeverWriteOutsideTheTargetDirectory(t *testing.T) {
 	parent := t.TempDir()
 	done := map[string]int{}
 	part := rapid.SampledFrom([]string{"a", "b", "c", "..", ".", "", "dest", "neighbour", "file"})
@@ -99,7 +99,7 @@ func FuzzUnpackZstd(f *testing.F) {
 }
 
 // Every hand-made malicious archive must be in the fuzzers' seed corpora. UPDATE_GOLDEN=1 writes them.
-func TestCorporaHoldEveryHostileArchive(t *testing.T) {
+func TestFuzzCorporaContainEveryMaliciousTestArchive(t *testing.T) {
 	kept := 0
 	for name, c := range hostile(t) {
 		if len(c.archive) > 16<<10 {

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestKeptBlobsAreOutOfTheCollectorsReach(t *testing.T) {
+func TestOrdinaryCollectionDoesNotDeleteReleaseBlobs(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		ctx, data := t.Context(), content(1, 3000)
 		k, err := KeptIn(r.Store)
@@ -45,7 +45,7 @@ func TestKeptBlobsAreOutOfTheCollectorsReach(t *testing.T) {
 	})
 }
 
-func TestDamagedKeptBlobIsMissingUntilItIsRepaired(t *testing.T) {
+func TestDamagedReleaseBlobCountsAsMissingUntilItIsRepaired(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		ctx, data := t.Context(), content(1, 3000)
 		k, err := KeptIn(r.Store)
@@ -72,7 +72,7 @@ func TestDamagedKeptBlobIsMissingUntilItIsRepaired(t *testing.T) {
 	})
 }
 
-func TestDownloadThatOutlastsARepairLeavesNoNote(t *testing.T) {
+func TestSlowDownloadDoesNotMarkARepairedBlobAsDamaged(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		ctx, data := t.Context(), content(1, 3000)
 		k, err := KeptIn(r.Store)
@@ -106,7 +106,7 @@ func (s *faultyReads) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, 
 	return verify(s.body(), b, explainFile), b.Size, err
 }
 
-func TestUnreadableKeptBlobIsMissingOnlyWhileReadsFail(t *testing.T) {
+func TestUnreadableReleaseBlobCountsAsMissingOnlyWhileReadsFail(t *testing.T) {
 	data := content(1, 3000)
 	eio := func() io.ReadCloser {
 		return io.NopCloser(iotest.ErrReader(&os.PathError{Op: "read", Err: syscall.EIO}))

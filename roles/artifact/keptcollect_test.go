@@ -32,7 +32,7 @@ var errOtherSite = errors.New("the store names another database")
 
 func (otherSite) MayDelete(context.Context) error { return errOtherSite }
 
-func TestKeptAreaIsCollected(t *testing.T) {
+func TestUnusedReleaseBlobsAreCollected(t *testing.T) {
 	p := newPlane(t)
 	_, err := p.super.Exec(t.Context(), deploymentsSQL)
 	require.NoError(t, err)
@@ -86,7 +86,7 @@ func (d beforeCheck) Batch(ctx context.Context, queue func(*pgx.Batch)) error {
 	})
 }
 
-func TestCollectionReadsOldReleasesOnceAndSparesALateOne(t *testing.T) {
+func TestCollectionReadsOldReleasesOnceAndKeepsBlobsOfNewOnes(t *testing.T) {
 	p, r := newPlane(t), newFileRig(t)
 	release := func(from, to int, age string) { // the content of a release's file is its number
 		_, err := p.super.Exec(t.Context(), `INSERT INTO forge.releases (project, version, ordinal, files, created_by, created_at) OVERRIDING SYSTEM VALUE

@@ -81,7 +81,7 @@ func TestSurplusCopiesAreRemoved(t *testing.T) {
 	holds(t, r, b)
 }
 
-func TestListingsLongerThanAPage(t *testing.T) {
+func TestListReturnsAllBlobsAcrossS3Pages(t *testing.T) {
 	r := newS3Rig(t)
 	for i := range 1050 {
 		b := fmt.Appendf(nil, "blob %d", i)
@@ -118,7 +118,7 @@ func TestRefusalsAreNotRetryable(t *testing.T) {
 	}
 }
 
-func TestServerThatIsDown(t *testing.T) {
+func TestStoreOpensWhileS3IsDownAndWorksOnceItReturns(t *testing.T) {
 	r := newS3Rig(t)
 	b := content(1, 5000)
 	d := put(t, r, b)
@@ -153,7 +153,7 @@ func TestServerThatIsDown(t *testing.T) {
 	require.ErrorIs(t, err, ErrOtherCluster, "the cluster is checked as soon as the store answers")
 }
 
-func TestTransferThatBreaksOff(t *testing.T) {
+func TestInterruptedDownloadReturnsErrUnavailable(t *testing.T) {
 	r := newS3Rig(t)
 	b := content(1, 100_000)
 	d := put(t, r, b)
@@ -205,7 +205,7 @@ func TestSecretsAreNotShown(t *testing.T) {
 	}
 }
 
-func TestCredentialsFromTheEnvironment(t *testing.T) {
+func TestS3CredentialsAreReadFromTheEnvironment(t *testing.T) {
 	r := newS3Rig(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "from-environment")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", secret)
@@ -223,7 +223,7 @@ func TestCredentialsFromTheEnvironment(t *testing.T) {
 }
 
 // A new daemon's data directory has no folder for buffering large uploads yet, so the store must create it.
-func TestLargeUploadCreatesTheSpool(t *testing.T) {
+func TestLargeUploadCreatesItsTemporaryDirectory(t *testing.T) {
 	s, large := newS3Rig(t), content(1, 2*spoolAbove)
 	s.s3().spool += "/cache"
 	put(t, s, large)

@@ -63,7 +63,7 @@ func (u *unreachable) Propose(ctx context.Context, p fsm.Proposal) (cluster.Comm
 }
 
 // If this process fails to release the lock, it must still be able to collect again later.
-func TestScopeThatWasNotFreedIsUsedAgain(t *testing.T) {
+func TestCollectorReusesALockThatItFailedToRelease(t *testing.T) {
 	b, err := local.Open(local.Config{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, b.Close()) })

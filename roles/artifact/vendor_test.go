@@ -121,7 +121,7 @@ func TestPartsAreSentConcurrently(t *testing.T) {
 	holds(t, r, b)
 }
 
-func TestNoteIsWrittenTwiceDespiteOneWriteASecond(t *testing.T) {
+func TestNoteCanBeRewrittenOnABucketThatLimitsWritesPerSecond(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	notes := newVendorRig(t, oneWriteASecond()).s3()
@@ -133,7 +133,7 @@ func TestNoteIsWrittenTwiceDespiteOneWriteASecond(t *testing.T) {
 	require.Equal(t, "second", string(got))
 }
 
-func TestBucketWithoutConditionsIsClaimed(t *testing.T) {
+func TestBucketWithoutConditionalWritesStillBelongsToOneCluster(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	r := newVendorRig(t, withoutConditions)
@@ -149,7 +149,7 @@ func clientMessage(err error) string {
 	return problem.Message + "; " + problem.Hint
 }
 
-func TestRefusalKeepsItsCause(t *testing.T) {
+func TestS3RefusalMessageIncludesItsCause(t *testing.T) {
 	for name, c := range map[string]struct {
 		status       int
 		region, body string
@@ -198,7 +198,7 @@ func TestRefusalKeepsItsCause(t *testing.T) {
 	}
 }
 
-func TestConnectionFailureKeepsItsCause(t *testing.T) {
+func TestS3ConnectionErrorMessageIncludesItsCause(t *testing.T) {
 	t.Parallel()
 	untrusted := httptest.NewUnstartedServer(http.NotFoundHandler())
 	untrusted.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)

@@ -55,7 +55,7 @@ func (f *processFleet) pushStartsRun(body string, header ...string) {
 }
 
 // This test is not parallel, because the largest push needs seconds of CPU time at a low priority.
-func TestExampleModules(t *testing.T) {
+func TestExampleModulesCanBeDeployedAndEnforceTheirPolicies(t *testing.T) {
 	forgeyard := scenario.Binary(t)
 	examples, data := buildExamples(t, forgeyard)
 	m := examples.Manifest

@@ -69,7 +69,7 @@ func TestDeploymentIsAtomicWhenAnyParticipantCallFails(t *testing.T) {
 	})
 }
 
-func TestCoordinatorLostInEachPhase(t *testing.T) {
+func TestDeploymentRecoversFromLosingItsCoordinatorInAnyPhase(t *testing.T) {
 	sample.Costly(t)
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for _, how := range sample.Of("killed", "cut off") {

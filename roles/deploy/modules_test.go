@@ -85,7 +85,7 @@ func TestPolicyModulesDecideOnRuns(t *testing.T) {
 }
 
 // A run that was admitted just before another revision went live is admitted again, by that revision.
-func TestStaleAdmissionIsRepeated(t *testing.T) {
+func TestRunIsCheckedAgainWhenANewPolicyRevisionGoesLive(t *testing.T) {
 	s := newStandalone(t, "")
 	s.deploy(answering("admission.a", `{"queue":"old"}`))
 	var revisions []string
@@ -171,7 +171,7 @@ func TestSignedHookStartsOneRun(t *testing.T) {
 	require.Len(t, strings.Fields(s.cli("run list -o name").succeeded()), 2)
 }
 
-func TestGuestRunCarriesEveryFieldOfARun(t *testing.T) {
+func TestRunPassedToAModuleHasEveryField(t *testing.T) {
 	want := runner.RunSpec{Name: "r", Queue: "q", Source: "s", Concurrency: &runner.Concurrency{Group: "g", Cancel: true}, Jobs: []runner.JobSpec{{
 		Name: "j", Steps: []runner.Step{{Name: "s", Argv: []string{"a"}, Run: "b"}}, Env: map[string]string{"A": "b"}, Labels: []string{"l"}, Needs: []string{"n"},
 		Outputs: []runner.Output{{Name: "o", Path: "p", When: "always", Image: true}}, Secrets: []string{"S"}, Priority: 1, Timeout: runner.Duration(time.Minute), AttemptLimit: 2, Retries: 1,

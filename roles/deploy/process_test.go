@@ -120,7 +120,7 @@ func (f *processFleet) conclude(n *processes.Node, t deploy.Target, want deploy.
 }
 
 // Tests with real daemons do not run in parallel, because a leader that is starved of CPU would cause an election and fail them.
-func TestProcessesClusterProofs(t *testing.T) {
+func TestRealDaemonsDeployAtomicallyDespiteFailures(t *testing.T) {
 	f := startFaultyProcesses(t)
 	prove := func(name string, proof func(t *testing.T, owner, odd, third *processes.Node)) {
 		require.True(t, t.Run(name, func(t *testing.T) {
@@ -202,7 +202,7 @@ func TestProcessesClusterProofs(t *testing.T) {
 }
 
 // This test needs a new fleet, because it asserts the exact contents of the cache.
-func TestProcessesBootSuite(t *testing.T) {
+func TestRealDaemonLoadsTheLiveRevisionAtBootOrReportsWhyNot(t *testing.T) {
 	f := startFaultyProcesses(t)
 	owner, _, others := f.settled()
 	n := others[0]

@@ -206,7 +206,7 @@ func (s *systemd) update(change func()) {
 	change()
 }
 
-func TestRollingResumesAfterAKillInEachStep(t *testing.T) {
+func TestRollingUpgradeResumesAfterAKillInEachStep(t *testing.T) {
 	units := &systemd{dir: t.TempDir(), restarts: map[string]int{}}
 	script, err := filepath.Abs("testdata/systemd/provider")
 	require.NoError(t, err)
@@ -278,7 +278,7 @@ func TestRollingResumesAfterAKillInEachStep(t *testing.T) {
 	require.ErrorContains(t, provider.Open(script).Replace(t.Context(), stale), "is stale")
 }
 
-func TestRollingRestoresABadImage(t *testing.T) {
+func TestRollingUpgradeRestoresTheOldBinaryIfTheNewOneFails(t *testing.T) {
 	f := startRolling(t, true, "FORGEYARD_DEPLOY_STEP_TIMEOUT=8s")
 	before := f.images()
 	fails := func(trailer, cause string) {
@@ -331,7 +331,7 @@ func TestRollingRestoresABadImage(t *testing.T) {
 	require.ErrorContains(t, provider.Open("unix://"+filepath.Join(f.Dir(), "images", "provider.sock")).Replace(t.Context(), stale), "is stale")
 }
 
-func TestRollingRefusesBadRequests(t *testing.T) {
+func TestRollingUpgradeRefusesBadRequests(t *testing.T) {
 	s := newStandalone(t, "")
 	self, err := os.Executable()
 	require.NoError(t, err)

@@ -120,7 +120,7 @@ func answering(pairs ...string) []byte {
 	return deploytest.Pack(modules)
 }
 
-func TestCommandLineFromBuildToRollback(t *testing.T) {
+func TestCommandLineBuildsAppliesAndRollsBackABundle(t *testing.T) {
 	s := newStandalone(t, "")
 	require.Contains(t, s.cli("deploy status").succeeded(), "nothing was deployed yet")
 	require.Contains(t, s.cli("deploy rollback").exited(cli.ExitFailed), "FY-DEPLOY-010")
@@ -220,7 +220,7 @@ func TestBadInputChangesNothing(t *testing.T) {
 	}
 }
 
-func TestPostgreSQLGuardsReceiptsAndTargets(t *testing.T) {
+func TestPostgreSQLRejectsInvalidChangesToReceiptsAndTargets(t *testing.T) {
 	s := newStandalone(t, "")
 	s.deploy(deploytest.Artifact("1"))
 	for _, sql := range []string{
@@ -251,7 +251,7 @@ func TestPostgreSQLGuardsReceiptsAndTargets(t *testing.T) {
 	require.Error(t, s.exec(s.db.App, fenced+move(deploy.Live, deploy.Failed)))
 }
 
-func TestCommandsSayWhichRoleToAdd(t *testing.T) {
+func TestCommandsNameTheRoleThatIsMissingFromTheConfiguration(t *testing.T) {
 	s := newStandalone(t, "roles: [SchedulerLeader],")
 	const advice = "add DeploymentCoordinator to roles"
 	file := s.write("a.tar", string(deploytest.Artifact("1")))

@@ -51,7 +51,7 @@ func (s *standalone) collect() (left []string) {
 	return left
 }
 
-func TestDeleteSparesWhatAChannelNeeds(t *testing.T) {
+func TestDeleteKeepsReleasesThatAChannelNeeds(t *testing.T) {
 	sample.Costly(t)
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4", "5", "6", "7")
@@ -103,7 +103,7 @@ func TestDeleteSparesWhatAChannelNeeds(t *testing.T) {
 	require.Len(t, s.column(`SELECT kind FROM forge.outbox WHERE kind = 'release.deleted'`), 3)
 }
 
-func TestFilesStayWhileAPointerNamesThem(t *testing.T) {
+func TestPublishedFilesAreKeptWhileAChannelPointsToThem(t *testing.T) {
 	sample.Long(t)
 	s := newStandalone(t, "")
 	s.create("1", "2")

@@ -199,7 +199,7 @@ func (f *fleet) settled() (owner *bubble.Node, epoch fsm.Epoch, others []*bubble
 	return owner, epoch, slices.DeleteFunc(slices.Clone(f.Nodes), func(n *bubble.Node) bool { return n == owner })
 }
 
-func TestTakeoverAtEachStep(t *testing.T) {
+func TestNewCoordinatorFinishesAPromotionInterruptedAtAnyStep(t *testing.T) {
 	sample.Long(t)
 	// The first step runs on a channel that has no pointer yet.
 	steps := []string{"before swap", "before file", "after file", "before read", "after read", "before swap", "after swap", "before webhook", "after webhook"}
@@ -215,7 +215,7 @@ func TestTakeoverAtEachStep(t *testing.T) {
 	}
 }
 
-// This is the one case of TestTakeoverAtEachStep that make test runs.
+// This is the one case of TestNewCoordinatorFinishesAPromotionInterruptedAtAnyStep that make test runs.
 func TestPromotionIsPublishedOnceWhenItsCoordinatorIsKilled(t *testing.T) {
 	inFleet(t, func(_ *testing.T, f *fleet) { f.takeOver("killed", "after swap") })
 }
@@ -279,7 +279,7 @@ func (c lossy) Read(p []byte) (int, error) {
 	return 0, errors.Join(io.ErrUnexpectedEOF, c.Close())
 }
 
-func TestLostCommitReply(t *testing.T) {
+func TestPromotionFinishesAfterALostCommitReply(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		// Lose the reply to the commit that claims the promotion, and to the one that records its result.
 		for _, state := range []model.State{model.Promoting, model.Published} {
@@ -310,7 +310,7 @@ func TestPromotionWaitsForQuorum(t *testing.T) {
 	})
 }
 
-func TestMaintenanceHoldsPromotions(t *testing.T) {
+func TestPromotionsWaitUntilMaintenanceEnds(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, _, _ := f.settled()
 		set := func(m fsm.Maintenance) {

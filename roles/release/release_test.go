@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestPromoteApproveAndRollBack(t *testing.T) {
+func TestReleaseCanBePromotedApprovedAndRolledBack(t *testing.T) {
 	sample.Costly(t)
 	s := newStandalone(t, "")
 	require.NoError(t, os.Chmod(s.write("dist/bin/app", "binary"), 0o755))
@@ -104,7 +104,7 @@ func TestApproverNamesIgnoreCaseAndRejectionIsFinal(t *testing.T) {
 	s.refused("approve "+p.ID, "FY-REL-010")
 }
 
-func TestConcurrentRequests(t *testing.T) {
+func TestConcurrentRequestsCreateOnlyOnePromotion(t *testing.T) {
 	s := newStandalone(t, "")
 	s.create("1")
 	for channel, flags := range map[string]string{"one": "", "all": " --idempotency-key same"} {
@@ -226,7 +226,7 @@ func TestDeadWebhookDoesNotBlockItsChannel(t *testing.T) {
 	s.awaitHooks("2 3 4")
 }
 
-func TestUnrecordedPointerIsNotOverwrittenBlindly(t *testing.T) {
+func TestChannelPointerUnknownToTheDatabaseIsNotSilentlyOverwritten(t *testing.T) {
 	s := newStandalone(t, "")
 	s.create("1")
 	s.ok("channel set app/stable --publish downloads")
@@ -289,7 +289,7 @@ func TestBadInputChangesNothing(t *testing.T) {
 	require.NoDirExists(t, s.path("downloads"))
 }
 
-func TestDatabaseEnforcesTheRules(t *testing.T) {
+func TestDatabaseRejectsInvalidChangesToReleasesAndPromotions(t *testing.T) {
 	s := newStandalone(t, "")
 	s.create("1")
 	s.ok("channel set app/stable --publish downloads")
@@ -315,14 +315,14 @@ func TestDatabaseEnforcesTheRules(t *testing.T) {
 	}
 }
 
-func TestCommandsSayWhichRoleToAdd(t *testing.T) {
+func TestCommandsNameTheRoleThatIsMissingFromTheConfiguration(t *testing.T) {
 	s := newStandalone(t, "roles: [SchedulerLeader],")
 	for _, line := range []string{"create app 1 --file " + s.write("app", "x"), "channel set app/stable", "promote app 1 --to stable"} {
 		s.refused(line, "FY-REL-011", "add ReleaseCoordinator to roles")
 	}
 }
 
-func TestRepositoryDataIsLeftOut(t *testing.T) {
+func TestGitMetadataIsLeftOutOfARelease(t *testing.T) {
 	s := newStandalone(t, "")
 	for _, name := range []string{"index.html", ".gitignore", ".well-known/a", ".git/config", "theme/.git", "theme/z.css", "old/.svn/entries"} {
 		s.write("site/"+name, "x")

@@ -26,7 +26,7 @@ func (s *standalone) notification(p model.Promotion, wanted func(model.Publicati
 
 func closed(x model.Publication) bool { return !x.Open }
 
-func TestWebhookRetries(t *testing.T) {
+func TestFailedWebhookIsRetriedUntilItSucceedsOrIsGivenUp(t *testing.T) {
 	sample.Costly(t)
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4", "5")

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestPoolsFitEveryAllowedLimit(t *testing.T) {
+func TestPoolSizesFitEveryAllowedConnectionLimit(t *testing.T) {
 	require.Equal(t, poolSizes{app: 8, fenced: 6, reserved: 5, leases: 3}, divide(defaultConnections))
 	require.Equal(t, config.MaxConnections, defaultConnections)
 	for limit := config.MinConnections; limit <= config.MaxConnections; limit++ {
@@ -36,7 +36,7 @@ func TestSessionsEnableTCPKeepalives(t *testing.T) {
 	require.Equal(t, []int{4, 4}, []int{pooled, direct})
 }
 
-func TestAvailableConnections(t *testing.T) {
+func TestAvailableConnectionsAccountForLimitsAndOtherSessions(t *testing.T) {
 	sample.Long(t)
 	ctx, srv := t.Context(), startReplicable(t, postgres.Start)
 	require.NoError(t, srv.Bootstrap(ctx, "forgeyard"))

@@ -51,7 +51,7 @@ func TestFenceAcceptsOnlyAnExactMatch(t *testing.T) {
 }
 
 // The cases run in order against the same fence.
-func TestFenceRaiseMonotonic(t *testing.T) {
+func TestFenceNeverMovesBackToAnOlderEpoch(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	next := func(generation, epoch int64, owner, incarnation string) authority {
@@ -80,7 +80,7 @@ func TestFenceRaiseMonotonic(t *testing.T) {
 	require.Equal(t, "2/1/a/a3", one[string](t, db, "SELECT concat_ws('/', generation, epoch, owner, incarnation) FROM coordination.fence"))
 }
 
-func TestFenceRefusesOtherIsolation(t *testing.T) {
+func TestFenceRequiresReadCommittedIsolation(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	require.NoError(t, s.raise(t.Context(), at(1, "a")))
@@ -121,7 +121,7 @@ func TestFenceRefusesARestoredDatabase(t *testing.T) {
 }
 
 // A guard can write only after its fence is raised. After that, a single refused write (FENCED) revokes every copy of the guard.
-func TestEveryGuardedMutationFenced(t *testing.T) {
+func TestEveryGuardedWriteRequiresTheCurrentEpoch(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	h := newHolder(t)
@@ -163,7 +163,7 @@ func TestEveryGuardedMutationFenced(t *testing.T) {
 }
 
 // A commit can fail after every statement has succeeded, and Fenced must return that error.
-func TestAckOnlyAfterCommit(t *testing.T) {
+func TestWriteIsAcknowledgedOnlyAfterItsCommit(t *testing.T) {
 	db := newDatabase(t)
 	_, err := session(t, db.Super).Exec(t.Context(), `CREATE TABLE late (id int UNIQUE DEFERRABLE INITIALLY DEFERRED); GRANT INSERT, SELECT ON late TO forgeyard_app`)
 	require.NoError(t, err)
@@ -197,7 +197,7 @@ func locked(t *testing.T, db *pgtest.Database) pgx.Tx {
 }
 
 // A batch that times out on a lock while its statements are being prepared was never sent, so the guard stays valid.
-func TestUnplannedBatchIsNotApplied(t *testing.T) {
+func TestBatchThatTimesOutWhileBeingPreparedIsNotApplied(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	g := newHolder(t).fenced(t, s, 1)
@@ -237,7 +237,7 @@ func TestLockTimeoutKeepsTheGuardValid(t *testing.T) {
 }
 
 // If a query's callback returns an error, the result of the commit is lost, so the outcome must be reported as unknown.
-func TestCallbackErrorIsUnknown(t *testing.T) {
+func TestCallbackErrorMakesTheCommitOutcomeUnknown(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	g := newHolder(t).fenced(t, s, 1)

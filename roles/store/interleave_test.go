@@ -35,7 +35,7 @@ var mutants = map[string]variant{
 	"repeatable read": {"BEGIN ISOLATION LEVEL REPEATABLE READ", checked("PERFORM pg_advisory_xact_lock_shared(1180237825, 1); PERFORM FROM coordination.fence WHERE role = 1 AND generation = 1 AND epoch = 5;")},
 }
 
-func TestFenceInterleavings(t *testing.T) {
+func TestFenceRejectsStaleWritersInEveryInterleaving(t *testing.T) {
 	t.Parallel()
 	require.Empty(t, explore(t, shipped))
 }

@@ -29,7 +29,7 @@ func TestSettingsSurviveAProxyThatDropsStartupParameters(t *testing.T) {
 	}
 }
 
-func TestFenceWithoutWALFunctions(t *testing.T) {
+func TestFenceCanBeRaisedWithoutAccessToWALFunctions(t *testing.T) {
 	db := newDatabase(t)
 	// Deny access to this WAL function, as Amazon Aurora does.
 	_, err := session(t, db.Super).Exec(t.Context(), "REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn() FROM PUBLIC")
@@ -57,7 +57,7 @@ func TestOwnerThatCannotTerminateSessionsIsDetectedEarly(t *testing.T) {
 	require.Eventually(t, func() bool { _, err := s.Exec(t.Context(), "SELECT"); return err == nil }, statementTimeout, minProbeGap)
 }
 
-func TestColumnTypeChangesUnderPreparedStatements(t *testing.T) {
+func TestPreparedStatementsKeepWorkingAfterAColumnTypeChanges(t *testing.T) {
 	db := newDatabase(t)
 	super := session(t, db.Super)
 	s, err := Open(t.Context(), Config{App: db.App, Cluster: open(t, db).cfg.Cluster, MaxConns: 1})

@@ -110,7 +110,7 @@ func TestStoreRecoversFromServerOutages(t *testing.T) {
 	})
 }
 
-func TestOpenWithoutServer(t *testing.T) {
+func TestOpenSucceedsWhilePostgresIsDown(t *testing.T) {
 	s, err := Open(t.Context(), Config{App: "host=127.0.0.1 port=1 user=u dbname=d", Cluster: cluster.NewClusterID(), Timeout: time.Second})
 	require.NoError(t, err)
 	defer s.Close()

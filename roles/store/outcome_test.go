@@ -118,7 +118,7 @@ func TestDatabaseErrorsAreClassified(t *testing.T) {
 }
 
 // Each error code is used once and has a hint to act on.
-func TestErrorsAreDistinct(t *testing.T) {
+func TestEveryErrorHasAUniqueCodeAndAHint(t *testing.T) {
 	seen := map[string]bool{}
 	for _, e := range []*cluster.Error{
 		ErrUnavailable, ErrNotMigrated, ErrOtherCluster, ErrNewerSchema, ErrReadOnly, ErrDatabaseAhead, ErrDatabaseHistory, ErrUnknown,

@@ -18,7 +18,7 @@ import (
 
 // While the pool for unfenced work is exhausted, its callers return by their deadlines, and the other pools keep
 // working.
-func TestExhaustedPoolLeavesFenceAndLeaseWorkAlone(t *testing.T) {
+func TestExhaustedPoolDoesNotBlockFenceOrLeaseQueries(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db, func(c *Config) { c.MaxConns = 2; c.Timeout = 2 * time.Second })
 	h := newHolder(t)

@@ -53,7 +53,7 @@ func TestSynchronousStandbyCountIsParsed(t *testing.T) {
 }
 
 // The app role has no privilege to read the details of pg_stat_replication or pg_stat_wal_receiver.
-func TestReplicationOfRealServers(t *testing.T) {
+func TestReplicationStateIsReadFromRealPostgresServers(t *testing.T) {
 	sample.Long(t)
 	ctx := t.Context()
 	s, servers := replicated(t, 2)

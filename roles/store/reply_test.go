@@ -95,7 +95,7 @@ func (p *cutter) dsn(db *pgtest.Database, user string) string {
 	return postgres.DSN("127.0.0.1", p.addr.Port, user, db.Name)
 }
 
-func TestConnectionCutAroundCommit(t *testing.T) {
+func TestConnectionLossDuringCommitGivesAnUnknownOutcome(t *testing.T) {
 	db := newDatabase(t)
 	p := newCutter(t, db, []byte(" lost")...)
 	s := open(t, db, func(c *Config) { c.App = p.dsn(db, "forgeyard_app"); c.FencedConns = 1 })

@@ -43,7 +43,7 @@ func TestEachRoleGetsALimitedShareOfConnections(t *testing.T) {
 	})
 }
 
-func TestPanicWaitsForTheEndOfItsTransaction(t *testing.T) {
+func TestPanicPropagatesOnlyAfterItsTransactionHasEnded(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	g := newHolder(t).fenced(t, s, 5)

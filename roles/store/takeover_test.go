@@ -112,7 +112,7 @@ func TestRaiseFenceTerminatesAPausedOwnersSession(t *testing.T) {
 	require.Zero(t, one[int](t, db, "SELECT count(*) FROM work"))
 }
 
-func TestStaleRaiseKeepsTheCurrentOwnersSessions(t *testing.T) {
+func TestFormerOwnerCannotTerminateTheCurrentOwnersSessions(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	require.NoError(t, s.raise(t.Context(), at(6, "new")))

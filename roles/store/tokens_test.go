@@ -78,7 +78,7 @@ func TestAuditRecordsAreStored(t *testing.T) {
 }
 
 // A client cannot evade the audit log by sending invalid text.
-func TestAuditRecordsInvalidText(t *testing.T) {
+func TestAuditRecordWithInvalidTextIsStillStored(t *testing.T) {
 	db := pgtest.New(t)
 	s := open(t, db)
 	for sent, kept := range map[string]string{

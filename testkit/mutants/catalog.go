@@ -24,11 +24,11 @@ func Catalog() []Case {
 	return []Case{
 		{
 			mutant.PlainReadFence, "the fence row is read without a lock: a takeover does not wait for the writers before it",
-			Test{"roles/store", "^TestFenceInterleavings$"},
+			Test{"roles/store", "^TestFenceRejectsStaleWritersInEveryInterleaving$"},
 		},
 		{
 			mutant.KeyShareFence, "FOR KEY SHARE does not hold up the takeover's update of the fence row",
-			Test{"roles/store", "^TestFenceInterleavings$"},
+			Test{"roles/store", "^TestFenceRejectsStaleWritersInEveryInterleaving$"},
 		},
 		{
 			mutant.FenceInsideStatement, "the snapshot is older than the lock: a write that waited for a takeover sees the fence before it",
@@ -36,7 +36,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.AckBeforeCommit, "a batch whose commit fails is acknowledged",
-			Test{"roles/store", "^TestAckOnlyAfterCommit$"},
+			Test{"roles/store", "^TestWriteIsAcknowledgedOnlyAfterItsCommit$"},
 		},
 		{
 			mutant.GenerationReused, "two recoveries from one dump take the same generation, and agents refuse the second",
@@ -116,11 +116,11 @@ func Catalog() []Case {
 		},
 		{
 			mutant.HeaderUnchecked, "a node votes and appends in the name of another",
-			Test{"transport/rafttransport", "^TestSenderImpersonation$/^vote_id$"},
+			Test{"transport/rafttransport", "^TestRequestThatClaimsAnotherNodesIDIsRefused$/^vote_id$"},
 		},
 		{
 			mutant.CommittedTokenExpires, "a node serves the old modules while the deployment may have gone live",
-			Test{"roles/deploy/internal/participant", "^TestExpiry$"},
+			Test{"roles/deploy/internal/participant", "^TestExpiredTransactionIsResolvedFromTheDatabase$"},
 		},
 		{
 			mutant.CursorBySeq, "an event of a transaction that commits late is never read",

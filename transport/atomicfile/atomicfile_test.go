@@ -37,7 +37,7 @@ func TestFailedWriteKeepsTheOldFile(t *testing.T) {
 	requireOnly(t, path, "old", 0o644)
 }
 
-func TestWriteOwnedReplacesWhatACrashLeft(t *testing.T) {
+func TestWriteOwnedReplacesATemporaryFileLeftByACrash(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(path+".new", []byte("a longer leftover"), 0o600))
 	require.NoError(t, WriteOwned(path, []byte("new")))

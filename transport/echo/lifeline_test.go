@@ -38,7 +38,7 @@ func hold(ctx context.Context, t *testing.T, l net.Listener) <-chan error {
 	return ended
 }
 
-func TestOnlyACloseAfterTheGreetingIsADeath(t *testing.T) {
+func TestClosedConnectionMeansADeadPeerOnlyAfterACompleteGreeting(t *testing.T) {
 	whole := greeting + string(holder[:])
 	for said, dead := range map[string]bool{
 		whole: true, "": false, greeting: false, whole + "more": false, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n": false,
@@ -56,7 +56,7 @@ func TestOnlyACloseAfterTheGreetingIsADeath(t *testing.T) {
 	}
 }
 
-func TestLiveProcessResetsLifelinesInsteadOfClosingThem(t *testing.T) {
+func TestLiveProcessResetsLivenessConnectionsInsteadOfClosingThem(t *testing.T) {
 	l := serveLifelines(t)
 	oldest := hold(t.Context(), t, l)
 	var others []<-chan error
@@ -73,7 +73,7 @@ func TestLiveProcessResetsLifelinesInsteadOfClosingThem(t *testing.T) {
 	}
 }
 
-func TestReleasingALifelineDoesNotCountAsADeath(t *testing.T) {
+func TestClosingALivenessConnectionLocallyDoesNotReportADeadPeer(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := hold(ctx, t, serveLifelines(t))
 	cancel()

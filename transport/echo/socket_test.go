@@ -66,7 +66,7 @@ func TestProbeTellsAnOpenPortFromAClosedOne(t *testing.T) {
 }
 
 // A refusal that is read long after its probe was sent is stale, and counts as silence.
-func TestRefusalReadLateIsSilence(t *testing.T) {
+func TestStalePortUnreachableErrorCountsAsNoAnswer(t *testing.T) {
 	held, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
 	require.NoError(t, held.Close())

@@ -43,7 +43,7 @@ func (s *nameServer) resolve(ctx context.Context, _ string) ([]string, error) {
 	}
 }
 
-func TestLastAnswerReplacesASlowOrFailedLookup(t *testing.T) {
+func TestCachedDNSAnswerIsUsedWhenALookupIsSlowOrFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := &nameServer{}
 		c := Cache{Resolve: server.resolve}
@@ -98,7 +98,7 @@ func TestSilentNameServerTimesOut(t *testing.T) {
 	})
 }
 
-func TestDialSkipsAFamilyWithoutARoute(t *testing.T) {
+func TestDialSkipsAnIPVersionWithoutARoute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := &nameServer{delay: 5 * time.Second, addresses: []string{"2001:db8::1", "2001:db8::2", "192.0.2.1"}}
 		c, began := Cache{Resolve: server.resolve}, time.Now()

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestAPICertificates(t *testing.T) {
+func TestAPICertificatesAreVerifiedAgainstTheClustersAuthorities(t *testing.T) {
 	ca, err := pki.NewAuthority("", pki.AuthorityOptions{})
 	require.NoError(t, err)
 	next, err := pki.NewAuthority("", pki.AuthorityOptions{Cluster: ca.Cluster()})

@@ -42,7 +42,7 @@ func expect(kind pki.Kind, as pki.Purpose) pki.Expect {
 	return pki.Expect{Kind: kind, Purpose: as, Now: time.Now()}
 }
 
-func TestAuthoritySurvivesItsFiles(t *testing.T) {
+func TestCertificateAuthorityCanBeSavedAndLoaded(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "ca")
 	a := authority(t, dir)
 	b, err := pki.LoadAuthority(dir)
@@ -118,7 +118,7 @@ func TestCertificateNeverOutlivesItsAuthority(t *testing.T) {
 }
 
 // A certificate must be accepted only for the node id that it contains.
-func TestCertBindsNodeID(t *testing.T) {
+func TestCertificateIsAcceptedOnlyForItsOwnNodeID(t *testing.T) {
 	a := authority(t, "")
 	i := issue(t, a, pki.Node(a.Cluster(), nodeID()))
 	id, err := i.Identity(a)
@@ -133,7 +133,7 @@ func TestCertBindsNodeID(t *testing.T) {
 }
 
 // Each kind of certificate must be accepted only for its own purpose.
-func TestCertPurposeSeparated(t *testing.T) {
+func TestEachKindOfCertificateIsAcceptedOnlyForItsPurpose(t *testing.T) {
 	a := authority(t, "")
 	certs := map[pki.Kind]*pki.Issued{
 		pki.KindNode:  issue(t, a, pki.Node(a.Cluster(), nodeID())),
@@ -267,7 +267,7 @@ func FuzzParseSubject(f *testing.F) {
 	})
 }
 
-func TestOwnCertificateIsVerifiedAsPeersWould(t *testing.T) {
+func TestOwnCertificateMustPassTheSameChecksAsAPeers(t *testing.T) {
 	a, stranger := authority(t, ""), authority(t, "")
 	node := pki.Node(a.Cluster(), nodeID())
 	own := func(i *pki.Issued, trusted *pki.Authority) *pki.Identity {

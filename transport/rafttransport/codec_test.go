@@ -45,7 +45,7 @@ func requests() map[raft.WithRPCHeader][]byte {
 	}
 }
 
-func TestRequestsRoundTrip(t *testing.T) {
+func TestRaftRequestsSurviveEncodingAndDecoding(t *testing.T) {
 	for q, b := range requests() {
 		got, err := decodeRequest(b)
 		require.NoError(t, err)
@@ -59,7 +59,7 @@ func TestRequestsRoundTrip(t *testing.T) {
 	}
 }
 
-func TestAnswersRoundTrip(t *testing.T) {
+func TestRaftResponsesSurviveEncodingAndDecoding(t *testing.T) {
 	round := func(want, into any, decode func([]byte) (raft.RPCHeader, error)) {
 		t.Helper()
 		b, err := encodeAnswer(raft.RPCResponse{Response: want}, "self")
@@ -134,7 +134,7 @@ func fill(entries []*raft.Log) {
 	}
 }
 
-func TestHeartbeatIsRecognised(t *testing.T) {
+func TestOnlyAnAppendWithoutEntriesOrIndexesIsAHeartbeat(t *testing.T) {
 	require.True(t, isHeartbeat(&raft.AppendEntriesRequest{Term: 1}))
 	for _, q := range []*raft.AppendEntriesRequest{
 		{}, {Term: 1, PrevLogEntry: 1}, {Term: 1, PrevLogTerm: 1}, {Term: 1, LeaderCommitIndex: 1}, {Term: 1, Entries: []*raft.Log{{}}},

@@ -93,7 +93,7 @@ func (l *lead) append(to fsm.NodeID, term, prev uint64, entries int) error {
 	return l.trans.AppendEntries(raft.ServerID(to.String()), raft.ServerAddress(to.String()), q, &raft.AppendEntriesResponse{})
 }
 
-func TestFencingClockConfirmedCountsFromTheSendTime(t *testing.T) {
+func TestQuorumConfirmationUsesTheSendTimeOfTheAppend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(5)
 		sim.Delay(time.Millisecond, time.Millisecond)
@@ -251,7 +251,7 @@ func TestEachRequestTimesOutAtItsOwnDeadline(t *testing.T) {
 }
 
 // The transfer target never receives the request. The leader must resume within two election timeouts.
-func TestHungHandoverDoesNotStopTheLeader(t *testing.T) {
+func TestLeaderResumesAfterAnUnansweredLeadershipTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(7)
 		sim.Delay(time.Millisecond, 2*time.Millisecond)

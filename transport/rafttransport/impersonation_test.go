@@ -25,7 +25,7 @@ func heard(t *testing.T, p *peer) refusal {
 	}
 }
 
-func TestSenderImpersonation(t *testing.T) {
+func TestRequestThatClaimsAnotherNodesIDIsRefused(t *testing.T) {
 	victim := newID()
 	lie := []byte(victim.String())
 	type call func(tr *rafttransport.Transport, id raft.ServerID, h raft.RPCHeader) error

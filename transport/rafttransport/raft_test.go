@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRaftOverQUIC(t *testing.T) {
+func TestRaftReplicatesAndTransfersLeadershipOverQUIC(t *testing.T) {
 	ms, _, _ := trio(t, 0, realTimer, func(int) net.PacketConn { return loopback(t) })
 	defer func() {
 		for _, m := range ms {
@@ -41,7 +41,7 @@ func TestRaftOverQUIC(t *testing.T) {
 	apply(t, next, 1)
 }
 
-func TestRaftInBubble(t *testing.T) {
+func TestRaftRecoversFromAPartitionOnASimulatedNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(1)
 		sim.Delay(time.Millisecond, 3*time.Millisecond)

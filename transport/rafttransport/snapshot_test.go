@@ -45,7 +45,7 @@ func joinBySnapshot(t *testing.T, size int, timer time.Duration, socket func(int
 	require.Eventually(t, func() bool { return late.raft.AppliedIndex() == l.raft.LastIndex() }, 2*time.Minute, 5*time.Millisecond)
 }
 
-func TestSnapshotOverLoopback(t *testing.T) {
+func TestNewNodeCatchesUpFromASnapshotOverLoopback(t *testing.T) {
 	joinBySnapshot(t, 1<<20, realTimer, func(int) net.PacketConn { return loopback(t) }, func() {}, func(*member, uint64, []fsm.NodeID) {})
 }
 
@@ -92,7 +92,7 @@ type sink struct {
 	size  chan int
 }
 
-func TestReplicationSnapshotIsBoundedByProgress(t *testing.T) {
+func TestSnapshotTransferTimesOutOnlyWhenItStopsProgressing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const idle = 10 * time.Second
 		sim := netsim.New(8)
@@ -184,7 +184,7 @@ func TestReplicationSnapshotIsBoundedByProgress(t *testing.T) {
 
 // The leader's streams are still connected to a follower's dead process. The leader must
 // reach the new process on the same port before the request times out.
-func TestRestartedFollowerIsServedAtOnce(t *testing.T) {
+func TestLeaderReconnectsPromptlyToARestartedFollower(t *testing.T) {
 	ca, dir := authority(t), &directory{addr: map[fsm.NodeID]string{}}
 	l := leading(open(t, ca, dir, newID(), loopback(t)), 5*time.Second)
 	defer l.stop(t)

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTickersAreAligned(t *testing.T) {
+func TestTickersFireAtMultiplesOfTheirInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		<-time.After(130 * time.Millisecond)

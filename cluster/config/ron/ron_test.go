@@ -163,7 +163,7 @@ func TestParserEnforcesItsLimits(t *testing.T) {
 	require.Less(t, len(err.Error()), 400, "a long line is shown in part")
 }
 
-func TestDefaultsStayWhereNothingIsGiven(t *testing.T) {
+func TestOmittedFieldsKeepTheirDefaults(t *testing.T) {
 	o := outer{Cluster: inner{NodeID: "kept", Count: 9}}
 	v, err := Parse("f", []byte(`(cluster: (on: true, node_id: None))`))
 	require.NoError(t, err)
@@ -174,7 +174,7 @@ func TestDefaultsStayWhereNothingIsGiven(t *testing.T) {
 	require.NotContains(t, places, "cluster.node_id")
 }
 
-func TestDecodeText(t *testing.T) {
+func TestDecodeTextParsesPlainValuesAndNamesTheSettingInErrors(t *testing.T) {
 	var list []string
 	require.NoError(t, DecodeText("SEEDS", "a:1, b:2", &list, ""))
 	require.Equal(t, []string{"a:1", "b:2"}, list)

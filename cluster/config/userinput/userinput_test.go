@@ -20,7 +20,7 @@ func inUTF16(text string, order binary.AppendByteOrder) (out []byte) {
 	return out
 }
 
-func TestEverySavedFormReadsAsTheCleanOne(t *testing.T) {
+func TestTextIsTheSameWhateverTheFilesEncodingOrLineEndings(t *testing.T) {
 	for name, file := range map[string][]byte{
 		"clean":              []byte("aé😀\nb\n"),
 		"BOM":                []byte("\ufeffaé😀\nb\n"),
@@ -49,7 +49,7 @@ func TestDurationAcceptsDaysAndSpaces(t *testing.T) {
 	}
 }
 
-func TestHidePasswords(t *testing.T) {
+func TestHidePasswordsMasksPasswordsInURLsAndConnectionStrings(t *testing.T) {
 	for text, want := range map[string]string{
 		`app: "postgres://u:s3cret@h/db",`:       `app: "postgres://u:******@h/db",`,
 		`postgres://u:a@b/c#d@h/db`:              `postgres://u:*******@h/db`,

@@ -229,7 +229,7 @@ func TestExactlyOneVoterCampaigns(t *testing.T) {
 }
 
 // A probe reply counts only for the socket that received it, because another socket may reach the same leader by a different route.
-func TestNewSocketDiscardsEarlierEchoes(t *testing.T) {
+func TestNewSocketDiscardsEarlierProbeReplies(t *testing.T) {
 	w := New(node(1), nil, Outside{Dial: func(string) (net.Conn, error) { return nil, errors.New("no way") }}, slog.New(slog.DiscardHandler), time.Now)
 	w.sight = Sight{Echoed: zero, EchoOf: process(3), Refused: zero}
 	w.switchTarget(target{node: node(3), addr: "127.0.0.1:1"})

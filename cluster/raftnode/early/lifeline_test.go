@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestClosedLifelineReplacesOnlyTheWaitForSilence(t *testing.T) {
+func TestClosedLeaderConnectionSkipsTheWaitButNoOtherElectionCondition(t *testing.T) {
 	const ms = time.Millisecond
 	for name, change := range map[string]func(*scene){
 		"closed and refused":          func(*scene) {},
@@ -57,7 +57,7 @@ func (l *lifelines) attach(out *Outside) {
 
 func (l *lifelines) close() { _ = (*l.far.Load()).Close() }
 
-func TestLifelineDetectsADeadLeaderImmediately(t *testing.T) {
+func TestClosedTCPConnectionRevealsADeadLeaderImmediately(t *testing.T) {
 	for alive := 1050 * time.Millisecond; alive < 3*time.Second; alive += 170 * time.Millisecond {
 		for _, portLater := range []time.Duration{0, 3 * time.Millisecond} {
 			synctest.Test(t, func(t *testing.T) {
@@ -78,7 +78,7 @@ func TestLifelineDetectsADeadLeaderImmediately(t *testing.T) {
 	}
 }
 
-func TestClosedLifelineDoesNotDeposeALiveLeader(t *testing.T) {
+func TestClosedTCPConnectionDoesNotDeposeALiveLeader(t *testing.T) {
 	for name, fault := range map[string]func(*lone, func(bool)){
 		"it is paused":              func(engine *lone, _ func(bool)) { engine.fallSilent() },
 		"its questions are refused": func(_ *lone, reject func(bool)) { reject(true) },
@@ -102,7 +102,7 @@ func TestClosedLifelineDoesNotDeposeALiveLeader(t *testing.T) {
 }
 
 // A firewall, or a leader with an older build, may not accept the TCP connection that detects its death.
-func TestEarlyElectionWorksWithoutALifeline(t *testing.T) {
+func TestEarlyElectionWorksWithoutATCPConnectionToTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dials atomic.Int32
 		_, w, _, die := watch(t, func(out *Outside) {

@@ -78,7 +78,7 @@ func watch(t *testing.T, change ...func(*Outside)) (sim *netsim.Network, w *Watc
 }
 
 // One lost probe reply must not prevent an early election. Refused probes must still count, no matter when the leader dies afterwards.
-func TestOneLostEchoDoesNotDisableTheRule(t *testing.T) {
+func TestDeadLeaderIsDetectedDespiteOneLostProbeReply(t *testing.T) {
 	for later := 100 * time.Millisecond; later < 2*time.Second; later += 100 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
 			sim, w, _, die := watch(t)
@@ -97,7 +97,7 @@ func TestOneLostEchoDoesNotDisableTheRule(t *testing.T) {
 
 // The kernel sends only a few ICMP "port unreachable" errors in a burst, and other senders use them up too.
 // The Watch must receive one before they run out, and must not need a second one.
-func TestFewRefusalsAreEnough(t *testing.T) {
+func TestDeadLeaderIsDetectedDespiteICMPRateLimiting(t *testing.T) {
 	for alive := time.Second; alive < 2*time.Second; alive += 70 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
 			sim, w, _, die := watch(t)
@@ -114,7 +114,7 @@ func TestFewRefusalsAreEnough(t *testing.T) {
 
 // A port may refuse datagrams briefly while its process is alive, for example while
 // firewall rules are loaded. That must not count as its death.
-func TestAnEchoUndoesARefusal(t *testing.T) {
+func TestProbeReplyClearsTheSuspicionFromARefusedProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim, w, engine, _ := watch(t)
 		<-time.After(time.Second)

@@ -84,7 +84,7 @@ func TestQuickTransfersDoNotCountAsFailedElections(t *testing.T) {
 	require.Zero(t, o.FailedElections())
 }
 
-func TestOnlyShortLapsesOfOwnersCount(t *testing.T) {
+func TestOnlyBriefQuorumLossesOfRoleOwnersAreCounted(t *testing.T) {
 	for name, c := range map[string]struct {
 		ownsRole bool
 		silence  time.Duration

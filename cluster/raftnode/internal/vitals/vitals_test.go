@@ -68,7 +68,7 @@ func TestDiagnoseFindsTheSlowDaemon(t *testing.T) {
 	}
 }
 
-func TestTwoDaemonsThatAreSlowInDifferentWaysAreNotSick(t *testing.T) {
+func TestNeitherOfTwoDaemonsIsBlamedIfTheyAreSlowInDifferentWays(t *testing.T) {
 	fast, slow := Range{Best: time.Millisecond, Worst: time.Millisecond}, Range{Best: time.Second, Worst: time.Second}
 	require.Zero(t, Diagnose([]Daemon{
 		{Node: fsm.NodeID{1}, CanWork: true, Vitals: Vitals{Disk: slow, Postgres: fast}},
@@ -89,7 +89,7 @@ func TestDaemonWithoutAMedianIsComparedByItsWorstLatency(t *testing.T) {
 	require.Equal(t, fsm.NodeID{1}, diagnose(fsm.Feature9).Node)
 }
 
-func TestDiagnosePacketLoss(t *testing.T) {
+func TestDiagnoseBlamesOnlyADaemonWithMuchHigherPacketLoss(t *testing.T) {
 	const unknown = -1.0
 	losing := func(seconds int, share float64) []float64 { return slices.Repeat([]float64{share}, seconds) }
 	none, many := losing(60, 0), losing(60, 0.15)

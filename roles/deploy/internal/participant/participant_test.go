@@ -191,7 +191,7 @@ func TestPrepareAfterItsRollbackIsRefused(t *testing.T) {
 	require.True(t, r.Report().Ready)
 }
 
-func TestExpiry(t *testing.T) {
+func TestExpiredTransactionIsResolvedFromTheDatabase(t *testing.T) {
 	committed := []Method{Apply, Verify, Commit}
 	for name, c := range map[string]struct {
 		calls            []Method

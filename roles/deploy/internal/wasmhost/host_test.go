@@ -22,7 +22,7 @@ func one(code []byte, deadline time.Duration) []loader.Module {
 	return []loader.Module{{Name: "hook.x", Code: code, Memory: 1 << 20, Deadline: deadline}}
 }
 
-func TestSharedModuleOutlivesAGeneration(t *testing.T) {
+func TestModuleSharedByTwoGenerationsStillWorksAfterOneIsClosed(t *testing.T) {
 	host, code := wasmhost.New(wasmhost.Config{}), deploytest.Answering(`{"a":1}`)
 	first, err := host.Load(t.Context(), one(code, time.Minute))
 	require.NoError(t, err)
@@ -68,7 +68,7 @@ func importing(from, name string) []byte {
 	return slices.Concat(code[:end], []byte{2, byte(len(entry))}, entry, code[end:])
 }
 
-func TestModulesThatCannotBeLoaded(t *testing.T) {
+func TestInvalidModulesAreRefusedWithTheirNameAndTheCause(t *testing.T) {
 	good := deploytest.Answering("{}")
 	small := one(good, time.Second)
 	small[0].Memory = 64 << 10

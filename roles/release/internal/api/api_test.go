@@ -27,7 +27,7 @@ func (s session) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return s.SendBatch(ctx, b).Close()
 }
 
-func TestAdmissionIsAskedOnceForEachPromotion(t *testing.T) {
+func TestAdmissionPolicyIsCalledOnceForEachPromotion(t *testing.T) {
 	c, err := pgx.Connect(t.Context(), pgtest.New(t).App)
 	require.NoError(t, err)
 	defer c.Close(context.Background())

@@ -52,7 +52,7 @@ func expand(archive []byte) (map[string]string, error) {
 var docker = archive("a/layer.tar", "plain", "b/layer.tar", "->../a/layer.tar", "c.tar", "\x1f\x8bpacked", "c.json", "{}", "repositories", "{}",
 	"manifest.json", `[{"Config":"c.json","Layers":["a/layer.tar","b/layer.tar","c.tar"]}]`)
 
-func TestBothFormatsBecomeALayout(t *testing.T) {
+func TestDockerAndOCIArchivesAreConvertedToAnOCILayout(t *testing.T) {
 	layout, err := expand(docker)
 	require.NoError(t, err)
 	require.Len(t, layout, 6, "two layers, the configuration, the manifest, the index and the marker")
@@ -76,7 +76,7 @@ func TestArchiveMayBeCompressedWithBzip2(t *testing.T) {
 	require.Equal(t, map[string]string{"oci-layout": "{}", "index.json": "{}"}, layout)
 }
 
-func TestOtherArchivesAreRefused(t *testing.T) {
+func TestArchivesThatAreNotImagesAreRefused(t *testing.T) {
 	for want, text := range map[string][]byte{
 		"neither manifest.json": archive("bin/sh", "a file system, as podman export writes it"),
 		"it has 2":              archive("manifest.json", "[{},{}]"),

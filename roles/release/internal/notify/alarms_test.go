@@ -30,7 +30,7 @@ func examination(state rune, expires time.Time) diagnosis.Alarms {
 	return found
 }
 
-func TestWhenAFindingIsReported(t *testing.T) {
+func TestFindingIsReportedWhenItPersistsWorsensOrEnds(t *testing.T) {
 	const half = newsAfter / 2
 	for name, c := range map[string]struct {
 		step         time.Duration
@@ -69,7 +69,7 @@ func TestWhenAFindingIsReported(t *testing.T) {
 	}
 }
 
-func TestWhenAnOutageIsReported(t *testing.T) {
+func TestOutageIsReportedOnlyWhenItPersistsAndWhenItEnds(t *testing.T) {
 	for states, want := range map[string]string{"FF.FF....": "---------", "FFFF.FFF???....": "--!----------+-"} {
 		var o outage
 		got := ""
@@ -86,7 +86,7 @@ func TestWhenAnOutageIsReported(t *testing.T) {
 	}
 }
 
-func TestFindingsOfOneCodeShareAMessageThatFitsAChat(t *testing.T) {
+func TestFindingsWithTheSameCodeAreCombinedIntoOneShortMessage(t *testing.T) {
 	var found []health.Finding
 	for i := range 500 {
 		found = append(found, health.Finding{Code: "FY-X", Severity: health.SeverityWarning, Subject: fmt.Sprint(i), Summary: "@everyone expires", Fix: "renew"})

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
 )
 
-func TestHeartbeatToAnUnknownCheckFails(t *testing.T) {
+func TestHeartbeatFailsIfTheMonitorDoesNotKnowItsURL(t *testing.T) {
 	for body, known := range map[string]bool{
 		"": true, "OK": true, "OK (rate limited)": true, `{"ok":true}`: true, "OK (not found)": false, `{"ok":false,"msg":"no such monitor"}`: false,
 	} {

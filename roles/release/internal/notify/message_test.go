@@ -38,7 +38,7 @@ func TestMarkupInTitlesIsEscaped(t *testing.T) {
 	require.Less(t, utf8.RuneCountInString(text), 2000)
 }
 
-func TestCommandsReachAProgramAsTheyWereWritten(t *testing.T) {
+func TestEscapedCommandsInMessagesKeepTheirShellArguments(t *testing.T) {
 	arguments := func(command string) string {
 		out, err := exec.Command("sh", "-fc", `printf '[%s]' `+command).Output()
 		require.NoError(t, err)
@@ -61,13 +61,13 @@ func TestCommandsReachAProgramAsTheyWereWritten(t *testing.T) {
 	}
 }
 
-func TestCommandsAreNeitherShortenedNorMarkup(t *testing.T) {
+func TestCommandsInMessagesAreNeverTruncatedOrReadAsMarkup(t *testing.T) {
 	require.Equal(t, "`run:` …", inertAdvice("run: forgeyard release prune shop --keep 100", 45))
 	require.Equal(t, "`forgeyard x '‹!here›`", inertAdvice("forgeyard x `<!here>", 100))
 	require.Less(t, len(inertAdvice(strings.Repeat("run: forgeyard a.b; ", 1000), maxCause)), 2*maxCause)
 }
 
-func TestHeadlineSaysWhatIsKnown(t *testing.T) {
+func TestHeadlineReflectsWhetherHostsAreDownOrBack(t *testing.T) {
 	require.Equal(t, "🔴 The environment `a/b` is DOWN", headline(model.Notification{Kind: model.HostLost, Subject: "a/b", Down: true}))
 	require.Contains(t, headline(model.Notification{Kind: model.HostMended}), "all its hosts")
 	require.NotContains(t, headline(model.Notification{Kind: model.HostMended, Cause: "still absent, or removed: web1"}), "all its hosts")

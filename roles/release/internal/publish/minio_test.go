@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/miniotest"
 )
 
-func TestContractOnMinIO(t *testing.T) {
+func TestS3PublisherPassesTheContractTestsOnMinIO(t *testing.T) {
 	t.Cleanup(miniotest.Stop)
 	keepsTheContract(t, map[string]func(*testing.T) model.Publisher{
 		"MinIO with Object Lock": func(t *testing.T) model.Publisher { return newBucket(t, miniotest.New(t, nil).URL) },

@@ -101,7 +101,7 @@ func keepsTheContract(t *testing.T, publishers map[string]func(*testing.T) model
 	}
 }
 
-func TestPausedWriterCannotRewindTheDirectory(t *testing.T) {
+func TestPausedPublisherCannotOverwriteANewerChannelPointer(t *testing.T) {
 	for _, linked := range []bool{false, true} {
 		dir, ctx := t.TempDir(), t.Context()
 		paused, successor := NewDirectory(dir), NewDirectory(dir)
@@ -133,7 +133,7 @@ func TestDirectoryPublisherRefusesUnusablePaths(t *testing.T) {
 	require.ErrorIs(t, err, model.ErrRefused, "somebody else's file is left alone")
 }
 
-func TestBucketThatIgnoresConditionsIsRefused(t *testing.T) {
+func TestBucketThatIgnoresConditionalWritesIsRefused(t *testing.T) {
 	for _, header := range []string{"If-Match", "If-None-Match"} {
 		server := s3test.New(t)
 		server.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -146,7 +146,7 @@ func TestBucketThatIgnoresConditionsIsRefused(t *testing.T) {
 	}
 }
 
-func TestBucketWithoutConditionsIsRefusedWithTheReason(t *testing.T) {
+func TestBucketWithoutConditionalWritesIsRefusedWithTheReason(t *testing.T) {
 	server := s3test.New(t)
 	require.NoError(t, newBucket(t, server.URL).CheckConditions(t.Context()))
 	server.Intercept(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) { w.WriteHeader(http.StatusNotImplemented) })
@@ -157,7 +157,7 @@ func TestBucketWithoutConditionsIsRefusedWithTheReason(t *testing.T) {
 	require.NoError(t, newBucket(t, server.URL).CheckConditions(t.Context()), "a bucket that is down may be suitable")
 }
 
-func TestThrottledProbeIsRepeated(t *testing.T) {
+func TestRateLimitedBucketProbeIsRetried(t *testing.T) {
 	t.Parallel()
 	server := s3test.New(t)
 	var writes atomic.Int32
@@ -223,7 +223,7 @@ func TestWebhookPublisherSendsSignedRequests(t *testing.T) {
 	require.NotContains(t, err.Error(), "hidden")
 }
 
-func TestReceiverAsksForAPause(t *testing.T) {
+func TestWebhookPauseFollowsTheStatusAndRetryAfterHeader(t *testing.T) {
 	for _, c := range []struct {
 		status int
 		after  string
