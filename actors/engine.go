@@ -53,7 +53,7 @@ func (s *System) undelivered(to string, msg any) {
 		m.refuse(errRoleStopped)
 	}
 	s.deadLetters.Add(1)
-	s.log.Warn("message reached no actor", "to", to, "message", typeName(msg))
+	s.log.Warn("a message could not be delivered to its actor", "to", to, "message", typeName(msg))
 }
 
 // ignored is the default case of every Receive. It counts any message that is not a lifecycle message

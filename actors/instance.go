@@ -94,7 +94,7 @@ func (t *roleInstance) begin() {
 		}
 	case err == nil || t.ctx.Err() != nil || t.guardState() == cluster.GuardRevoked:
 	case errors.Is(err, errNotOurs):
-		t.sys.log.Debug("role moved on before its actor began", "actor", t.rec.path, "error", err)
+		t.sys.log.Debug("the role was reassigned before its actor started", "actor", t.rec.path, "error", err)
 		t.sys.proto.Root.Stop(t.sys.pid(t.path()))
 	default:
 		code := CodeNotActive

@@ -93,15 +93,15 @@ func (l *leadership) establishLeadership() bool {
 
 // transferLeadership transfers leadership to another member, or logs an error if there is none.
 func (l *leadership) transferLeadership(view cluster.View, waited time.Duration) {
-	reason := fmt.Sprintf("its epoch is not committed %s after its election", waited.Round(time.Second))
+	reason := fmt.Sprintf("the leader has not committed its epoch %s after its election", waited.Round(time.Second))
 	if !l.announced(view) {
-		reason = fmt.Sprintf("the members do not show this process %s after its election", waited.Round(time.Second))
+		reason = fmt.Sprintf("this process is still not registered as a member %s after its election", waited.Round(time.Second))
 	}
 	if slices.ContainsFunc(view.Members, func(m fsm.Member) bool { return m.Node != l.sys.self.Node }) {
 		l.sys.stepDown(reason)
 		return
 	}
-	l.sys.log.Error("coordination leadership does not begin, and no other member could take it", "term", l.term, "reason", reason)
+	l.sys.log.Error("this node cannot start acting as the leader, and no other member could take over", "term", l.term, "reason", reason)
 }
 
 // announced reports whether the committed view lists this process as its node's current incarnation. Until it does, the

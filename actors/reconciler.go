@@ -103,7 +103,7 @@ func (a *reconcilerActor) note(m *swept) {
 		panic(m.err)
 	case m.err != nil:
 		Entry{a.sys, a.rec}.Failed(m.err)
-		a.sys.log.Warn("cluster reconciler could not sweep", "term", a.term, "error", m.err)
+		a.sys.log.Warn("the cluster's consistency checks could not run", "term", a.term, "error", m.err)
 	default:
 		a.rec.endStreak()
 		a.rec.scanned(now, m.report.String())

@@ -30,12 +30,12 @@ func (s RoleSpec) check() error {
 		return fmt.Errorf("actors: %d is not a role number; an embedder's roles are %d to 255", s.Role, fsm.FirstCustomRole)
 	}
 	if s.Raise == nil {
-		return fmt.Errorf("actors: role %s needs Raise", s.Role)
+		return fmt.Errorf("actors: role %s needs a Raise function", s.Role)
 	}
 	seen := map[string]bool{}
 	for _, l := range s.Loops {
 		if l.Name == "" || strings.Contains(l.Name, "/") || l.Run == nil || seen[l.Name] {
-			return fmt.Errorf("actors: loop %q of role %s needs a name of its own without a slash, and Run", l.Name, s.Role)
+			return fmt.Errorf("actors: loop %q of role %s needs a Run function and a unique name without a slash", l.Name, s.Role)
 		}
 		seen[l.Name] = true
 	}

@@ -37,7 +37,7 @@ func newServices(list []Service) ([]*serviceState, error) {
 	seen := map[string]bool{}
 	for _, s := range list {
 		if s.Name == "" || strings.Contains(s.Name, "/") || s.Run == nil || seen[s.Name] {
-			return nil, fmt.Errorf("actors: service %q needs a name of its own without a slash, and Run", s.Name)
+			return nil, fmt.Errorf("actors: service %q needs a Run function and a unique name without a slash", s.Name)
 		}
 		seen[s.Name] = true
 		states = append(states, &serviceState{Service: s})

@@ -28,7 +28,7 @@ var (
 // These errors concern a call to a backend.
 var (
 	// ErrEngineClosed means that the backend has been closed.
-	ErrEngineClosed = &Error{Kind: NotLeader, Code: "FY-RAFT-006", Message: "the coordination engine is closed"}
+	ErrEngineClosed = &Error{Kind: NotLeader, Code: "FY-RAFT-006", Message: "the cluster coordination backend has been shut down"}
 	// ErrTimeout means that no reply arrived in time. The change may have been made.
 	ErrTimeout = &Error{Kind: TransportFailure, Code: "FY-RAFT-007", Message: "no answer in time",
 		Hint: "retry with the same request id, or read the view: the change may have been made", OutcomeUnknown: true}

@@ -119,12 +119,13 @@ const CodeDatabaseHistory = "FY-DB-007"
 var (
 	// ErrFenced means that a write was refused because its epoch is no longer, or not yet, the current one. Note that
 	// in GuardFenced the same word means that the epoch may write.
-	ErrFenced = &Error{Kind: Fenced, Code: "FENCED", Message: "this epoch may not write", Hint: "the role stops and the current owner continues; nothing to do"}
+	ErrFenced = &Error{Kind: Fenced, Code: "FENCED", Message: "the write was refused because its epoch is not the role's current one",
+		Hint: "the role stops and the current owner continues; nothing to do"}
 	// ErrNotOwner means that the committed view does not assign the role to this process.
-	ErrNotOwner = &Error{Kind: NotLeader, Code: "FY-ROLE-001", Message: "the committed view does not give this role to this process"}
+	ErrNotOwner = &Error{Kind: NotLeader, Code: "FY-ROLE-001", Message: "the cluster has not assigned this role to this process"}
 	// ErrUnconfirmed means that this node cannot confirm that its view is current, so its guards refuse writes.
 	ErrUnconfirmed = &Error{
-		Kind: Fenced, Code: "FY-ROLE-002", Message: "the committed view could not be confirmed in time",
+		Kind: Fenced, Code: "FY-ROLE-002", Message: "a quorum did not confirm in time that this node's cluster state is current",
 		Hint: "check that this node reaches a majority of the voters",
 	}
 	// ErrNotRenewed means that the state machine refused to renew this process's grant, so the role is released.

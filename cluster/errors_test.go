@@ -51,7 +51,7 @@ func TestErrFencedMatchesOnlyItsOwnCode(t *testing.T) {
 	for _, other := range []*cluster.Error{cluster.ErrNotOwner, cluster.ErrUnconfirmed, cluster.ErrNotLeader, cluster.ErrNoQuorum, cluster.ErrNotRenewed, cluster.ErrClosing} {
 		require.NotErrorIs(t, other, cluster.ErrFenced)
 	}
-	require.Equal(t, "this epoch may not write", cluster.ErrFenced.Message, "wrapping changes a copy")
+	require.Equal(t, "the write was refused because its epoch is not the role's current one", cluster.ErrFenced.Message, "wrapping changes a copy")
 }
 
 func TestEveryRejectionMapsToAnErrorWithAKnownOutcome(t *testing.T) {

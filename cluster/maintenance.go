@@ -13,7 +13,7 @@ import (
 )
 
 // ErrNotInMaintenance means that the cluster is not in the state that a destructive operation requires.
-var ErrNotInMaintenance = &Error{Kind: MembershipConflict, Code: "FY-MAINT-001", Message: "the cluster is not in the state that this act needs",
+var ErrNotInMaintenance = &Error{Kind: MembershipConflict, Code: "FY-MAINT-001", Message: "the cluster is not in the state that this operation requires",
 	Hint: "drain the member, set the maintenance state, or begin the exclusive operation first"}
 
 // Destructive is an operation that cannot be undone.
@@ -94,7 +94,7 @@ func (g MaintenanceGuard) Check() error {
 	basis, err := g.service.permits(g.act, g.node)
 	switch {
 	case KindOf(err) == MembershipConflict, err == nil && basis != g.basis:
-		return ErrFenced.Wrap(err, "%s was permitted under epoch %d, which is over", g.act, g.basis)
+		return ErrFenced.Wrap(err, "%s was permitted under epoch %d, which is no longer current", g.act, g.basis)
 	case err != nil:
 		return err
 	}
@@ -132,7 +132,7 @@ func (s *Service) permits(act Destructive, node fsm.NodeID) (fsm.Epoch, error) {
 func (s *Service) holds(v View, act Destructive, scope fsm.Scope) (fsm.Epoch, error) {
 	x, held := v.Held(scope)
 	if !held || v.Abandoned(x) || x.Owner != s.self.Node || x.Incarnation != s.self.Incarnation {
-		return 0, ErrNotInMaintenance.Because("%s needs the %s scope, which this process does not hold", act, scope)
+		return 0, ErrNotInMaintenance.Because("%s needs the cluster-wide lock %s, which this process does not hold", act, scope)
 	}
 	return x.Epoch, nil
 }

@@ -84,7 +84,7 @@ func (s *roleState) answer(request fsm.RequestID, pending pendingCommand, err er
 			return evRefused
 		}
 	}
-	s.service.log.Debug("a spent epoch is not ended yet", "role", s.role, "epoch", c.epoch, "attempt", c.attempts, "err", err)
+	s.service.log.Debug("a revoked role has not been renewed or released yet", "role", s.role, "epoch", c.epoch, "attempt", c.attempts, "err", err)
 	return evUncertain
 }
 

@@ -260,7 +260,7 @@ func (s *Service) AcquireRole(ctx context.Context, role fsm.Role) (RoleGuard, er
 	}
 	rs := s.roleState(role)
 	if rs == nil {
-		return RoleGuard{}, ErrNotOwner.Because("%s is no role", role)
+		return RoleGuard{}, ErrNotOwner.Because("%s is not a role", role)
 	}
 	return rs.acquire()
 }

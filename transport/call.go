@@ -102,7 +102,7 @@ func (e *Endpoint) openOn(ctx context.Context, c *conn, fam Family) (*Stream, er
 // encodeOpening returns the first frame of a stream or call.
 func (e *Endpoint) encodeOpening(c *conn, fam Family, o opening) ([]byte, error) {
 	if !fam.open(e.cfg.Identity.Subject().Kind, c.peer.Subject.Kind) {
-		return nil, CodeWrongFamily.Because("family %s with a peer of kind %s", fam, c.peer.Subject.Kind)
+		return nil, CodeWrongFamily.Because("%s messages cannot be exchanged with a peer of kind %s", fam, c.peer.Subject.Kind)
 	}
 	b, err := e.codec.encode(o)
 	if err != nil {

@@ -99,7 +99,7 @@ func (c Code) fact() codeFact {
 		return cert(pki.ErrRevoked)
 	case CodeGeneration:
 		return codeFact{
-			"FY-NET-010", "the peer is of another recovery generation",
+			"FY-NET-010", "the peer has a different disaster recovery generation",
 			"on the side with the older generation run forgeyard node reset, and join again", kindMembershipConflict, true,
 		}
 	case CodeProtocol:
@@ -124,15 +124,15 @@ func (c Code) fact() codeFact {
 	case CodeMalformed:
 		return codeFact{"FY-NET-021", "a malformed message", "", kindIncompatibleVersion, true}
 	case CodeTooLarge:
-		return codeFact{"FY-NET-022", "a message exceeds the size limit of its family", "", kindIncompatibleVersion, true}
+		return codeFact{"FY-NET-022", "a message exceeds the size limit for its kind of traffic", "", kindIncompatibleVersion, true}
 	case CodeUnknownFamily:
-		return codeFact{"FY-NET-023", "an unknown message family", "upgrade the older build", kindIncompatibleVersion, true}
+		return codeFact{"FY-NET-023", "the message belongs to an unknown kind of traffic", "upgrade the older build", kindIncompatibleVersion, true}
 	case CodeVersion:
-		return codeFact{"FY-NET-024", "an unknown version of a message family", "upgrade the older build", kindIncompatibleVersion, true}
+		return codeFact{"FY-NET-024", "the message has an unknown protocol version", "upgrade the older build", kindIncompatibleVersion, true}
 	case CodeWrongFamily:
-		return codeFact{"FY-NET-025", "a message family that this pair of peers may not use", "", kindIncompatibleVersion, true}
+		return codeFact{"FY-NET-025", "this kind of traffic is not allowed between these two peers", "", kindIncompatibleVersion, true}
 	case CodeNoHandler:
-		return codeFact{"FY-NET-026", "the peer does not serve this", "upgrade the older build", kindIncompatibleVersion, true}
+		return codeFact{"FY-NET-026", "the peer does not support this request", "upgrade the older build", kindIncompatibleVersion, true}
 	}
 	return codeFact{"FY-NET-027", fmt.Sprintf("unknown reason %#x", uint32(c)), "upgrade the older build", kindIncompatibleVersion, true}
 }

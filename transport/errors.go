@@ -147,7 +147,7 @@ func classify(err error) error {
 		}
 		return &Error{Code: CodeNetwork, Remote: tr.Remote, Err: err}
 	case errors.As(err, &idle), errors.As(err, &hs):
-		return &Error{Code: CodeNetwork, Message: "the peer is silent", Err: err}
+		return &Error{Code: CodeNetwork, Message: "the peer does not respond", Err: err}
 	case errors.As(err, &reset):
 		return &Error{Code: CodeNetwork, Message: "the peer restarted and no longer knows this connection", Err: err}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, os.ErrDeadlineExceeded):

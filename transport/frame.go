@@ -18,7 +18,7 @@ const growStep = 64 << 10
 // appendFrame appends a frame to dst.
 func appendFrame(dst []byte, fam Family, payload []byte) ([]byte, error) {
 	if len(payload) > fam.MaxFrame() {
-		return dst, CodeTooLarge.Because("%d bytes on family %s, at most %d", len(payload), fam, fam.MaxFrame())
+		return dst, CodeTooLarge.Because("a message of %d bytes is too large for %s traffic; the limit is %d", len(payload), fam, fam.MaxFrame())
 	}
 	dst = append(dst, byte(fam), familyVersion)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(payload)))
@@ -40,11 +40,11 @@ func readHeader(r io.Reader) (Family, int, error) {
 		return fam, 0, CodeUnknownFamily.Because("family %d", h[0])
 	}
 	if h[1] != familyVersion {
-		return fam, 0, CodeVersion.Because("family %s version %d; this build speaks version %d", fam, h[1], familyVersion)
+		return fam, 0, CodeVersion.Because("%s traffic has protocol version %d; this build supports version %d", fam, h[1], familyVersion)
 	}
 	n := binary.BigEndian.Uint32(h[2:])
 	if uint64(n) > uint64(rule.maxFrame) {
-		return fam, 0, CodeTooLarge.Because("%d bytes on family %s, at most %d", n, fam, rule.maxFrame)
+		return fam, 0, CodeTooLarge.Because("a message of %d bytes is too large for %s traffic; the limit is %d", n, fam, rule.maxFrame)
 	}
 	return fam, int(n), nil
 }
@@ -56,10 +56,10 @@ func readFrame(r io.Reader, want Family, most int) ([]byte, error) {
 		return nil, err
 	}
 	if fam != want {
-		return nil, CodeWrongFamily.Because("a frame of family %s on a stream of family %s", fam, want)
+		return nil, CodeWrongFamily.Because("a frame of %s traffic arrived on a stream for %s traffic", fam, want)
 	}
 	if n > most {
-		return nil, CodeTooLarge.Because("%d bytes, at most %d here", n, most)
+		return nil, CodeTooLarge.Because("the frame has %d bytes; the limit here is %d", n, most)
 	}
 	return readPayload(r, n)
 }

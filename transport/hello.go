@@ -35,14 +35,14 @@ func checkHello(own, theirs Hello, peer pki.Subject) *Error {
 	case theirs.Cluster != own.Cluster || theirs.Cluster != peer.Cluster:
 		return CodeWrongCluster.Because("the peer belongs to cluster %s, but this is cluster %s", theirs.Cluster, own.Cluster)
 	case theirs.ID != peer.ID:
-		return CodeIDMismatch.Because("the peer says it is %q, its certificate is of %q", clip(theirs.ID), peer.ID)
+		return CodeIDMismatch.Because("the peer claims to be %q, but its certificate belongs to %q", clip(theirs.ID), peer.ID)
 	case theirs.ProtocolMin > theirs.ProtocolMax || len(theirs.Endpoint) > fsm.MaxEndpoint:
 		return CodeMalformed.Because("a field of the hello message exceeds its limit")
 	case theirs.ProtocolMax < own.ProtocolMin || theirs.ProtocolMin > own.ProtocolMax:
 		return CodeProtocol.Because("the peer supports %d to %d, and this side %d to %d",
 			theirs.ProtocolMin, theirs.ProtocolMax, own.ProtocolMin, own.ProtocolMax)
 	case theirs.Generation != own.Generation && theirs.Generation != 0 && own.Generation != 0:
-		return CodeGeneration.Because("the peer is of generation %d, this side of %d", theirs.Generation, own.Generation)
+		return CodeGeneration.Because("the peer has recovery generation %d, but this side has %d", theirs.Generation, own.Generation)
 	}
 	return nil
 }

@@ -54,10 +54,10 @@ func (r *registry) add(c *conn) (dead []*conn, err *Error) {
 		}
 	}
 	if mine >= r.perPeer {
-		return nil, CodeBusy.Because("%d connections of %s are open, at most %d", mine, c.peer.Subject.ID, r.perPeer)
+		return nil, CodeBusy.Because("%d connections of %s are open; the limit is %d", mine, c.peer.Subject.ID, r.perPeer)
 	}
 	if r.n >= r.most {
-		return nil, CodeBusy.Because("%d connections are open, at most %d", r.n, r.most)
+		return nil, CodeBusy.Because("%d connections are open; the limit is %d", r.n, r.most)
 	}
 	r.conns[k] = append(r.conns[k], c)
 	r.n++

@@ -131,7 +131,7 @@ func (e *Endpoint) serveStream(c *conn, qs *quic.Stream) {
 	}
 	h := e.routes.stream(s.fam)
 	if h == nil {
-		e.refuse(s, CodeNoHandler.Because("streams of family %s", s.fam))
+		e.refuse(s, CodeNoHandler.Because("no handler for streams of %s traffic", s.fam))
 		return
 	}
 	if err := s.WriteFrame(qs.Context(), []byte{statusOK}); err != nil {
@@ -166,10 +166,10 @@ func (e *Endpoint) open(ctx context.Context, c *conn, qs *quic.Stream) (*Stream,
 		}
 		s.fam = fam
 		if !fam.open(e.cfg.Identity.Subject().Kind, c.peer.Subject.Kind) {
-			return CodeWrongFamily.Because("a peer of kind %s may not use family %s here", c.peer.Subject.Kind, fam)
+			return CodeWrongFamily.Because("a peer of kind %s may not send %s messages on this connection", c.peer.Subject.Kind, fam)
 		}
 		if n > maxOpening {
-			return CodeTooLarge.Because("a first frame of %d bytes, at most %d", n, maxOpening)
+			return CodeTooLarge.Because("the stream's first frame has %d bytes; the limit is %d", n, maxOpening)
 		}
 		b, err := readPayload(qs, n)
 		if err != nil {
@@ -280,7 +280,7 @@ func (e *Endpoint) serveCall(s *Stream, open opening) (again bool) {
 	}
 	h := e.routes.call(s.fam, open.Method)
 	if h.handle == nil {
-		e.refuse(s, CodeNoHandler.Because("method %q of family %s", open.Method, s.fam))
+		e.refuse(s, CodeNoHandler.Because("no handler for method %q in %s traffic", open.Method, s.fam))
 		return false
 	}
 	body, err := s.readUpTo(ctx, h.max)
@@ -317,7 +317,7 @@ func (e *Endpoint) serveCall(s *Stream, open opening) (again bool) {
 func (e *Endpoint) encodeAnswer(fam Family, resp any) ([]byte, error) {
 	b, err := e.codec.encode(resp)
 	if err == nil && len(b)+1 > fam.MaxFrame() {
-		err = CodeTooLarge.Because("an answer of %d bytes on family %s, at most %d", len(b), fam, fam.MaxFrame())
+		err = CodeTooLarge.Because("a reply of %d bytes is too large for %s traffic; the limit is %d", len(b), fam, fam.MaxFrame())
 	}
 	if err != nil {
 		return nil, withUnknownOutcome(err)

@@ -81,7 +81,7 @@ func (o *Operator) ownCertificates() (n NodeCertificate) {
 // certificate is revoked only if the cluster can safely lose that member.
 func (o *Operator) Revoke(ctx context.Context, req RevokeRequest) (Revoked, error) {
 	if n := len(req.Certificates); n == 0 || n > maxRevokedAtOnce {
-		return Revoked{}, access.ErrBadRequest.Because("certificates: name 1 to %d", maxRevokedAtOnce)
+		return Revoked{}, access.ErrBadRequest.Because("certificates: list between 1 and %d certificates", maxRevokedAtOnce)
 	}
 	if slices.ContainsFunc(req.Certificates, func(r fsm.Revocation) bool { return r.ID.IsZero() || r.Expires == 0 }) {
 		return Revoked{}, access.ErrBadRequest.Because("certificates: each needs its serial and its expiry")

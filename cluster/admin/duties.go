@@ -34,7 +34,7 @@ func (o *Operator) Run(ctx context.Context) error {
 		} else {
 			wake = nil // Ignore view changes for now: a rejected command changes the view too, and would cause an immediate retry.
 			if err.Error() != failure && ctx.Err() == nil {
-				o.cfg.Logger.Warn("a task of the leader failed and will be retried", "error", err)
+				o.cfg.Logger.Warn("a background task of the leader failed and will be retried", "error", err)
 			}
 			failure = err.Error()
 		}

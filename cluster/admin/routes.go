@@ -41,7 +41,7 @@ func (o *Operator) Routes() []access.Route {
 		command("revoke", access.ClusterManage, true, post(o.Revoke, noteRevocation),
 			&access.Doc{Summary: "Revoke certificates", Request: access.JSONOf[RevokeRequest](), Response: access.JSONOf[Revoked]()}),
 		command("rotate", access.ClusterManage, true, post(o.Rotate, noteRotation), &access.Doc{
-			Summary: "Take a step in rotating the authority", Request: access.JSONOf[RotateRequest](), Response: access.JSONOf[Rotated](),
+			Summary: "Perform one step of a certificate authority rotation", Request: access.JSONOf[RotateRequest](), Response: access.JSONOf[Rotated](),
 		}),
 		command("maintenance", access.ClusterMaintenance, false, post(maintain, noteMaintenance), &access.Doc{
 			Summary: "Set the maintenance state", Request: access.JSONOf[MaintenanceRequest](), Response: access.JSONOf[MaintenanceChange](),

@@ -105,7 +105,7 @@ func (c *checker) deploy() {
 	d := c.l.Deploy
 	for _, entry := range d.Allow {
 		if !allowEntry.MatchString(entry) {
-			c.invalid("deploy.allow", `write a name such as "hook.push", or a prefix such as "hook."`, "%q can match no module", entry)
+			c.invalid("deploy.allow", `write a name such as "hook.push", or a prefix such as "hook."`, "%q cannot match any module name", entry)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.HookKeys)) {

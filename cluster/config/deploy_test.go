@@ -35,7 +35,7 @@ func TestBadDeploySettingsAreRefused(t *testing.T) {
 		"OPENAGENTS_FORGE_BOOT_RETRY_MAX_MS=1":                "less than deploy.boot_retry_min",
 		"OPENAGENTS_FORGE_EXPECTED_FLEET_SIZE=-1":             "negative",
 		"OPENAGENTS_FEATURE_FORGE_DEPLOY=perhaps":             "true or false",
-		`FORGEYARD_DEPLOY_ALLOW=["hook.*"]`:                   "can match no module",
+		`FORGEYARD_DEPLOY_ALLOW=["hook.*"]`:                   "cannot match any module name",
 		`FORGEYARD_DEPLOY_HOOK_KEYS={"hook.push": Env("A")}`:  "not the name of a hook",
 		`FORGEYARD_DEPLOY_HOOK_KEYS={"push": "the password"}`: "expected a reference",
 	} {

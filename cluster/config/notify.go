@@ -71,7 +71,7 @@ func (r Receiver) problem() string {
 	case r.Kind == WebhookReceiver && r.Secret.IsZero():
 		return `secret is missing; write secret: File("path") or Env("NAME")`
 	case r.Kind == SlackReceiver && !r.Secret.IsZero():
-		return "a Slack has no secret besides its URL; to keep that in a file, write url_from"
+		return "a Slack receiver has no secret other than its URL; to keep the URL in a file, use url_from"
 	}
 	for _, patterns := range [][]string{r.Repositories, r.Projects} {
 		for _, pattern := range patterns {

@@ -75,7 +75,7 @@ func (c *checker) oidc() {
 		c.invalid("api.oidc.client_secret", "generate one on the page of the OAuth app", "GitHub needs it")
 	}
 	if len(o.Groups) == 0 {
-		c.invalid("api.oidc.groups", `write it like {"acme:ops": ["cluster.read", "run.read"]}`, "without a group nobody can sign in")
+		c.invalid("api.oidc.groups", `write it like {"acme:ops": ["cluster.read", "run.read"]}`, "nobody can sign in unless at least one group is configured")
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Groups)) {
 		for _, text := range o.Groups[name] {

@@ -73,7 +73,7 @@ func (p Publisher) problem() string {
 	case DirectoryPublisher:
 		own.Path = p.Path
 		if own != p {
-			return "a Directory has only name and path"
+			return "a Directory publisher accepts only the fields name and path"
 		}
 		if !filepath.IsAbs(p.Path) {
 			return "path must be absolute"
@@ -81,7 +81,7 @@ func (p Publisher) problem() string {
 	case S3Publisher:
 		own.URL, own.AccessKey, own.SecretKey = p.URL, p.AccessKey, p.SecretKey
 		if own != p {
-			return "an S3 has only name, url, access_key and secret_key"
+			return "an S3 publisher accepts only the fields name, url, access_key and secret_key"
 		}
 		if !bucketURL(p.URL) {
 			return "url must be s3://bucket/prefix, with at most ?endpoint=host:port&region=name&insecure=true"
@@ -92,7 +92,7 @@ func (p Publisher) problem() string {
 	case WebhookPublisher:
 		own.URL, own.Secret, own.StatusURL = p.URL, p.Secret, p.StatusURL
 		if own != p {
-			return "a Webhook has only name, url, secret and status_url"
+			return "a Webhook publisher accepts only the fields name, url, secret and status_url"
 		}
 		switch {
 		case !webURL(p.URL):

@@ -32,7 +32,7 @@ func TestPublisherSettingsAreLoadedAndValidated(t *testing.T) {
 		`Directory(name: "../a", path: "/a")`:                                "name must have",
 		`Directory(name: "a", path: "a")`:                                    "must be absolute",
 		`Directory(name: "a", pth: "/a")`:                                    "did you mean `path`",
-		`Directory(name: "a", path: "/a", url: "x")`:                         "only name and path",
+		`Directory(name: "a", path: "/a", url: "x")`:                         "only the fields name and path",
 		`Directory(name: "a", path: "/a"), Directory(name: "a", path: "/b")`: "two publishers",
 		`S3(name: "a", url: "s3://key:secret@b")`:                            "url must be s3://",
 		`S3(name: "a", url: "s3://b", access_key: Env("A"))`:                 "or neither",

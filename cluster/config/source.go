@@ -76,11 +76,11 @@ func (f Forge) problem() string {
 	case f.Poll != 0 && f.Poll < minPoll:
 		return fmt.Sprintf("poll must be at least %s", minPoll)
 	case f.Kind != GitHubForge && (app || f.APIURL != ""):
-		return "only GitHub has api_url, app_id and app_key"
+		return "only a GitHub forge accepts the fields api_url, app_id and app_key"
 	case f.Kind == GitForge:
 		return f.gitProblem()
 	case f.User != "":
-		return "only Git has user"
+		return "only a Git forge accepts the field user"
 	case !webURL(f.URL) && (f.Kind == GiteaForge || f.URL != ""), f.APIURL != "" && !webURL(f.APIURL):
 		return "url must be http:// or https://, without credentials"
 	case app && (f.AppID <= 0 || f.AppKey.IsZero() || !f.Token.IsZero()):

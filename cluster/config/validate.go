@@ -166,7 +166,7 @@ func (c *checker) addresses() {
 		}
 	}
 	if c.l.Cluster.Listen == c.l.Agents.Listen && !strings.HasSuffix(c.l.Agents.Listen, ":0") {
-		c.invalid("agents.listen", "nodes and agents have a UDP socket each", "%q is also cluster.listen", c.l.Agents.Listen)
+		c.invalid("agents.listen", "use different UDP ports for other nodes and for agents", "%q is also cluster.listen", c.l.Agents.Listen)
 	}
 	if msg := badAddress(c.l.HTTP.Listen, true); msg != "" {
 		c.invalid("http.listen", "write address:port, for example \"127.0.0.1:7480\"", "%q %s", c.l.HTTP.Listen, msg)
@@ -303,7 +303,7 @@ func (c *checker) bytes() {
 func (c *checker) warnings() []string {
 	var w []string
 	if c.l.Postgres.App.IsZero() && len(c.l.Roles) > 0 {
-		w = append(w, "postgres.app is not set: this daemon keeps quorum but runs no role")
+		w = append(w, "postgres.app is not set: this daemon votes in Raft but runs no role")
 	}
 	if c.l.CAS.URL == "" {
 		w = append(w, "cas.url is not set: sources and outputs are refused, and of a job's output only the tail is kept")

@@ -7,16 +7,18 @@ import "github.com/forgeyard/forgeyard/cluster"
 // The errors of this package. The state machine also returns the first two.
 var (
 	// ErrHeld means that another operation holds the scope, which is a cluster-wide lock.
-	ErrHeld = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-CMD-004", Message: "the exclusive scope is held",
+	ErrHeld = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-CMD-004", Message: "another operation holds the cluster-wide lock",
 		Hint: "wait until the holder has completed, then try again"}
 	// ErrAbandoned means that the scope is still locked by an operation that no process may
 	// complete any more, for example because its process has exited.
-	ErrAbandoned = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-CMD-010", Message: "the exclusive scope's operation was abandoned",
+	ErrAbandoned = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-CMD-010", Message: "the operation that holds the cluster-wide lock was abandoned",
 		Hint: "take it over and inspect what it did; it is not known whether it finished"}
 	// ErrNeedsRole means that the scope requires a coordinator role that the caller does not own.
-	ErrNeedsRole = &cluster.Error{Kind: cluster.NotLeader, Code: "FY-EXCL-001", Message: "the exclusive scope is held through its coordinator",
-		Hint: "ask the node that owns the role: `forgeyard cluster roles`"}
+	ErrNeedsRole = &cluster.Error{Kind: cluster.NotLeader, Code: "FY-EXCL-001",
+		Message: "only the owner of the coordinator role may take this cluster-wide lock",
+		Hint:    "ask the node that owns the role: `forgeyard cluster roles`"}
 	// ErrUninspected means that the operation took over an abandoned one and has not inspected its effects yet.
-	ErrUninspected = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-EXCL-002", Message: "what the abandoned operation did is not known yet",
-		Hint: "the inspection is tried again; see its cause"}
+	ErrUninspected = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-EXCL-002",
+		Message: "the effects of the abandoned operation have not been inspected yet",
+		Hint:    "the inspection is tried again; see its cause"}
 )

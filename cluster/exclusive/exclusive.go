@@ -108,11 +108,11 @@ func (r Request) check() error {
 	role, coordinated := r.Scope.Coordinator()
 	switch {
 	case !r.Scope.Valid():
-		return ErrNeedsRole.Because("there is no exclusive scope %s", r.Scope)
+		return ErrNeedsRole.Because("there is no cluster-wide lock named %s", r.Scope)
 	case !coordinated:
 		return nil
 	case r.Guard.Role() != role:
-		return ErrNeedsRole.Because("%s is held through %s", r.Scope, role)
+		return ErrNeedsRole.Because("the lock %s may be taken only by the owner of the role %s", r.Scope, role)
 	}
 	return r.Guard.Check()
 }

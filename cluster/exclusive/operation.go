@@ -82,7 +82,7 @@ func (op *Operation) authority() error {
 	v := op.operations.backend.View()
 	switch {
 	case !op.heldIn(v):
-		return cluster.ErrFenced.Because("%s epoch %d is over", op.scope, op.epoch)
+		return cluster.ErrFenced.Because("%s epoch %d is no longer current", op.scope, op.epoch)
 	case v.Epoch < op.epoch:
 		return cluster.ErrUnconfirmed.Because("%s epoch %d: this node has not seen it committed yet", op.scope, op.epoch)
 	}

@@ -56,10 +56,10 @@ func CheckEpochs(v fsm.View, stored map[fsm.Role]StoredEpochs) []EpochConflict {
 		switch {
 		case s.Fence.compare(committed) > 0:
 			conflicts = append(conflicts, EpochConflict{role, cluster.CodeDatabaseAhead,
-				fmt.Sprintf("the fence of %s stands at %s, above the committed %s", role, s.Fence, committed)})
+				fmt.Sprintf("the database fence of %s is at %s, which is higher than Raft's committed %s", role, s.Fence, committed)})
 		case s.Rows.compare(s.Fence) > 0:
 			conflicts = append(conflicts, EpochConflict{role, CodeRowsAboveFence,
-				fmt.Sprintf("rows of %s carry %s, above its fence at %s", role, s.Rows, s.Fence)})
+				fmt.Sprintf("rows of %s were written under %s, which is higher than its database fence at %s", role, s.Rows, s.Fence)})
 		}
 	}
 	slices.SortFunc(conflicts, func(a, b EpochConflict) int { return cmp.Compare(a.Role, b.Role) })

@@ -97,7 +97,7 @@ func confirmed(q QuorumStatus, t tally) (QuorumStatus, []string) {
 	if t.unknown > 0 {
 		// A majority has just confirmed the leader, so there is a quorum. This node just cannot tell which voters are healthy.
 		q.Health, q.VotersHealthy, q.CanLose = QuorumDegraded, -1, -1
-		why = append(why, "the leader did not say how the other voters are")
+		why = append(why, "the leader did not report the health of the other voters")
 	}
 	return q, why
 }

@@ -166,7 +166,7 @@ func (row *RoleRow) owned(in Input, g fsm.RoleGrant) {
 	r, ok := in.report(m)
 	if !ok {
 		row.Fenced, row.Active = NotKnown, NotKnown
-		row.Why = fmt.Sprintf("%s does not report, so what it runs is not known", row.OwnerName)
+		row.Why = fmt.Sprintf("%s sends no health reports, so the state of its roles is unknown", row.OwnerName)
 		return
 	}
 	at := cluster.GuardNone
@@ -186,7 +186,7 @@ func (row *RoleRow) owned(in Input, g fsm.RoleGrant) {
 	case !r.PGWritable:
 		row.Why = fmt.Sprintf("%s cannot write to PostgreSQL", row.OwnerName)
 	case at == cluster.GuardRevoked && !in.current():
-		row.Why = "stopped: no quorum confirms its grant"
+		row.Why = "stopped: no quorum confirms that its owner still holds the role"
 	case at == cluster.GuardRevoked:
 		row.Why = "its epoch was revoked; a new one is being acquired"
 	case at == cluster.GuardFenced:

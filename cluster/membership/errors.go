@@ -42,6 +42,6 @@ var (
 		Hint: "join it: forgeyard cluster add"}
 	// ErrUnconfirmedPeer means that no majority of the voters known to this node has confirmed an unknown peer.
 	ErrUnconfirmedPeer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-004",
-		Message: "an unknown node speaks Raft to this one and the known voters do not confirm it",
+		Message: "an unknown node is sending Raft messages, and the known voters do not confirm that it is a member",
 		Hint:    "if the peer is a member, run forgeyard cluster trust NODE-ID on this node's administration socket"}
 )

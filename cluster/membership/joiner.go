@@ -119,7 +119,7 @@ func (j *Joiner) repeat(ctx context.Context, req joinRequest, done func(fsm.View
 		} else {
 			wait = pause.Next()
 			if j.Logger != nil {
-				j.Logger.Info("joining: no success yet", "error", err, "again_in", wait)
+				j.Logger.Info("joining the cluster has not succeeded yet", "error", err, "again_in", wait)
 			}
 		}
 		if ended := backoff.Sleep(ctx, wait); ended != nil {

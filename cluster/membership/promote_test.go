@@ -29,15 +29,15 @@ func TestOnlyACaughtUpLearnerCanBePromoted(t *testing.T) {
 	protocol := fsm.VersionRange{Min: 2, Max: 3}
 	require.NoError(t, CanPromote(good(), protocol))
 	for want, change := range map[string]func(*Progress){
-		"17 entries behind (limit 16)":      func(p *Progress) { p.Peer.MatchIndex-- },
-		"last answer is 2.001s old":         func(p *Progress) { p.Peer.LastContact = now.Add(-MaxSilence - time.Millisecond) },
-		"answered no append yet":            func(p *Progress) { p.Peer = cluster.Peer{} },
-		"health report is 2.001s old":       func(p *Progress) { p.Report.Received = now.Add(-MaxSilence - time.Millisecond) },
-		"reported no health yet":            func(p *Progress) { p.Report = cluster.NodeReport{} },
-		"of another incarnation":            func(p *Progress) { p.Report.Incarnation = cluster.NewIncarnationID() },
-		"only an Active learner":            func(p *Progress) { p.Member.State = fsm.Joining },
-		"is a Observer; only a Learner":     func(p *Progress) { p.Member.Role = fsm.Observer },
-		"speaks protocol 4 to 5, this node": func(p *Progress) { p.Member.Protocol = fsm.VersionRange{Min: 4, Max: 5} },
+		"17 entries behind (limit 16)":             func(p *Progress) { p.Peer.MatchIndex-- },
+		"last answer is 2.001s old":                func(p *Progress) { p.Peer.LastContact = now.Add(-MaxSilence - time.Millisecond) },
+		"not acknowledged any log replication yet": func(p *Progress) { p.Peer = cluster.Peer{} },
+		"health report is 2.001s old":              func(p *Progress) { p.Report.Received = now.Add(-MaxSilence - time.Millisecond) },
+		"reported no health yet":                   func(p *Progress) { p.Report = cluster.NodeReport{} },
+		"from another process":                     func(p *Progress) { p.Report.Incarnation = cluster.NewIncarnationID() },
+		"only an Active learner":                   func(p *Progress) { p.Member.State = fsm.Joining },
+		"is a Observer; only a Learner":            func(p *Progress) { p.Member.Role = fsm.Observer },
+		"speaks protocol 4 to 5, this node":        func(p *Progress) { p.Member.Protocol = fsm.VersionRange{Min: 4, Max: 5} },
 	} {
 		p := good()
 		change(&p)

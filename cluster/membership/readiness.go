@@ -35,7 +35,7 @@ func CaughtUp(p Progress) error {
 	miss := func(format string, args ...any) { why = append(why, fmt.Sprintf(format, args...)) }
 	switch {
 	case p.Peer.LastContact.IsZero():
-		miss("it has answered no append yet")
+		miss("it has not acknowledged any log replication yet")
 	case p.Now.Sub(p.Peer.LastContact) > MaxSilence:
 		miss("its last answer is %s old (limit %s)", p.Now.Sub(p.Peer.LastContact).Round(time.Millisecond), MaxSilence)
 	}
@@ -46,7 +46,7 @@ func CaughtUp(p Progress) error {
 	case p.Report.Received.IsZero():
 		miss("it has reported no health yet")
 	case p.Report.Incarnation != p.Member.Incarnation:
-		miss("its health report is of another incarnation")
+		miss("its health report comes from another process of that node")
 	case p.Now.Sub(p.Report.Received) > MaxSilence:
 		miss("its last health report is %s old (limit %s)", p.Now.Sub(p.Report.Received).Round(time.Millisecond), MaxSilence)
 	}

@@ -31,7 +31,7 @@ func Resolve(v fsm.View, ref string) (fsm.Member, error) {
 		case 1:
 			return found[0], nil
 		}
-		return fsm.Member{}, ErrNoMember.Because("%q means %d members, among them %s and %s", ref, len(found), found[0].Node, found[1].Node)
+		return fsm.Member{}, ErrNoMember.Because("%q matches %d members, including %s and %s", ref, len(found), found[0].Node, found[1].Node)
 	}
-	return fsm.Member{}, ErrNoMember.Because("%q names no member", ref)
+	return fsm.Member{}, ErrNoMember.Because("%q matches no member", ref)
 }

@@ -27,7 +27,7 @@ func (c *contact) announceLoop() {
 		m, member := v.Member(c.cfg.Self.Node)
 		current := member && m.Incarnation == c.cfg.Self.Incarnation
 		if announced && member && !current {
-			e := ErrSuperseded.Because("incarnation %s took over from %s", m.Incarnation, c.cfg.Self.Incarnation)
+			e := ErrSuperseded.Because("process %s has replaced process %s under this node id", m.Incarnation, c.cfg.Self.Incarnation)
 			c.life.exit(ExitSuperseded, e)
 			return
 		}
@@ -47,7 +47,7 @@ func (c *contact) announceLoop() {
 				retry.Reset()
 				continue // Start over with the view that includes the entry that was just committed.
 			}
-			c.cfg.Logger.Debug("announcement not committed yet", "error", err)
+			c.cfg.Logger.Debug("this process's registration as a member is not committed yet", "error", err)
 			wait = retry.Next()
 		}
 		pause := time.NewTimer(wait)

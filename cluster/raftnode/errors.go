@@ -22,17 +22,17 @@ var (
 	ErrOutcomeUnknown = &cluster.Error{Kind: cluster.NotLeader, Code: "FY-RAFT-002", Message: "leadership was lost while the change was being committed",
 		Hint: "retry with the same request id, or read the view: the change may have been made", OutcomeUnknown: true}
 	// ErrNotPermitted means that the sender may not make this proposal.
-	ErrNotPermitted = &cluster.Error{Kind: cluster.Internal, Code: "FY-RAFT-003", Message: "this node may not propose that",
-		Hint: "a member proposes only what it says of itself"}
+	ErrNotPermitted = &cluster.Error{Kind: cluster.Internal, Code: "FY-RAFT-003", Message: "this node may not propose this command",
+		Hint: "a member may forward only commands about itself to the leader"}
 	// ErrTimers means that the configured timers cannot work together.
-	ErrTimers = &cluster.Error{Kind: cluster.Internal, Code: "FY-RAFT-005", Message: "the consensus timers cannot work",
+	ErrTimers = &cluster.Error{Kind: cluster.Internal, Code: "FY-RAFT-005", Message: "the Raft timeouts are inconsistent",
 		Hint: "keep lease ≤ heartbeat ≤ election, and the lease at least a quarter of the heartbeat"}
 	// ErrApplyStalled means that the state machine hangs while applying a committed entry.
 	ErrApplyStalled = &cluster.Error{Kind: cluster.Internal, Code: "FY-RAFT-011", Message: "the state machine hangs",
-		Hint: "restart this node; keep its log of the last minutes, it is a defect"}
+		Hint: "restart this node; this is a bug, so keep the last minutes of its log"}
 	// ErrHandoverStuck means that the library still reports a leadership transfer long after it should have ended.
-	ErrHandoverStuck = &cluster.Error{Kind: cluster.Internal, Code: "FY-RAFT-012", Message: "a hand-over of leadership never ends",
-		Hint: "restart this node, if nothing has: another voter leads meanwhile"}
+	ErrHandoverStuck = &cluster.Error{Kind: cluster.Internal, Code: "FY-RAFT-012", Message: "a leadership transfer is stuck",
+		Hint: "restart this node unless it has already been restarted; another voter leads meanwhile"}
 	// ErrConfigurationMoved means that another membership change came first, or is still in progress.
 	ErrConfigurationMoved = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-RAFT-008", Message: "the membership is changing",
 		Hint: "bring every voter up or remove those that are gone, read the members again, then decide"}

@@ -76,7 +76,7 @@ func (*installedLog) IsMonotonic() bool { return true }
 // compares that entry with its last snapshot.
 func (l *installedLog) GetLog(index uint64, entry *raft.Log) error {
 	if l.kept.Swap(false) {
-		l.stuck(cluster.ErrStoreFailed.Because("a snapshot was installed of what the log has; a new start reads anew who votes by that log"))
+		l.stuck(cluster.ErrStoreFailed.Because("an installed snapshot covers only part of the log; a restart is needed to reread the voters from the log"))
 	}
 	if undeleted := l.undeleted.Load(); undeleted != nil && index <= undeleted.high {
 		return raft.ErrLogNotFound
@@ -105,7 +105,7 @@ func (l *installedLog) DeleteRange(low, high uint64) error {
 	if low <= first {
 		meta, err := l.snapshots.Newest()
 		if err != nil {
-			l.stuck(cluster.ErrStoreFailed.Wrap(err, "the snapshots cannot be listed; a new start tries again"))
+			l.stuck(cluster.ErrStoreFailed.Wrap(err, "the snapshots cannot be listed; a restart tries again"))
 			return err
 		}
 		if meta != nil && low <= meta.Index {
@@ -125,7 +125,7 @@ func (l *installedLog) deleteAfterSnapshot(snapshot *raft.SnapshotMeta, low, hig
 	var same raft.Log
 	if high >= snapshot.Index {
 		if err := l.logStore.GetLog(snapshot.Index, &same); err != nil {
-			l.stuck(cluster.ErrStoreFailed.Wrap(err, "entry %d cannot be compared with the installed snapshot; a new start tries again", snapshot.Index))
+			l.stuck(cluster.ErrStoreFailed.Wrap(err, "entry %d cannot be compared with the installed snapshot; a restart tries again", snapshot.Index))
 			return err
 		}
 		if same.Term == snapshot.Term {

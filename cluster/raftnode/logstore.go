@@ -69,7 +69,7 @@ func (s *logStore) write(do func() error) error {
 	return err
 }
 
-var errStoreDead = errors.New("the log store failed before; nothing is written any more")
+var errStoreDead = errors.New("an earlier write to the Raft log failed, so no further writes are attempted")
 
 // spaceMayReturn reports whether a write failed on a full disk before anything was synced. Such a write was rolled
 // back, and can be retried when there is space.

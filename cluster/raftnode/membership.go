@@ -38,7 +38,7 @@ func (m *membership) committed() Suffrage {
 func (m *membership) addNonvoter(ctx context.Context, node fsm.NodeID) error {
 	entry, member := m.replica.view().Member(node)
 	if !member || entry.Role == fsm.Observer {
-		return ErrConfigurationMoved.Because("node %s is not admitted to consensus", node)
+		return ErrConfigurationMoved.Because("node %s is neither a voter nor a learner", node)
 	}
 	if m.lib.suffrage().Contains(node) {
 		return m.awaitCommitted(ctx, func(s Suffrage) bool { return s.Contains(node) })
@@ -63,7 +63,7 @@ func (m *membership) addVoter(ctx context.Context, node fsm.NodeID) error {
 
 func (m *membership) removeServer(ctx context.Context, node fsm.NodeID) error {
 	if node == m.cfg.Self.Node {
-		return ErrConfigurationMoved.Because("node %s leads; another one has to remove it", node)
+		return ErrConfigurationMoved.Because("node %s is the leader and cannot remove itself; transfer leadership first", node)
 	}
 	if !m.lib.suffrage().Contains(node) {
 		return m.awaitCommitted(ctx, func(s Suffrage) bool { return !s.Contains(node) })

@@ -186,7 +186,7 @@ func (m *monitor) install(timers adaptive.Timers) {
 	}
 	m.installed = timers
 	if err := m.lib.setTimers(timers); err != nil {
-		m.cfg.Logger.Warn("the consensus timers were not adapted", "error", err)
+		m.cfg.Logger.Warn("the Raft timeouts could not be adjusted", "error", err)
 	}
 	if t, ok := m.cfg.Transport.(adaptiveTransport); ok {
 		t.SetTimeouts(max(timers.Heartbeat, timers.Lease), timers.Election)

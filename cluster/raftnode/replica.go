@@ -155,7 +155,7 @@ func (r *replica) flushWatermark() {
 	err := r.store.High.Flush()
 	finished()
 	if err != nil {
-		r.cfg.Logger.Warn("high-water mark not written", "code", cluster.ErrStoreFailed.Code, "error", err)
+		r.cfg.Logger.Warn("the applied log index could not be written to disk", "code", cluster.ErrStoreFailed.Code, "error", err)
 	}
 }
 

@@ -78,7 +78,7 @@ func checkDatabase(v fsm.View, f Facts) []Finding {
 	g := v.Role(fsm.SchedulerLeader)
 	if f.StaleDispatches > 0 && !g.Vacant() && f.raised(v, fsm.SchedulerLeader) {
 		found = append(found, Finding{Check: Dispatch, Subject: g.Role.String(), Code: CodeDispatch,
-			Message: fmt.Sprintf("%d undelivered dispatches carry an epoch below %d", f.StaleDispatches, g.Epoch)})
+			Message: fmt.Sprintf("%d undelivered job dispatches have an epoch below the current %d", f.StaleDispatches, g.Epoch)})
 	}
 	if m := f.Maintenance; m != nil && (m.State != v.Maintenance || m.Epoch != v.MaintenanceEpoch) {
 		found = append(found, Finding{Check: Maintenance, Subject: v.Maintenance.String(), Code: CodeMaintenance,

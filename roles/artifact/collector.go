@@ -49,7 +49,7 @@ func NewCollector(cfg CollectorConfig) (*Collector, error) {
 		cfg.Grace = DefaultGrace
 	}
 	if cfg.Grace < MinGrace {
-		return nil, fmt.Errorf("collector: a grace period of %s is below %s and could lose what is just being stored", cfg.Grace, MinGrace)
+		return nil, fmt.Errorf("collector: a grace period of %s is below %s, so blobs that are just being stored could be deleted", cfg.Grace, MinGrace)
 	}
 	if cfg.Every == 0 {
 		cfg.Every = 6 * time.Hour
@@ -97,7 +97,7 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (r Report, err err
 		free, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
 		if failed := scope.Complete(free); failed != nil {
-			err = errors.Join(err, fmt.Errorf("free the collection's scope: %w", failed))
+			err = errors.Join(err, fmt.Errorf("release the garbage collection lock: %w", failed))
 		}
 	}()
 	run := &collection{cfg: c.cfg, scope: scope, report: Report{DryRun: dryRun}, garbageSQL: unreferencedSQL}

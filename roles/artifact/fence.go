@@ -70,7 +70,7 @@ func (c *collection) askFence(ctx context.Context, statements ...string) (backin
 	})
 	switch {
 	case err != nil:
-		return false, fmt.Errorf("check the collection's fence: %w", err)
+		return false, fmt.Errorf("check that this garbage collection is still the current one: %w", err)
 	case !stands:
 		return false, cluster.ErrFenced.Because("the database is not at this collection's generation %d and epoch %d", own.generation, own.epoch)
 	}

@@ -79,7 +79,7 @@ func (s *fileStore) writeMarker() error {
 func (s *fileStore) mounted() error {
 	_, err := os.Stat(filepath.Join(s.dir, markerName))
 	if errors.Is(err, fs.ErrNotExist) {
-		return ErrUnavailable.Wrap(err, "the artifact store's marker is gone: is it mounted?")
+		return ErrUnavailable.Wrap(err, "the file that names the artifact store's cluster is missing: is the store mounted?")
 	}
 	return explainFile(err)
 }

@@ -59,7 +59,7 @@ func keptArea(s Store) (Store, error) {
 		k.admit.check = s.admit.pass
 		return k, nil
 	}
-	return nil, fmt.Errorf("artifact: a store of type %T has no kept area", s)
+	return nil, fmt.Errorf("artifact: a store of type %T has no area for release files", s)
 }
 
 // syncArea makes the directories of the store's area durable.

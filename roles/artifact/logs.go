@@ -74,7 +74,7 @@ func (e *GapError) Unwrap() error {
 // before the chunk are missing, it returns a *GapError with the log's end. A finished log does not grow.
 func (l *Logs) Append(ctx context.Context, at Place, raw []byte) (end int64, err error) {
 	if len(raw) == 0 || len(raw) > MaxChunk || at.Start < 0 || at.Start > maxLog {
-		return 0, ErrChunk.Because("a chunk of %d bytes at %d; the limit is %d bytes", len(raw), at.Start, MaxChunk)
+		return 0, ErrChunk.Because("invalid log chunk of %d bytes at offset %d; the size limit is %d bytes", len(raw), at.Start, MaxChunk)
 	}
 	start, part := at.Start, raw
 	for range 3 { // Retry if another daemon appends concurrently.

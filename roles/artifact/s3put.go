@@ -96,7 +96,7 @@ func (s *s3Store) addCopy(ctx context.Context, body io.ReaderAt, b Blob) (Blob, 
 		return Blob{}, explainS3(err)
 	}
 	if info.Size != b.Size {
-		return Blob{}, errors.Join(ErrUnavailable.Because("the artifact store kept %d of %d bytes", info.Size, b.Size), s.remove(ctx, key))
+		return Blob{}, errors.Join(ErrUnavailable.Because("the artifact store saved only %d of %d bytes", info.Size, b.Size), s.remove(ctx, key))
 	}
 	b.Modified = info.LastModified
 	return b, nil

@@ -30,7 +30,7 @@ func Exclusively(ops *exclusive.Operations, view func() cluster.View) Begin {
 		select {
 		case turn <- struct{}{}:
 		default:
-			return nil, exclusive.ErrHeld.Because("this daemon is collecting already")
+			return nil, exclusive.ErrHeld.Because("this daemon is already collecting garbage")
 		}
 		op, err := take(ctx, ops, view)
 		if err != nil {

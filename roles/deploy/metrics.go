@@ -31,7 +31,8 @@ func newMeter() *meter {
 		return prometheus.HistogramOpts{Name: metricPrefix + name, Help: help, Buckets: prometheus.ExponentialBuckets(least, 3, 10)}
 	}
 	return &meter{
-		targets: prometheus.NewCounterVec(counter("targets_total", "Targets that this daemon ended as coordinator, by final state."), []string{"state"}),
+		targets: prometheus.NewCounterVec(counter("targets_total", "Deployment requests that this daemon finished as coordinator, by final state."),
+			[]string{"state"}),
 		calls: prometheus.NewCounterVec(counter("module_calls_total", "Module calls for outside requests, by module and result."),
 			[]string{"module", "result"}),
 		held:      prometheus.NewCounter(counter("held_requests_total", "Requests that waited for a deployment or for convergence.")),

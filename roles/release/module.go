@@ -103,7 +103,7 @@ func (cfg ModuleConfig) fleetReports(host module.Host, n notify.Notifier, networ
 
 func (all Destinations) add(p config.Publisher, transport http.RoundTripper, warn func(string)) (err error) {
 	if all.Publishers[p.Name] != nil || all.Notifiers[p.Name] != nil {
-		return fmt.Errorf("the program has a publisher of this name already")
+		return fmt.Errorf("the embedding program already defines a publisher with this name")
 	}
 	var keys artifact.Credentials
 	var secret string

@@ -69,7 +69,7 @@ func (s *Scheduler) queueClock(b *pgx.Batch, longer time.Duration, c *clock) {
 
 func (c clock) warn(log *slog.Logger) {
 	if c.back > 0 {
-		log.Warn("PostgreSQL's clock went back; no active lease lasts longer than one that begins now", "by", c.back)
+		log.Warn("PostgreSQL's clock went back; active leases were shortened to at most the lifetime of a new lease", "by", c.back)
 	}
 }
 

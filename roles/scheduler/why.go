@@ -154,7 +154,7 @@ func (s situation) needsMessage(j waiting) string {
 	}
 	switch {
 	case j.reuses != "":
-		return "the scheduler is about to give it its result of run " + j.reuses
+		return "the scheduler is about to reuse this job's result from run " + j.reuses
 	case j.unmet < 0:
 		return "it will be skipped, because it needs " + strings.Join(names, ", ")
 	case len(names) == 0:
@@ -266,7 +266,7 @@ func (h agentRow) fit(labels []string) AgentFit {
 	case h.away:
 		f.State, f.Detail = agentAway, "no daemon has heard from it recently"
 	case h.draining:
-		f.State, f.Detail = agentDraining, "it takes nothing new"
+		f.State, f.Detail = agentDraining, "it accepts no new jobs"
 	case h.doubted && h.held > 0:
 		f.State, f.Detail = agentBusy, "it let its last lease expire unaccepted, and gets one at a time"
 	case h.held >= h.slots:

@@ -47,7 +47,7 @@ var (
 	}
 	// ErrDatabaseAhead (FY-DB-006) means that the database has recorded a higher epoch than Raft has committed in the same generation.
 	ErrDatabaseAhead = &cluster.Error{
-		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseAhead, Message: "the database fence is above the committed epoch",
+		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseAhead, Message: "the database has recorded a higher epoch for the role than Raft has committed",
 		Hint: "Raft state was lost or a second fleet uses this database: stop the other fleet, then run: forgeyard cluster recover database",
 	}
 	// ErrDatabaseHistory (FY-DB-007) means that PostgreSQL's system identifier or timeline
@@ -93,7 +93,8 @@ var (
 	// ErrUnfenced (FY-DB-014) means that code wrote a column that only a role's owner may write,
 	// outside a fenced transaction. That is a bug, so the kind is Internal.
 	ErrUnfenced = &cluster.Error{
-		Kind: cluster.Internal, Code: "FY-DB-014", Message: "leader-owned columns were written outside a fence", Hint: "report this with the log",
+		Kind: cluster.Internal, Code: "FY-DB-014", Message: "columns that only a role's owner may write were written outside a fenced transaction",
+		Hint: "report this with the log",
 	}
 	// ErrCommitsLost (FY-DB-030): the server lacks commits that PostgreSQL had acknowledged.
 	ErrCommitsLost = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-030", Message: "the database lacks acknowledged commits", Hint: recoverHint}

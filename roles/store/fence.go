@@ -210,14 +210,14 @@ func (s *Store) raise(ctx context.Context, a authority) error {
 // then Raft's committed state itself is behind the database.
 func (s *Store) explainHigherFence(ctx context.Context, g cluster.RoleGuard, cause error) error {
 	if g.AwaitConfirmation(ctx) != nil {
-		return cluster.ErrFenced.Wrap(cause, "the next owner has raised the fence")
+		return cluster.ErrFenced.Wrap(cause, "a newer owner has taken over the role in the database")
 	}
 	select {
 	case <-ctx.Done():
 	case <-time.After(cluster.ConfirmationBound + raiseRetry):
 	}
 	if g.CheckGranted() != nil {
-		return cluster.ErrFenced.Wrap(cause, "the next owner has raised the fence")
+		return cluster.ErrFenced.Wrap(cause, "a newer owner has taken over the role in the database")
 	}
 	err := ErrDatabaseAhead.Wrap(cause, "%s: the database fence is above the committed epoch %d", g.Role(), g.Epoch())
 	s.cfg.Logger.Error("role stays unassigned", "role", g.Role(), "generation", g.Generation(), "epoch", g.Epoch(), "err", err)

@@ -60,6 +60,6 @@ func (s *Store) report(op Operation) {
 	if !op.Sent || op.Outcome != Lost && (op.Outcome != Unknown || op.Kind != OperationWrite) {
 		return
 	}
-	s.cfg.Logger.Warn("epoch lost at a fenced operation", "operation", op.Kind, "role", op.Role,
+	s.cfg.Logger.Warn("a role lost its epoch during a database operation", "operation", op.Kind, "role", op.Role,
 		"generation", op.Generation, "epoch", op.Epoch, "outcome", op.Outcome, "err", op.Err)
 }

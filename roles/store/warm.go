@@ -44,7 +44,7 @@ func (s *Store) warm(ctx context.Context, c *pgx.Conn) error {
 	}
 	for i, sql := range s.cfg.Warm {
 		if s.cfg.Now().Sub(begun) >= warmTime {
-			s.cfg.Logger.Debug("a session is used before all was planned", "planned", i, "of", len(s.cfg.Warm))
+			s.cfg.Logger.Debug("a database session is used before all statements were prepared", "planned", i, "of", len(s.cfg.Warm))
 			break
 		}
 		statement, err := c.Prepare(ctx, sql, sql) // pgx reuses a prepared statement whose name is its text.
@@ -53,7 +53,7 @@ func (s *Store) warm(ctx context.Context, c *pgx.Conn) error {
 		}
 		var refused *pgconn.PgError
 		if errors.As(err, &refused) && !c.IsClosed() {
-			s.cfg.Logger.Debug("a statement was not planned ahead", "err", err)
+			s.cfg.Logger.Debug("a statement could not be prepared in advance", "err", err)
 			continue
 		}
 		if err != nil {

@@ -44,7 +44,7 @@ func TestWarmingASessionPreparesItsStatements(t *testing.T) {
 	require.NotZero(t, backends[0])
 	require.Equal(t, backends[0], backends[1], "the session was of use afterwards")
 	s.Close() // Stop the store before reading its log.
-	refused := strings.Count(log.String(), "not planned ahead")
+	refused := strings.Count(log.String(), "could not be prepared in advance")
 	require.GreaterOrEqual(t, refused, 3, log.String())
 	require.Zero(t, refused%3, "three in each session that was begun: %s", log.String())
 }

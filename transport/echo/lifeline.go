@@ -113,7 +113,7 @@ func HoldLifeline(ctx context.Context, conn net.Conn, held func(fsm.IncarnationI
 		return fmt.Errorf("lifeline: %w", err)
 	}
 	if _, err := io.ReadFull(conn, said); err != nil {
-		return fmt.Errorf("lifeline: no greeting: %w", err)
+		return fmt.Errorf("liveness connection: the peer sent no greeting: %w", err)
 	}
 	if string(said[:len(greeting)]) != greeting {
 		return errNoLifeline
@@ -132,4 +132,4 @@ func HoldLifeline(ctx context.Context, conn net.Conn, held func(fsm.IncarnationI
 	return errNoLifeline
 }
 
-var errNoLifeline = errors.New("lifeline: another service has this TCP port")
+var errNoLifeline = errors.New("liveness connection: another service is listening on this TCP port")

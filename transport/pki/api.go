@@ -48,7 +48,7 @@ func ParseAuthorities(caPEM []byte) (*Authorities, error) {
 			return nil, err
 		}
 		if !a.cluster.IsZero() && id != a.cluster {
-			return nil, ErrCluster.Because("the authorities are of clusters %s and %s", a.cluster, id)
+			return nil, ErrCluster.Because("the certificate authorities belong to different clusters, %s and %s", a.cluster, id)
 		}
 		a.cluster = id
 		a.roots.AddCert(c)

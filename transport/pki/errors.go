@@ -64,7 +64,7 @@ var (
 		Code: "FY-CERT-005", Message: "the certificate belongs to another cluster", Hint: "check the address: it leads to a machine of another cluster",
 	}
 	ErrKind = &Error{
-		Code: "FY-CERT-006", Message: "the certificate is of a kind this port does not serve",
+		Code: "FY-CERT-006", Message: "this port does not accept this kind of certificate",
 		Hint: "nodes use the cluster port, agents the agents' port, each with its own kind of certificate",
 	}
 	ErrID = &Error{
@@ -80,6 +80,7 @@ var (
 	}
 	ErrRevoked    = &Error{Code: "FY-CERT-011", Message: "the certificate was revoked", Hint: "issue a new certificate: forgeyard pki issue"}
 	ErrNoRotation = &Error{
-		Code: "FY-CERT-012", Message: "the rotation of the authority is not at this step", Hint: "the steps are: forgeyard pki rotate start, switch, finish",
+		Code: "FY-CERT-012", Message: "the certificate authority's rotation has not reached this step, or is past it",
+		Hint: "the steps are: forgeyard pki rotate start, switch, finish",
 	}
 )

@@ -34,7 +34,7 @@ type Expect struct {
 func (i *Identity) Verify(chain []*x509.Certificate, want Expect) (Subject, error) {
 	s, err := i.check(chain, want)
 	if err == nil && want.Kind == "" {
-		return s, ErrKind.Because("no kind of certificate is expected here")
+		return s, ErrKind.Because("this port accepts no client certificates")
 	}
 	return s, err
 }
@@ -49,7 +49,7 @@ func verifyCertificate(cluster fsm.ClusterID, roots *x509.CertPool, chain []*x50
 		return Subject{}, err
 	}
 	if s.Cluster != cluster {
-		return s, ErrCluster.Because("the certificate is of cluster %s, this is cluster %s", s.Cluster, cluster)
+		return s, ErrCluster.Because("the certificate belongs to cluster %s, but this is cluster %s", s.Cluster, cluster)
 	}
 	if err := verifyChain(roots, chain, want); err != nil {
 		return s, err
@@ -58,7 +58,7 @@ func verifyCertificate(cluster fsm.ClusterID, roots *x509.CertPool, chain []*x50
 		return s, ErrKind.Because("a certificate of kind %s cannot be used where one of kind %s is expected", s.Kind, want.Kind)
 	}
 	if want.ID != "" && s.ID != want.ID {
-		return s, ErrID.Because("expected %s, the certificate is of %s", want.ID, s.ID)
+		return s, ErrID.Because("expected %s, but the certificate belongs to %s", want.ID, s.ID)
 	}
 	return s, nil
 }

@@ -71,11 +71,11 @@ func (v *Verifier) Verify(text string) (access.Caller, error) {
 // key returns the key that a token names. It rejects critical extensions, because this build understands none.
 func (v *Verifier) key(t *jwt.Token) (any, error) {
 	if _, critical := t.Header["crit"]; critical {
-		return nil, ErrMalformed.Because("the token demands an extension that this daemon does not have")
+		return nil, ErrMalformed.Because("the token requires a JWT extension that this daemon does not support")
 	}
 	id, ok := t.Header["kid"].(string)
 	if !ok || id == "" {
-		return nil, ErrMalformed.Because("the token names no key")
+		return nil, ErrMalformed.Because("the token has no key id")
 	}
 	key, ok := v.keys.Find(id)
 	if !ok {
@@ -111,7 +111,7 @@ func (v *Verifier) reason(err error, c Claims) error {
 	case errors.Is(err, jwt.ErrTokenNotValidYet), errors.Is(err, jwt.ErrTokenUsedBeforeIssued):
 		return ErrTime.Because("the token is not valid yet")
 	case errors.Is(err, jwt.ErrTokenInvalidClaims):
-		return ErrMalformed.Because("the token lacks a claim, or is of another issuer")
+		return ErrMalformed.Because("the token lacks a required claim, or comes from another issuer")
 	}
 	return ErrMalformed
 }

@@ -38,7 +38,7 @@ func Parse(file string, src []byte) (Value, error) {
 		return Value{}, err
 	}
 	if p.tok.kind != tokEnd {
-		return Value{}, doc.errorAt(p.tok.span, "the document has ended before %s", p.tok.describe())
+		return Value{}, doc.errorAt(p.tok.span, "unexpected %s after the end of the document", p.tok.describe())
 	}
 	return v, nil
 }

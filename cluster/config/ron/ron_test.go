@@ -132,7 +132,7 @@ func TestErrorsShowLineAndColumn(t *testing.T) {
 		{"comment never closed", "(/* x", "forgeyard.ron:1:2: this comment is never closed with `*/`\n  1 | (/* x\n    |  ^^"},
 		{"bad escape", `(cluster: (node_id: "a\q"))`,
 			"forgeyard.ron:1:23: unknown escape \\q; write \\\\ for a backslash, or a raw string r\"…\"\n  1 | (cluster: (node_id: \"a\\q\"))\n    |                       ^^"},
-		{"trailing text", "(cluster: ())\nextra", "forgeyard.ron:2:1: the document has ended before `extra`\n  2 | extra\n    | ^^^^^"},
+		{"trailing text", "(cluster: ())\nextra", "forgeyard.ron:2:1: unexpected `extra` after the end of the document\n  2 | extra\n    | ^^^^^"},
 		{"empty file", "  \n", "forgeyard.ron:2:1: expected a value, found the end of the file\n  2 | \n    | ^"},
 		{"not a struct", `(cluster: 3)`, "forgeyard.ron:1:11: cluster: expected a struct (field: value), found 3\n  1 | (cluster: 3)\n    |           ^"},
 		{"not UTF-8", "(\n\xff)", "forgeyard.ron:2:1: this line is not UTF-8 text\n  2 | ?)\n    | ^"},

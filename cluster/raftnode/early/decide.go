@@ -107,13 +107,13 @@ const (
 	NotFollowing Finding = "this node follows no leader"
 	NoVote       Finding = "this node has no vote"
 	Appending    Finding = "the leader appends"
-	NotRefused   Finding = "the leader's port does not refuse"
-	NoEcho       Finding = "this process of the leader has not echoed here in the last seconds"
+	NotRefused   Finding = "the leader's port does not refuse probes"
+	NoEcho       Finding = "the leader's process has not answered a probe in the last few seconds"
 	Resting      Finding = "there was an early election a moment ago"
 	Gone         Finding = "the leader is gone" // according to this voter's own evidence only
-	Minority     Finding = "no majority sees it"
-	Behind       Finding = "another voter is to campaign"
-	Campaign     Finding = "a majority sees it"
+	Minority     Finding = "no majority of voters sees the leader as dead"
+	Behind       Finding = "another voter is the better candidate"
+	Campaign     Finding = "a majority of voters sees the leader as dead"
 )
 
 // assess decides from this node's own observations whether the leader has died.

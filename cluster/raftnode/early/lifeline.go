@@ -45,7 +45,7 @@ func (w *Watch) holdOnce(ctx context.Context, to target) bool {
 			w.mu.Lock()
 			w.held = of
 			w.mu.Unlock()
-			w.log.Info("holding a lifeline to the leader", "leader", to.node, "address", to.addr)
+			w.log.Info("opened a TCP connection to detect the leader's death", "leader", to.node, "address", to.addr)
 		})
 	}
 	w.mu.Lock()
@@ -56,11 +56,11 @@ func (w *Watch) holdOnce(ctx context.Context, to target) bool {
 	}
 	w.mu.Unlock()
 	if of.IsZero() {
-		w.log.Debug("no lifeline to the leader", "leader", to.node, "address", to.addr, "error", err)
+		w.log.Debug("cannot open a TCP connection to detect the leader's death", "leader", to.node, "address", to.addr, "error", err)
 		return false
 	}
 	if ctx.Err() == nil {
-		w.log.Info("the lifeline to the leader has ended", "leader", to.node, "closed", err == nil)
+		w.log.Info("the TCP connection that detects the leader's death has closed", "leader", to.node, "closed", err == nil)
 	}
 	select {
 	case w.wake <- struct{}{}:

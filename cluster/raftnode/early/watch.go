@@ -147,8 +147,8 @@ func (w *Watch) conclude(s Standing) {
 	case was == doubt{} || s.Leader.IsZero():
 		return
 	case s.about() != was.of && was.finding != Campaign:
-		w.log.Info("a silent leader has a successor", "leader", was.of.Leader, "term", was.of.Term, "successor", s.Leader,
-			"finding", was.finding)
+		w.log.Info("an unresponsive leader was replaced without an early election by this node", "leader", was.of.Leader, "term", was.of.Term,
+			"successor", s.Leader, "finding", was.finding)
 	case s.about() == was.of && w.now().Sub(s.Appended) > Silence:
 		return
 	}
@@ -184,7 +184,7 @@ func (w *Watch) switchTarget(to target) {
 	}
 	conn, err := w.out.Dial(to.addr)
 	if err != nil {
-		w.log.Debug("the leader's port cannot be watched", "leader", to.node, "address", to.addr, "error", err)
+		w.log.Debug("the leader's port cannot be probed", "leader", to.node, "address", to.addr, "error", err)
 		return
 	}
 	w.socket = echo.NewSocket(conn, w.now)

@@ -149,8 +149,8 @@ func TestLogExplainsWhyThereWasNoEarlyElection(t *testing.T) {
 		next    []Standing
 		says    string
 	}{
-		{NotRefused, []Standing{silent, elects, follows, follows}, `finding="the leader's port does not refuse"`},
-		{Minority, []Standing{elects, follows}, `finding="no majority sees it"`},
+		{NotRefused, []Standing{silent, elects, follows, follows}, `finding="the leader's port does not refuse probes"`},
+		{Minority, []Standing{elects, follows}, `finding="no majority of voters sees the leader as dead"`},
 		{NotRefused, []Standing{silent, appends, follows}, ""},
 		{Campaign, []Standing{elects, follows}, ""},
 	} {
@@ -163,7 +163,7 @@ func TestLogExplainsWhyThereWasNoEarlyElection(t *testing.T) {
 			require.Empty(t, text.String())
 			continue
 		}
-		require.Equal(t, 1, strings.Count(text.String(), "a silent leader has a successor"))
+		require.Equal(t, 1, strings.Count(text.String(), "an unresponsive leader was replaced without an early election by this node"))
 		require.Contains(t, text.String(), c.says)
 	}
 }

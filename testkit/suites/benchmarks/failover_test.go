@@ -98,7 +98,7 @@ func BenchmarkFailoverEarly(b *testing.B) {
 		require.NoError(b, err)
 		campaigns += strings.Count(string(text), "campaigning early")
 		for line := range strings.SplitSeq(string(text), "\n") {
-			if strings.Contains(line, "a silent leader has a successor") && !strings.Contains(line, string(early.Behind)) {
+			if strings.Contains(line, "an unresponsive leader was replaced without an early election by this node") && !strings.Contains(line, string(early.Behind)) {
 				b.Log(n.Name, line) // explains why the election was not early
 			}
 		}
@@ -231,7 +231,7 @@ func dissect(b *testing.B, f *fleet.Fleet, old *fleet.Node, epoch fsm.Epoch, at 
 		step := func(kind trace.Kind) time.Duration { return moment(b, n, fsm.SchedulerLeader, epoch, kind, at) }
 		if granted := step(trace.Grant); granted != 0 {
 			s.granted, s.raised, s.reconciled = granted, step(trace.Fenced), step(trace.Active)
-			s.noticed = firstAfter(b, n, "the lifeline to the leader has ended", at)
+			s.noticed = firstAfter(b, n, "the TCP connection that detects the leader's death has closed", at)
 			s.campaigned = firstAfter(b, n, "entering candidate state", at)
 			s.elected = firstAfter(b, n, "entering leader state", at)
 			s.barrier = firstAfter(b, n, "leadership established", at)

@@ -45,7 +45,7 @@ func (w *boltWalk) tree(id uint64, low, high []byte, depth int) error {
 // read returns a page with its overflow, after checking that it has the expected id and is referenced only once.
 func (w *boltWalk) read(id uint64, depth int) ([]byte, error) {
 	if id < 2 || id >= w.pages || depth > boltMaxDepth {
-		return nil, fmt.Errorf("%w: a reference to page %d, %d deep", errBoltPage, id, depth)
+		return nil, fmt.Errorf("%w: invalid reference to page %d at depth %d", errBoltPage, id, depth)
 	}
 	head := make([]byte, boltPageHeader)
 	if _, err := w.file.ReadAt(head, int64(id*w.pageSize)); err != nil {
@@ -114,7 +114,7 @@ func (w *boltWalk) bucket(value []byte, name string, depth int) error {
 	}
 	inline := value[boltBucketHeader:]
 	if len(inline) < boltPageHeader || binary.NativeEndian.Uint16(inline[8:]) != boltLeafPage {
-		return fmt.Errorf("%w: %s is no page", errBoltPage, name)
+		return fmt.Errorf("%w: %s is not a page", errBoltPage, name)
 	}
 	return w.page(inline, name, nil, nil, depth+1)
 }

@@ -240,7 +240,7 @@ func (s *sealedStable) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(b) != 8 {
-		return 0, fmt.Errorf("%s is no number", key)
+		return 0, fmt.Errorf("%s is not a number", key)
 	}
 	return binary.BigEndian.Uint64(b), nil
 }

@@ -102,7 +102,7 @@ func (s *Snapshots) examine(id string) foundSnapshot {
 		err = json.NewDecoder(bytes.NewReader(b)).Decode(&stored)
 	}
 	if err == nil && (stored.ID != id || stored.Version > raft.SnapshotVersionMax) {
-		err = errors.New("not described by its file")
+		err = errors.New("the snapshot does not match its metadata file")
 	}
 	var state []byte
 	if err == nil {

@@ -283,7 +283,7 @@ func newestSnapshot(snapshots *Snapshots, c *contents) (*fsm.State, error) {
 			continue
 		}
 		if damage != nil {
-			snapshots.logger.Error("a snapshot is damaged; an older one and the log stand in for it",
+			snapshots.logger.Error("a snapshot is damaged; an older snapshot and the log are used instead",
 				"code", cluster.ErrStoreCorrupt.Code, "error", damage, "used", found.Meta.ID)
 		}
 		c.Snapshot = found.Meta

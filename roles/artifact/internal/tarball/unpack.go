@@ -95,7 +95,7 @@ func prepare(dest string) (made bool, err error) {
 		return false, fmt.Errorf("unpack: %w", err)
 	}
 	if len(held) > 0 {
-		return false, ErrDestination.Because("%s holds %q already", dest, held[0].Name())
+		return false, ErrDestination.Because("%s is not empty: it contains %q", dest, held[0].Name())
 	}
 	return false, nil
 }
@@ -161,7 +161,7 @@ func (b *bounded) Read(p []byte) (int, error) {
 	case b.ctx.Err() != nil:
 		b.err = b.ctx.Err()
 	case b.left < 0:
-		b.err = ErrLimit.Because("the archive has more bytes than its entries may need")
+		b.err = ErrLimit.Because("the archive is larger than the limits on its entries allow")
 	case err != nil && !errors.Is(err, io.EOF):
 		b.err = err
 	default:

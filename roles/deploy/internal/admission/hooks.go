@@ -76,7 +76,7 @@ func (a response) check() error {
 	case a.Run == nil:
 		return nil
 	case class == 4:
-		return fmt.Errorf("it asks for a run and refuses with status %d", a.Status)
+		return fmt.Errorf("it requests a run, but also rejects the webhook with status %d", a.Status)
 	}
 	if err := a.Run.Validate(); err != nil {
 		return fmt.Errorf("its run is invalid: %w", err)

@@ -138,7 +138,7 @@ func (id Identity) Expect(want Identity) error {
 		{"build id", id.BuildID, want.BuildID},
 	} {
 		if f[1] != f[2] {
-			return fmt.Errorf("the %s is %q, but the target names %q", f[0], f[1], f[2])
+			return fmt.Errorf("the bundle's %s is %q, but the deployment expects %q", f[0], f[1], f[2])
 		}
 	}
 	return nil

@@ -209,7 +209,7 @@ func (n *Node) install(ctx context.Context, live model.Target, run executor) err
 		})
 		n.cfg.Logger.Info("converged to the live revision", "revision", live.Revision.Short(), "modules", len(live.Modules))
 		if err := n.writeFence(); err != nil {
-			n.cfg.Logger.Warn("the deployment fence could not be updated", "error", err)
+			n.cfg.Logger.Warn("the file that records this node's deployment state could not be updated", "error", err)
 		}
 		return nil
 	})

@@ -154,7 +154,8 @@ func (n *Node) readFence() (deployed bool) {
 	}
 	var f fence
 	if err := errors.Join(err, json.Unmarshal(text, &f)); err != nil {
-		n.cfg.Logger.Warn("the deployment fence is unreadable; the live revision will be read from PostgreSQL", "file", n.fencePath(), "error", err)
+		n.cfg.Logger.Warn("the file that records this node's deployment state is unreadable; the live revision will be read from PostgreSQL",
+			"file", n.fencePath(), "error", err)
 		return true
 	}
 	for _, t := range f.Transactions {

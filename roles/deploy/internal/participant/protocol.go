@@ -30,7 +30,7 @@ func Methods() []Method {
 }
 
 // ErrRefused (FY-DEPLOY-009): a participant refused a call.
-var ErrRefused = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-009", Message: "a participant refused the call"}
+var ErrRefused = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-009", Message: "a daemon refused a step of the deployment"}
 
 // Binding holds the parameters of the deployment for which a token is valid. Every call of that deployment repeats them.
 type Binding struct {

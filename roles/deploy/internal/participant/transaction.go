@@ -135,7 +135,7 @@ func (n *Node) prepare(b Binding) (token []byte, err error) {
 	}
 	n.Wake()
 	if err := n.writeFence(); err != nil {
-		return nil, ErrRefused.Because("the fence cannot be written: %v", err)
+		return nil, ErrRefused.Because("the file that records this node's deployment state cannot be written: %v", err)
 	}
 	return token, nil
 }
@@ -155,7 +155,7 @@ func (n *Node) begin(b Binding) (*transaction, error) {
 	case len(n.open) >= maxPrepared:
 		return nil, ErrRefused.Because("%d transactions are prepared already", maxPrepared)
 	case n.appliedTransaction() != nil:
-		return nil, ErrRefused.Because("another deployment is applied")
+		return nil, ErrRefused.Because("another deployment has already been applied on this node")
 	case candidate == nil:
 		return nil, ErrRefused.Because("revision %s is not staged", b.Candidate.Revision.Short())
 	}
@@ -268,7 +268,7 @@ func (n *Node) settle(t *transaction, outcome model.NodeOutcome, onSettled func(
 	n.cfg.Fenced(n.cfg.Now().Sub(t.began))
 	n.cfg.Logger.Info("deployment ended on this node", "deployment", id, "outcome", outcome, "candidate", t.binding.Candidate.Revision.Short())
 	if err := n.writeFence(); err != nil {
-		n.cfg.Logger.Warn("the deployment fence could not be updated", "error", err)
+		n.cfg.Logger.Warn("the file that records this node's deployment state could not be updated", "error", err)
 	}
 	n.Wake()
 }

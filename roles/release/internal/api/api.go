@@ -58,7 +58,7 @@ type handler func(http.ResponseWriter, *http.Request) (int, any, error)
 var (
 	digestParameter  = access.Query[artifact.Digest]("digest", "The file is refused unless it has this digest.")
 	layerParameter   = access.Query[bool]("layer", "The file may be a layer of an image, so the daemon verifies it during the upload.")
-	projectParameter = access.Query[string]("project", "Only of this project.")
+	projectParameter = access.Query[string]("project", "List only the entries of this project.")
 	limitParameter   = access.Query[int]("limit", "The most rows to return.")
 	afterParameter   = access.Query[string]("after", "The field next of the previous page.")
 	keyParameter     = access.Header(access.IdempotencyHeader, "A repeated request with this key takes effect once.")

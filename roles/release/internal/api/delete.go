@@ -65,7 +65,8 @@ SELECT version, coalesce(CASE WHEN $5 THEN forge.release_needed(project, version
            AND created_at <= coordination.clock() - make_interval(secs => $3) AND ($4::text[] IS NULL OR version = ANY ($4))
          ORDER BY project, ordinal LIMIT $8) oldest`
 
-var pruneAfterParameter = access.Query[string]("after", "Prune one batch only: the first if this is empty, or else the next of the previous answer.")
+var pruneAfterParameter = access.Query[string]("after",
+	"Prune only one batch. Leave this empty for the first batch, and then pass the value of next from the previous response.")
 
 // prune commits each batch by itself, so a prune that is interrupted keeps its progress.
 func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
@@ -80,7 +81,7 @@ func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	after, asked := int64(math.MinInt64), r.URL.Query()
 	if text := asked.Get("after"); text != "" {
 		if after, err = strconv.ParseInt(text, 10, 64); err != nil {
-			return 0, nil, access.ErrBadRequest.Because("after must be empty, or the next of the previous answer")
+			return 0, nil, access.ErrBadRequest.Because("after must be empty, or the value of next from the previous response")
 		}
 	}
 	type row struct {

@@ -162,7 +162,8 @@ func (a api) repeated(ctx context.Context, o origin) (string, error) {
 	case err != nil || len(found) == 0:
 		return "", err
 	case !found[0].Same:
-		return "", model.ErrKeyReused.Because("idempotency key %q made promotion %s, which was another request", o.key, found[0].ID).Hinted("use a new key")
+		return "", model.ErrKeyReused.Because("idempotency key %q was already used by a different request, which created promotion %s", o.key, found[0].ID).
+			Hinted("use a new key")
 	}
 	return found[0].ID, nil
 }
@@ -211,7 +212,8 @@ func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 		return "", noRelease(c.Project, version)
 	}
 	if query.State(err) == query.UniqueViolation || err == nil && stored == 0 {
-		return "", model.ErrInFlight.Because("another promotion of channel %s came first", in.channel).Hinted("see: forgeyard release history %s", in.channel)
+		return "", model.ErrInFlight.Because("channel %s was changed concurrently by another promotion", in.channel).
+			Hinted("see: forgeyard release history %s", in.channel)
 	}
 	return id, err
 }

@@ -57,7 +57,7 @@ func (a api) waiting(p model.Promotion, global bool) string {
 	case !a.coordinated():
 		return "a ReleaseCoordinator; see: forgeyard cluster roles"
 	case p.State == model.Approved && global:
-		return "its turn among the global channels"
+		return "the promotions of other global channels"
 	}
 	for _, x := range p.Publications {
 		if x.State == model.Unknown {

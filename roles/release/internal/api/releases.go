@@ -77,7 +77,7 @@ func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error
 	return http.StatusOK, stored, nil
 }
 
-var errHolderDeleted = errors.New("a release that has some of the files is being deleted")
+var errHolderDeleted = errors.New("a release that shares some of these files is being deleted")
 
 // insertRelease checks the request's files, and writes the release unless its version exists.
 func (a api) insertRelease(ctx context.Context, in model.CreateRequest, recent recentFiles) (files []model.File, created bool, err error) {

@@ -21,7 +21,7 @@ func newMetrics() metrics {
 			Name: "forgeyard_release_promotions_total", Help: "Promotions that this daemon decided, by final state.",
 		}, []string{"state"}),
 		publications: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "forgeyard_release_publication_attempts_total", Help: "Attempts of this daemon at a publisher, by the state that they left.",
+			Name: "forgeyard_release_publication_attempts_total", Help: "Publication attempts by this daemon, by resulting state.",
 		}, []string{"publisher", "state"}),
 		duration: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "forgeyard_release_promotion_duration_seconds", Help: "Time from the request of a promotion to its decision, approvals included.",

@@ -179,7 +179,7 @@ func (c *Coordinator) takeScope(ctx context.Context, g cluster.RoleGuard) (scope
 			r.Abandoned = left.Epoch
 		}
 		if scope, err = c.scopes.Begin(ctx, r); err != nil {
-			return nil, fmt.Errorf("acquire the exclusive scope of global channels: %w", err)
+			return nil, fmt.Errorf("acquire the cluster-wide lock for global channels: %w", err)
 		}
 	}
 	// There is nothing to inspect here. An abandoned operation's promotion is still Promoting, so it

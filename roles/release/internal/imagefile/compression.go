@@ -76,7 +76,7 @@ func VerifyLayer(layer model.Layer, stored io.Reader) error {
 	case err != nil:
 		return err
 	case compression != compressionOfType(layer.MediaType):
-		return errors.New("its compression is not the one that its manifest states")
+		return errors.New("the layer's compression differs from what its manifest states")
 	case artifact.Digest(sum.Sum(nil)) != layer.DiffID:
 		return errors.New("its content is not what the image's configuration names")
 	}

@@ -61,7 +61,7 @@ func (n Notifier) Heartbeat(host module.Host, url config.SecretRef, transport ht
 func callMonitor(ctx context.Context, sender publish.Sender) error {
 	answer, err := sender.Get(ctx)
 	if err == nil && (strings.Contains(answer, "OK (not found)") || strings.Contains(answer, `"ok":false`)) {
-		return fmt.Errorf("the monitor has no such check, so nobody watches the fleet; it answered %s", answer)
+		return fmt.Errorf("the monitor does not know this heartbeat URL, so the fleet is not monitored; it answered %s", answer)
 	}
 	return err
 }

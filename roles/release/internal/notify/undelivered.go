@@ -45,7 +45,7 @@ func (n Notifier) noteTested(ctx context.Context, results []model.NotificationDe
 			continue
 		}
 		if _, err := n.Store.Exec(ctx, testedSQL, r.Receiver); err != nil {
-			n.Logger.Warn("cannot store that a receiver has taken its test message", "receiver", r.Receiver, "err", err)
+			n.Logger.Warn("cannot record that a receiver has accepted its test message", "receiver", r.Receiver, "err", err)
 		}
 	}
 }
