@@ -22,7 +22,7 @@ type conn struct {
 	dialled     string    // the address that was dialled; empty for an incoming connection
 	notAfter    time.Time // when the peer's certificate expires
 	idleStreams idleStreams
-	// The version of the certificates and revocations against which the peer was last verified; after registration only recheckLoop uses it.
+	// verified is the version of the certificates and revocations against which the peer was last checked. After registration only recheckLoop uses it.
 	verified pki.Revision
 
 	bulk          *bulkUse    // nil unless this side dialled the connection for file transfers

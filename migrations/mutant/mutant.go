@@ -40,7 +40,7 @@ const (
 	ErrorSwallowed Name = "error-swallowed" // a step of a rollout that was not stored counts as a success
 	GuardMissing   Name = "guard-missing"   // a build's run is submitted without the role's fence
 
-	// When an environment's data moves to another host, the old host keeps serving after it was told to stop.
+	// MoveIgnoresStop makes the old host keep serving after it was told to stop, when an environment's data moves to another host.
 	MoveIgnoresStop      Name = "move-ignores-stop"
 	EmptiedHomeStarts    Name = "emptied-home-starts"     // the host to which an environment's data has moved starts empty after losing its disk
 	StopEndsWithDatabase Name = "stop-ends-with-database" // after a database restore, the host that formerly held an environment's data serves again

@@ -18,7 +18,7 @@ const (
 	MaintenanceBegan    News = "maintenance.began"    // the subject is the environment
 	MaintenanceEnded    News = "maintenance.ended"
 	ApprovalWanted      News = "approval.wanted"
-	// A promotion waits at its gate for a disconnected host to report that the post-deployment watch period has ended.
+	// GateHeld means that a promotion waits at its gate for a disconnected host to report that the post-deployment watch period has ended.
 	GateHeld            News = "gate.held"
 	TaskFailed          News = "task.failed" // includes lost and missed tasks
 	TaskMended          News = "task.mended"

@@ -57,7 +57,7 @@ type Layer struct {
 // ShipmentPlan is what a client needs to know before it ships a release to an environment.
 type ShipmentPlan struct {
 	Meta
-	// Which of release.create, env.deploy and release.promote the caller has for this project and environment.
+	// Permissions lists which of release.create, env.deploy and release.promote the caller has for this project and environment.
 	Permissions []string `json:"permissions"`
 	Maintenance string   `json:"maintenance,omitempty"` // the cluster's maintenance state, if it forbids shipping the release
 	Detailed    bool     `json:"detailed"`              // whether every daemon is new enough to accept a release's commit and image details
