@@ -158,7 +158,9 @@ func TestReplacedProcessCannotContinueItsExclusiveOperation(t *testing.T) {
 
 func TestTrustRotationLockHasOneHolderAtATime(t *testing.T) { oneAtATime(t, fsm.TrustRootRotation) }
 
-func TestGarbageCollectionLockHasOneHolderAtATime(t *testing.T) { oneAtATime(t, fsm.GlobalGcCoordination) }
+func TestGarbageCollectionLockHasOneHolderAtATime(t *testing.T) {
+	oneAtATime(t, fsm.GlobalGcCoordination)
+}
 
 // oneAtATime lets two members acquire the scope's lock in turn, and checks that only one can hold it at a time.
 func oneAtATime(t *testing.T, scope fsm.Scope) {
