@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLookupMayTakeLongerThanADial(t *testing.T) {
+func TestDNSLookupMayTakeLongerThanTheDialTimeout(t *testing.T) {
 	t.Parallel()
 	daemon := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer daemon.Close()

@@ -19,7 +19,7 @@ import (
 )
 
 // Neither the head nor the end of a page lies beyond an event that is still to come.
-func TestCursorOutlivesACrash(t *testing.T) {
+func TestEventCursorStaysValidAfterADatabaseCrash(t *testing.T) {
 	sample.Long(t)
 	p := planeOn(t, privateDatabase(t))
 	at, err := events.Floor(t.Context(), p.store)

@@ -41,7 +41,7 @@ func (v *views) show(view cluster.View) {
 }
 
 // Two leaders, one after the other or at once, emit each fact once.
-func TestEachFactIsProjectedOnce(t *testing.T) {
+func TestEachClusterFactBecomesExactlyOneEvent(t *testing.T) {
 	p := newPlane(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	over := make(chan error, 2)
@@ -119,7 +119,7 @@ func TestProjectorMarksCurrentFactsAsSeen(t *testing.T) {
 	is(`SELECT count(*) = 3 AND min(id) FILTER (WHERE seen_at < coordination.clock() - interval '1 h') = 'grant/1/8' FROM coordination.events`)()
 }
 
-func TestHangingProjectorIsStalled(t *testing.T) {
+func TestHungProjectorIsReportedAsStalled(t *testing.T) {
 	db := make(treetest.HangingDatabase)
 	backend, err := local.Open(local.Config{})
 	require.NoError(t, err)

@@ -125,7 +125,7 @@ func TestConcurrentWritersLoseNothing(t *testing.T) {
 	}
 }
 
-func TestFilterMovesTheCursor(t *testing.T) {
+func TestCursorAdvancesPastFilteredEvents(t *testing.T) {
 	p := newPlane(t)
 	at, err := events.Head(t.Context(), p.store)
 	require.NoError(t, err)
@@ -141,7 +141,7 @@ func TestFilterMovesTheCursor(t *testing.T) {
 	require.Empty(t, page.Events, "the cursor has moved past what the filter left out")
 }
 
-func TestGapIsReported(t *testing.T) {
+func TestPrunedEventsAreReportedAsAGap(t *testing.T) {
 	p := newPlane(t)
 	start, err := events.Head(t.Context(), p.store)
 	require.NoError(t, err)

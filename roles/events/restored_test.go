@@ -15,7 +15,7 @@ import (
 )
 
 // No kind of stream waits for the server's transaction ids to catch up, and the fix in the error's hint works.
-func TestRestoredOutboxIsRefused(t *testing.T) {
+func TestEventStreamsAreRefusedAfterARestoreIntoAnotherServer(t *testing.T) {
 	for name, restore := range map[string]string{
 		"its events": `INSERT INTO forge.outbox (xid, kind) VALUES ('9000000000', 'test')`,
 		"its floor":  `UPDATE forge.outbox_floor SET xid = '9000000000'`,

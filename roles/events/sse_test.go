@@ -84,7 +84,7 @@ func cutPrefix(s, prefix string) (string, bool) {
 	return s[len(prefix):], true
 }
 
-func TestRunEventsFromTheStart(t *testing.T) {
+func TestRunStreamSendsPastAndNewEventsOfOnlyThatRun(t *testing.T) {
 	p := newPlane(t)
 	d := p.daemon()
 	p.write(runID(1), 1)
@@ -142,7 +142,7 @@ func TestFiniteStreamWaitsForDelayedEvents(t *testing.T) {
 	require.Equal(t, "end", late.next().Kind)
 }
 
-func TestResyncAfterPrune(t *testing.T) {
+func TestClientGetsAResyncEventIfItsEventsWerePruned(t *testing.T) {
 	p := newPlane(t)
 	d := p.daemon()
 	at, err := events.Head(t.Context(), p.store)
@@ -160,7 +160,7 @@ func TestResyncAfterPrune(t *testing.T) {
 
 // A hub whose last client has left may still be reading when the next one connects. The result of that read must not
 // make its reset ring look complete.
-func TestClientsComeWhileTheHubReads(t *testing.T) {
+func TestClientThatConnectsDuringAStaleHubReadMissesNoEvent(t *testing.T) {
 	p := newPlane(t)
 	reading, read := make(chan struct{}), make(chan struct{})
 	var readings atomic.Int32 // the hub's reads

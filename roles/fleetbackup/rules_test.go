@@ -47,7 +47,7 @@ func (s *scripted) Forget(_ context.Context, snapshots []restic.Snapshot) error 
 	return s.forget
 }
 
-func TestSnapshotsAreDeletedOnlyWithoutDoubt(t *testing.T) {
+func TestSnapshotsAreDeletedOnlyIfTheNewBackupIsTrusted(t *testing.T) {
 	weekOld := results{CheckedAt: noon.Add(-checkInterval)}
 	for name, c := range map[string]struct {
 		was     results
@@ -188,7 +188,7 @@ func TestTokenIsFoundAcrossWrites(t *testing.T) {
 	require.True(t, f.found)
 }
 
-func TestRepositoryCannotRunCommands(t *testing.T) {
+func TestRepositoryAddressCannotRunCommands(t *testing.T) {
 	password := map[string]string{"RESTIC_PASSWORD": "x"}
 	require.NoError(t, Repository{"s3:https://s3.example.org/b", password}.Check())
 	require.Error(t, Repository{"rclone:remote:b", password}.Check())
@@ -202,7 +202,7 @@ func TestPrunedReleasesAreNotTakenForDataLoss(t *testing.T) {
 	require.NotEmpty(t, r.loss(measures{DumpBytes: 40 << 20, pruned: true}), "other rows have gone too")
 }
 
-func TestAcceptEndsAForkWithSnapshotsOfTheLastRelease(t *testing.T) {
+func TestBackupAcceptResolvesAForkAmongSnapshotsOfAnOlderRelease(t *testing.T) {
 	repo := &scripted{snapshots: []restic.Snapshot{snapshotAt(1, 9), snapshotAt(2, 5)}}
 	r := results{Snapshots: []model.FleetSnapshot{{ID: snapshotAt(2, 5).ID}}}
 	for _, accept := range []bool{false, true} {
@@ -214,7 +214,7 @@ func TestAcceptEndsAForkWithSnapshotsOfTheLastRelease(t *testing.T) {
 	}
 }
 
-func TestOnlyTheOwnersObjectsAreLoaded(t *testing.T) {
+func TestRestoreLoadsOnlyTheDatabaseOwnersObjects(t *testing.T) {
 	const (
 		own     = "7; 2615 16390 SCHEMA - forge shop owner\n220; 1259 16400 TABLE forge runs shop owner\n"
 		grant   = "3400; 0 0 ACL - SCHEMA forge shop owner\n"
@@ -239,7 +239,7 @@ func TestObjectsOfAMigrationUnderAnotherLoginAreRestored(t *testing.T) {
 	require.Equal(t, []string{own, grant}, []string{string(objects), string(grants)})
 }
 
-func TestSuccessorIsARestoreAfterTheLastSnapshot(t *testing.T) {
+func TestSuccessorIsTheFirstLaterSnapshotByARestoredFleet(t *testing.T) {
 	at := func(id, fleet string, generation uint64, minute int64) restic.Snapshot {
 		return restic.Snapshot{ID: id, Time: time.Unix(minute*60, 0), Origin: restic.Origin{Fleet: fleet, Generation: generation}}
 	}

@@ -80,7 +80,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.OrderNotResumed, "a failover gets a second certificate for one name",
-			Test{"testkit/suites/services", "^TestCoordinatorLostAtEachStepOfAnOrder$"},
+			Test{"testkit/suites/services", "^TestCertificateIsIssuedOnceDespiteFailoverAtAnyACMEStep$"},
 		},
 		{
 			mutant.BuildSubmittedTwice, "one push runs its jobs twice",
@@ -88,23 +88,23 @@ func Catalog() []Case {
 		},
 		{
 			mutant.LiveBeforeEveryCommit, "a receipt says live while a host has gone back to the old revision",
-			Test{"testkit/suites/services", "^TestHostCutOffBeforeItsCommit$"},
+			Test{"testkit/suites/services", "^TestRolloutFailsIfAHostIsPartitionedBeforeItCommits$"},
 		},
 		{
 			mutant.TaskLostBeforeLease, "a task runs on two hosts at once",
-			Test{"testkit/suites/services", "^TestTaskThroughFaults$"},
+			Test{"testkit/suites/services", "^TestScheduledTaskNeverOverlapsDespiteRolloutsRebootsAndFailovers$"},
 		},
 		{
 			mutant.MoveIgnoresStop, "a move loses writes, and two hosts serve",
-			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$/^.faults:1_dumpsAtAnyStep:false.$"},
+			Test{"roles/service/internal/daemon/plan", "^TestRestoresAndMovesStaySafeUnderEveryFaultSequence$/^.faults:1_dumpsAtAnyStep:false.$"},
 		},
 		{
 			mutant.EmptiedHomeStarts, "a database serves from empty volumes",
-			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$/^.faults:1_dumpsAtAnyStep:false.$"},
+			Test{"roles/service/internal/daemon/plan", "^TestRestoresAndMovesStaySafeUnderEveryFaultSequence$/^.faults:1_dumpsAtAnyStep:false.$"},
 		},
 		{
 			mutant.StopEndsWithDatabase, "two hosts serve after a restore of the database",
-			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$/^.faults:1_dumpsAtAnyStep:false.$"},
+			Test{"roles/service/internal/daemon/plan", "^TestRestoresAndMovesStaySafeUnderEveryFaultSequence$/^.faults:1_dumpsAtAnyStep:false.$"},
 		},
 		{
 			mutant.ErrorSwallowed, "a rollout cannot go on, and neither its status nor doctor says so",

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestEachInvocationSelectsAtMostItsOwnMode(t *testing.T) {
+func TestCommandLineSelectsAtMostOneChildProcessMode(t *testing.T) {
 	for _, c := range []struct {
 		args, variable string
 		pid            int

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRuntimesAndTheirLimits(t *testing.T) {
+func TestContainerRuntimeReportsLimitsThatItCannotEnforce(t *testing.T) {
 	rootless := func(cgroups, manager, controllers string) string {
 		return fmt.Sprintf(`{"host": {"cgroupVersion": %q, "cgroupManager": %q, "cgroupControllers": [%s],
 			"security": {"rootless": true}, "idMappings": {"uidmap": [{}, {}]}}}`, cgroups, manager, controllers)

@@ -75,7 +75,7 @@ func TestInterruptedWorkDoesNotBackOff(t *testing.T) {
 }
 
 // The release coordinator relies on this: what it offers first for a key must not lose its turn to a later offer.
-func TestPauseDoesNotEndWithinAStep(t *testing.T) {
+func TestBackoffExpiresOnlyBetweenLoopSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool[int](t.Context(), NewWake())
 		defer p.Close()

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestMaskingAcrossWrites(t *testing.T) {
+func TestSecretSplitAcrossWritesIsMasked(t *testing.T) {
 	secrets := map[string]string{"A": "abcd", "B": "cdef", "C": "abcdxy", "KEY": "{\n  first-line\n  second-line\n}"}
 	for text, want := range map[string]string{
 		"1 abcd 2":                  "1 *** 2",

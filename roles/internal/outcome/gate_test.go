@@ -176,7 +176,7 @@ func TestGateOpensOnlyAfterTheWatchHasPassed(t *testing.T) {
 	}
 }
 
-func TestGateWithoutAnEnvironment(t *testing.T) {
+func TestMissingGateIsOpenAndGateOnADeletedEnvironmentWaits(t *testing.T) {
 	require.Equal(t, Verdict{State: Open}, (*Gate)(nil).Decide())
 	v := (&Gate{After: "shop/staging", Version: "2"}).Decide()
 	require.Equal(t, Waiting, v.State)

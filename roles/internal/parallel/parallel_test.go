@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestEachKeepsToItsLimit(t *testing.T) {
+func TestEachRespectsItsConcurrencyLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		require.NoError(t, Each(t.Context(), 10, 95, func(context.Context, int) error { <-time.After(time.Second); return nil }))

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-func TestLinkMovesOnlyToAFitterDaemonThatAnswers(t *testing.T) {
+func TestConnectionMovesOnlyToAHealthierDaemonThatAnswers(t *testing.T) {
 	fitness := map[string]transport.Fitness{"sick": transport.Sick, "unready": transport.Unready, "unready2": transport.Unready}
 	for daemons, want := range map[string]string{
 		"fit sick":          "fit",
@@ -54,7 +54,7 @@ func TestLinkMovesOnlyToAFitterDaemonThatAnswers(t *testing.T) {
 	}
 }
 
-func TestNoPauseFollowsARoundThatHasWaitedAlready(t *testing.T) {
+func TestSlowFailedDialsAreRetriedWithoutExtraBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*backoffMax-time.Millisecond)
 		defer cancel()

@@ -12,7 +12,7 @@ import (
 
 // Addresses are kept, names expand to all their addresses, and duplicates are dropped. An unresolved name is kept for
 // the dial's error.
-func TestEndpointDiscovery(t *testing.T) {
+func TestEndpointNamesResolveToAddressesWithoutDuplicates(t *testing.T) {
 	resolve := func(_ context.Context, host string) ([]string, error) {
 		switch host {
 		case "fleet.example":

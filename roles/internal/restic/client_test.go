@@ -95,7 +95,7 @@ func TestResticOutputIsClassified(t *testing.T) {
 	}
 }
 
-func TestListOfAnyLengthWithAnUnreadableSnapshot(t *testing.T) {
+func TestListReturnsThousandsOfSnapshotsAndReportsUnreadableOnes(t *testing.T) {
 	tags, _ := json.Marshal(strings.Split(Contents{Version: "1", Dump: true, Extra: true}.tags(ours), ","))
 	entry := fmt.Sprintf(`{"id": "a", "tags": %s, "tree": %q},`, tags, strings.Repeat("0", 8000))
 	const ignoring = `Ignoring "b": failed to load snapshot b: 403`
@@ -138,7 +138,7 @@ func TestUrgentBackupWaitsForNoLockAndEndsWithoutProgress(t *testing.T) {
 	})
 }
 
-func TestEachVersionGetsWhatItUnderstands(t *testing.T) {
+func TestEachResticVersionGetsOnlyFlagsThatItSupports(t *testing.T) {
 	t.Setenv("https_proxy", "http://127.0.0.1:9")
 	for version, want := range map[Version][2]string{
 		{0, 14, 0}: {"rest:http://shop:a%2Fb@127.0.0.1/", "--no-lock$"},
@@ -154,7 +154,7 @@ func TestEachVersionGetsWhatItUnderstands(t *testing.T) {
 	}
 }
 
-func TestProgramIsAskedForItsVersion(t *testing.T) {
+func TestResticVersionIsReadFromTheProgram(t *testing.T) {
 	var p Program
 	for says, want := range map[string]string{"": "has no restic", "restic 0.12.1 compiled": "has restic 0.12.1", "restic 0.19.1-dev": "<nil>", "usage": "does not report"} {
 		t.Setenv("PATH", t.TempDir())

@@ -137,7 +137,7 @@ func (w *world) checkRestores(copies []*fleetCopy) {
 	}
 }
 
-func TestHistoriesThatFork(t *testing.T) {
+func TestRestoreChoosesSafelyAmongRandomlyForkedBackupHistories(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(120) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -176,7 +176,7 @@ func TestHistoriesThatFork(t *testing.T) {
 	require.NotContains(t, slices.Collect(maps.Values(seen)), 0)
 }
 
-func TestYearOfGrowthPruningAndRestoresNeedsNoPerson(t *testing.T) {
+func TestYearOfBackupsPruningAndRestoresNeedsNoOperatorAction(t *testing.T) {
 	for seed := range uint64(3) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		w, c := newWorld(t, map[string]int{})
@@ -199,7 +199,7 @@ func TestYearOfGrowthPruningAndRestoresNeedsNoPerson(t *testing.T) {
 	}
 }
 
-func TestRehearsalKeepsTheNewestSnapshotOfProduction(t *testing.T) {
+func TestBackupByARestoredTestFleetKeepsProductionsNewestSnapshot(t *testing.T) {
 	w, production := newWorld(t, map[string]int{})
 	w.backUp(production, 100, Keep{Last: 1})
 	rehearsal := w.restore(*production, 2, nil)

@@ -80,7 +80,7 @@ func TestIncompleteSnapshotNeverReplacesACompleteOne(t *testing.T) {
 	})
 }
 
-func TestProgressSizesAndDamageOfTheRealRestic(t *testing.T) {
+func TestClientReadsProgressSizesAndDamageFromRealRestic(t *testing.T) {
 	withEachRestic(t, func(t *testing.T, c Client) {
 		ctx, steps := t.Context(), 0
 		require.NoError(t, os.Truncate(filepath.Join(c.Dir, "rows"), 200<<20))

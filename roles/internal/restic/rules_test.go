@@ -28,7 +28,7 @@ func at(id, fleet string, number uint64, hours time.Duration) Snapshot {
 	return s
 }
 
-func TestSnapshotOfARestoreWithoutAnID(t *testing.T) {
+func TestRestoreWithoutASnapshotIDChoosesTheLatestOrRefuses(t *testing.T) {
 	a, b, foreign := at("a", "ours", 1, 0), at("b", "ours", 2, -5), at("x", "theirs", 1, 1)
 	copied := at("c", "ours", 1, -9)
 	copied.Origin.Generation++
@@ -118,7 +118,7 @@ func TestBackupDeletesNoSnapshotWhenInDoubt(t *testing.T) {
 	}
 }
 
-func TestRetentionOverThreeYearsOfSnapshots(t *testing.T) {
+func TestRetentionKeepsTheConfiguredNumberOfSnapshots(t *testing.T) {
 	var all []Snapshot
 	never := func(Snapshot) bool { return false }
 	for hour := range time.Duration(3 * 365 * 24) {

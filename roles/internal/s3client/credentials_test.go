@@ -49,7 +49,7 @@ func TestInstanceRoleIsOnlyForAWS(t *testing.T) {
 	require.Nil(t, roleOf("s3.amazonaws.com", "r"))
 }
 
-func TestRoleCredentials(t *testing.T) {
+func TestAWSRoleCredentialsAreFetchedUnlessKeysAreSet(t *testing.T) {
 	var down atomic.Bool
 	var issued atomic.Int64
 	mock := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -33,7 +33,7 @@ func archive(t testing.TB, h *Header, names ...string) []byte {
 	return stored.Bytes()
 }
 
-func TestAssembleAppliesChangesToABase(t *testing.T) {
+func TestAssembleAppliesChangesToACachedSourceTree(t *testing.T) {
 	base := archive(t, nil, "stays", "gone/\xff", "becomes")
 	h := Header{Base: artifact.DigestOf(base), Time: time.Unix(2000, 0), Removed: []string{"becomes", "gone/\xff"}}
 	stored := archive(t, &h, "becomes/folder")

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestDirectoryIsWalkedOnlyNearTheLimit(t *testing.T) {
+func TestDirectorySizeIsMeasuredOnlyNearTheDiskLimit(t *testing.T) {
 	opened := func(l Limits, milliseconds int) bool {
 		dir := t.TempDir()
 		fd, err := unix.InotifyInit()

@@ -22,7 +22,7 @@ func mustParse(t *testing.T, text string) Keys {
 	return keys
 }
 
-func TestParseKeys(t *testing.T) {
+func TestParseKeysReturnsValidKeysAndReportsDamagedLines(t *testing.T) {
 	first, second := NewKey(), NewKey()
 	raw, err := base64.StdEncoding.DecodeString(first)
 	require.NoError(t, err)
@@ -54,7 +54,7 @@ func TestParseKeys(t *testing.T) {
 	require.Equal(t, "["+ids[0]+"]", fmt.Sprint(mustParse(t, first)), "a key prints only its id")
 }
 
-func TestCiphertextDecryptsOnlyInItsPlace(t *testing.T) {
+func TestCiphertextDecryptsOnlyAsTheSecretThatItWasStoredFor(t *testing.T) {
 	keys := mustParse(t, NewKey()+"\n"+NewKey())
 	for name, c := range map[string]struct {
 		change func(*version)
@@ -82,7 +82,7 @@ func TestCiphertextDecryptsOnlyInItsPlace(t *testing.T) {
 	}
 }
 
-func TestWhichKeyFilesAllowStoring(t *testing.T) {
+func TestStoringSecretsIsRefusedWhileAKeyFileIsUnusable(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "good"), []byte(NewKey()), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "damaged"), []byte("no key"), 0o600))

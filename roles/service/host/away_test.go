@@ -47,7 +47,7 @@ func TestEnvironmentsSwapTheirPorts(t *testing.T) {
 	})
 }
 
-func TestHostOfAnEarlierFleet(t *testing.T) {
+func TestHostMovedToANewFleetDropsItsOldServicesAndAcceptsNewOrders(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		s.host.Stop()
 		fleet := newDaemon(t, s.net.Listen("10.0.0.2:7444"), born)
@@ -63,7 +63,7 @@ func TestHostOfAnEarlierFleet(t *testing.T) {
 	})
 }
 
-func TestStopFirstNeverOverlaps(t *testing.T) {
+func TestStopFirstServiceNeverRunsTwoProcessesAtOnce(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		alone := func(version string, words ...string) wire.Instance {
 			return s.instance(version, ":8080", model.Service{Run: append([]string{"serve", "ignore-sigterm"}, words...), Switch: model.StopFirst, Drain: model.Duration(time.Second)}, nil)

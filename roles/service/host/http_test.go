@@ -46,7 +46,7 @@ func (m *machine) openLongRequests(version string) (finish func()) {
 	}
 }
 
-func TestNoRequestIsLost(t *testing.T) {
+func TestHTTPDeploymentsLoseNoRequest(t *testing.T) {
 	t.Parallel()
 	m := startMachine(t)
 	m.deploy(m.web("1"), 0)
@@ -77,7 +77,7 @@ func TestNoRequestIsLost(t *testing.T) {
 	require.Subset(t, slices.Collect(maps.Keys(answers)), []string{"1+", "2+"})
 }
 
-func TestBadCandidatesChangeNothing(t *testing.T) {
+func TestBrokenNewVersionsLeaveTheOldVersionServing(t *testing.T) {
 	t.Parallel()
 	m := startMachine(t)
 	m.deploy(m.web("1"), 0)
@@ -106,7 +106,7 @@ func TestBadCandidatesChangeNothing(t *testing.T) {
 	require.ElementsMatch(t, []string{"1", "1+"}, slices.Collect(maps.Keys(stop())))
 }
 
-func TestErrorsUnderTrafficSwitchBack(t *testing.T) {
+func TestHighErrorRateSwitchesHostBackToThePreviousVersion(t *testing.T) {
 	t.Parallel()
 	m := startMachine(t)
 	m.deploy(m.web("1"), 0)
@@ -129,7 +129,7 @@ func TestErrorsUnderTrafficSwitchBack(t *testing.T) {
 	require.Equal(t, "1", m.get("/"))
 }
 
-func TestLongPollsSocketsAndImpatientVisitorsPassTheWatch(t *testing.T) {
+func TestLongPollsWebSocketsAndAbortedRequestsCauseNoRollback(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	m := startMachine(t)
@@ -156,7 +156,7 @@ func TestLongPollsSocketsAndImpatientVisitorsPassTheWatch(t *testing.T) {
 	require.Equal(t, "2", m.get("/"))
 }
 
-func TestPriorProcessDiesBeforeTheRollback(t *testing.T) {
+func TestRollbackLosesNoRequestIfThePreviousProcessHasCrashed(t *testing.T) {
 	t.Parallel()
 	m := startMachine(t)
 	m.deploy(m.web("1"), 0)
@@ -175,7 +175,7 @@ func TestPriorProcessDiesBeforeTheRollback(t *testing.T) {
 	require.Subset(t, []string{"1", "1+", "2", "2+"}, slices.Collect(maps.Keys(stop())))
 }
 
-func TestProxyForwardsAndRepeatsNoPost(t *testing.T) {
+func TestProxyForwardsRequestsAndNeverRetriesAPost(t *testing.T) {
 	t.Parallel()
 	m := startMachine(t)
 	m.deploy(m.web("1"), 0)
@@ -194,7 +194,7 @@ func TestProxyForwardsAndRepeatsNoPost(t *testing.T) {
 	require.Equal(t, 1, strings.Count(m.output(100), "crashing on request"))
 }
 
-func TestRebootWithoutControlPlaneAndOldEpoch(t *testing.T) {
+func TestRebootedHostServesWithoutDaemonsAndIgnoresOrdersOfAnOldEpoch(t *testing.T) {
 	t.Parallel()
 	m := startMachine(t)
 	m.deploy(m.web("1"), 0)

@@ -82,7 +82,7 @@ func TestRollbackFromACrashingServerIsRetried(t *testing.T) {
 	})
 }
 
-func TestFirstStartOnNewVolumes(t *testing.T) {
+func TestFirstStartOnNewVolumesGetsExtraTimeToBecomeHealthy(t *testing.T) {
 	m := startMachine(t)
 	database := func(version, script string) wire.Instance {
 		return m.instance(version, m.listen(), model.Service{
@@ -134,7 +134,7 @@ func TestUpgradeAdoptsProcessesWhoseSecretsChanged(t *testing.T) {
 	require.Equal(t, pid, now)
 }
 
-func TestStoppingKeeperEndsTCPServicesLast(t *testing.T) {
+func TestKeeperShutdownStopsTCPServicesLast(t *testing.T) {
 	m := startMachine(t)
 	address, err := fleet.FreeAddress("tcp")
 	require.NoError(t, err)

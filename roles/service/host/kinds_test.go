@@ -42,7 +42,7 @@ echo "$FORGEYARD_VERSION" >>starts
 wait
 `
 
-func TestNeverTwoCopiesOfAWorker(t *testing.T) {
+func TestTwoCopiesOfAWorkerNeverRunAtOnce(t *testing.T) {
 	t.Parallel()
 	m := startMachine(t)
 	version := func(v string) wire.Instance {
@@ -141,7 +141,7 @@ func TestEachEnvironmentHasItsOwnUser(t *testing.T) {
 	require.NotContains(t, blogSays, "can ")
 }
 
-func TestCandidateFillsTheDisk(t *testing.T) {
+func TestOldVersionKeepsServingWhenTheNewOneFillsTheDisk(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	if err := syscall.Mount("tmpfs", m.dir, "tmpfs", 0, "size=70m"); err != nil {

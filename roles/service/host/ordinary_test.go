@@ -27,7 +27,7 @@ func tarOf(t *testing.T, entries ...tar.Header) string {
 	return packed.String()
 }
 
-func TestArchivesAreTakenAsTarMakesThem(t *testing.T) {
+func TestOrdinaryTarArchivesUnpackButNeverWriteThroughSymlinks(t *testing.T) {
 	t.Parallel()
 	m, outside := startMachine(t), t.TempDir()
 	link := tar.Header{Typeflag: tar.TypeSymlink, Name: "./venv/out", Linkname: outside}
@@ -53,7 +53,7 @@ func TestArchivesAreTakenAsTarMakesThem(t *testing.T) {
 	require.Empty(t, written)
 }
 
-func TestWritableFoldersAndTheMainSignal(t *testing.T) {
+func TestServiceWritesToWritableFoldersAndItsChildOutlivesTheStopSignal(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	if os.Geteuid() == 0 {

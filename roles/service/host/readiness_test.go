@@ -155,7 +155,7 @@ func TestEachServiceGetsItsWholeDrainAtAStop(t *testing.T) {
 	})
 }
 
-func TestProxyProcessFollowsItsKeeper(t *testing.T) {
+func TestProxyProcessAppliesTheKeepersBalancerSettings(t *testing.T) {
 	m := newMachine(t)
 	m.option = strings.TrimPrefix(m.listen(), ":") // the public port is that of the domains
 	m.startKeeper()

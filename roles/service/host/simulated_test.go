@@ -59,7 +59,7 @@ func (s simulation) awaitRunning(versions ...string) {
 	s.until(fmt.Sprint("exactly these run: ", versions), func() bool { return slices.Equal(s.host.Running(shop), versions) })
 }
 
-func TestTokenRunsUntilCommit(t *testing.T) {
+func TestHostRevertsWhenTheRolloutTokenExpiresBeforeTheCommit(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		r := s.rollout(s.web("2"))
 		r.Traffic, r.TokenTTL = true, 10*time.Second
@@ -86,7 +86,7 @@ func TestTokenRunsUntilCommit(t *testing.T) {
 	})
 }
 
-func TestWatchSwitchesBack(t *testing.T) {
+func TestCrashAfterDeploymentSwitchesHostBackToThePreviousVersion(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		s.deploy(s.web("2", "die-after=5s"), 30*time.Second)
 		require.True(t, s.report().Watching)
@@ -108,7 +108,7 @@ func TestWatchSwitchesBack(t *testing.T) {
 	})
 }
 
-func TestRollbackUsesTheWatchedProcess(t *testing.T) {
+func TestRollbackDuringTheWatchReusesThePreviousProcess(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		s.deploy(s.web("2"), time.Hour)
 		s.deploy(s.v1, 0)
@@ -117,7 +117,7 @@ func TestRollbackUsesTheWatchedProcess(t *testing.T) {
 	})
 }
 
-func TestRebootInARollout(t *testing.T) {
+func TestRebootFailsARolloutOnlyBeforeTheHostHasCommitted(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		r := s.rollout(s.web("2"))
 		r.Traffic = true
@@ -158,7 +158,7 @@ func TestBootWaitsForOrdersBeforeStartingTheService(t *testing.T) {
 	})
 }
 
-func TestConvergenceRetriesBesideTheOldInstance(t *testing.T) {
+func TestOldVersionServesWhileTheHostRetriesTheLiveOne(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		v2 := s.instance("2", ":8080", model.Service{Run: []string{"serve"}, Secrets: []string{"TOKEN"}}, nil)
 		s.decide(s.rollout(v2), 0)
@@ -169,7 +169,7 @@ func TestConvergenceRetriesBesideTheOldInstance(t *testing.T) {
 	})
 }
 
-func TestHostHoldsALostDecisionAndLeavesOnOrder(t *testing.T) {
+func TestHostKeepsAVersionThatTheDatabaseLostUntilANewerOrder(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		first, v2 := s.live, s.web("2")
 		s.deploy(v2, 0)
@@ -206,7 +206,7 @@ func revisions(t *testing.T, dir string) (ids []string) {
 	return ids
 }
 
-func TestThreeRevisionsStay(t *testing.T) {
+func TestHostKeepsTheLastThreeLiveRevisionsOnDisk(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var want []string
 		for _, version := range []string{"2", "3", "4"} {
@@ -230,7 +230,7 @@ func TestCrashingServiceBacksOff(t *testing.T) {
 	})
 }
 
-func TestBeforeFailsOrTimesOut(t *testing.T) {
+func TestFailureOrTimeoutOfTheBeforeCommandFailsTheRollout(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		for i, c := range [][2]string{
 			{"false", "before: exit status 1"}, {"true take=1h", "before: it did not end within 30s; the limit is timeout in service.yaml"},
@@ -243,7 +243,7 @@ func TestBeforeFailsOrTimesOut(t *testing.T) {
 	})
 }
 
-func TestKindOfServiceChanges(t *testing.T) {
+func TestEnvironmentSwitchesBetweenHTTPServiceWorkerAndFiles(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		worker := s.instance("2", "", model.Service{Run: []string{"serve"}}, nil)
 		files := s.instance("3", "", model.Service{Activate: []string{"true"}, Check: []string{"true"}}, nil)
@@ -262,7 +262,7 @@ func TestKindOfServiceChanges(t *testing.T) {
 	})
 }
 
-func TestTakenPortFailsTheCandidate(t *testing.T) {
+func TestPortInUseFailsTheRollout(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		other := s.about("blog/production")
 		require.Contains(t, other.advance(other.rollout(s.web("2")), model.Applied).Failure, "address already in use")

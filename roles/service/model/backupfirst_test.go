@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBackupFirstNamesEnvironmentsAndTasks(t *testing.T) {
+func TestBackupFirstSettingAcceptsEnvironmentsAndTasks(t *testing.T) {
 	policy := Policy{BackupFirst: &[]string{"db/production", "shop/production:dump"}}
 	require.NoError(t, policy.validate())
 	require.Equal(t, []MigrationBackup{{Environment: "db/production", Task: BackupTask}, {Environment: "shop/production", Task: "dump"}}, policy.Backups())

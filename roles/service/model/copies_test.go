@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-func TestBackgroundDecidesWhetherWorkersRun(t *testing.T) {
+func TestBackgroundSettingDecidesWhetherWorkersRun(t *testing.T) {
 	service := Service{Image: "shop:1", Processes: map[string]Process{Web: {}, "worker": {}, "mailer": {Count: new(2)}}}
 	for _, c := range []struct {
 		copyOf     string

@@ -35,7 +35,7 @@ func TestAccessRuleIsParsedAndValidated(t *testing.T) {
 	}
 }
 
-func TestOnlyNoneRemovesAProtection(t *testing.T) {
+func TestOnlyAnExplicitNoneRemovesAProtectiveSetting(t *testing.T) {
 	for lines, want := range map[string][]string{
 		"": nil, "backup:\nfollow:": nil, "env: {access: none}": nil, "access: None": {"access"},
 		"follow: none\r\nbackup: 'none'\r\naccess: none": {"access", "backup", "follow"},

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestBackupSettingsOfAnEnvironment(t *testing.T) {
+func TestBackupSettingsAreParsedAndValidated(t *testing.T) {
 	const repository = "backup: {repository: 's3:https://s3.example.org/b', "
 	for text, problem := range map[string]string{
 		repository + "secrets: RESTIC_PASSWORD, keep: {daily: 7}, timeout: 2h}": "",

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestComposeSpellings(t *testing.T) {
+func TestDockerComposeSyntaxIsAcceptedOrExplained(t *testing.T) {
 	for _, c := range []struct{ written, means, warning string }{
 		{`volumes: ["db:/db:rw"]`, "volumes: {db: /db}", ""},
 		{`volumes: {db: "/db:rw,Z"}`, "volumes: {db: /db}", ""},
@@ -32,7 +32,7 @@ func TestComposeSpellings(t *testing.T) {
 	}
 }
 
-func TestVariablesThatNoShellExpands(t *testing.T) {
+func TestVariableInACommandWithoutAShellCausesAWarning(t *testing.T) {
 	for written, field := range map[string]string{
 		"args: [--password, $SECRET]":               "args",
 		`args: [-c, "cache=${SIZE}"]`:               "args",

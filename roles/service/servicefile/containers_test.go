@@ -22,7 +22,7 @@ func revisionOf(service, environment string) (model.Revision, error) {
 	return model.NewRevision("1", files, s, settings), err
 }
 
-func TestContainerFields(t *testing.T) {
+func TestContainerFieldsAreParsedIntoTheRevision(t *testing.T) {
 	rev, err := revisionOf(`
 image: image
 volumes: ["storage:/rails/storage"]
@@ -58,7 +58,7 @@ processes:
 	}
 }
 
-func TestWrongContainerFields(t *testing.T) {
+func TestInvalidContainerFieldsAreRefusedWithAdvice(t *testing.T) {
 	for _, c := range []struct{ service, environment, says string }{
 		{"image: image\nvolumes: {db: storage}", "", "write an absolute path"},
 		{"image: image\nvolumes: {db: /forgeyard/data}", "", "not a folder of the image"},

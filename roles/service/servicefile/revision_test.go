@@ -42,7 +42,7 @@ func TestRevisionsKeepTheirIDs(t *testing.T) {
 	}
 }
 
-func TestNewerSettingsNeedACapability(t *testing.T) {
+func TestNewerSettingsRequireAKeeperCapability(t *testing.T) {
 	for service, need := range map[string]wire.Capability{
 		"run: x\nhealth: {http: /up, host: shop.example.org}": wire.CanProbe, "run: x\nhealth: {timeout: 30s}": wire.CanProbe,
 		"run: x\nhealth: {interval: 1m}": wire.CanProbe, "run: x\nwritable: tmp": wire.CanWritable, "run: x\nsignal: main": wire.CanSignalMain,

@@ -15,7 +15,7 @@ import (
 
 const environment = "name: shop/production\nhosts: [env=production]\n"
 
-func TestEnvironmentAsPeopleWriteIt(t *testing.T) {
+func TestEnvironmentFileAcceptsCRLFAndUnquotedValues(t *testing.T) {
 	got, err := ReadEnvironment("production.yaml", strings.NewReader(
 		"\ufeffname: shop/production\r\nhosts: {env: production}\r\nlisten: 8080\r\nfollow:\r\nenv: {RATE: 1.10, DEBUG: , watch: 5}\r\nrollout: {canary: 1, soak: 2m, batch: 2}\r\n"))
 	require.NoError(t, err)
@@ -41,7 +41,7 @@ func TestBadEnvironmentNamesFileLineAndCause(t *testing.T) {
 	}
 }
 
-func TestServiceCommandMayBeALine(t *testing.T) {
+func TestServiceCommandMayBeASingleString(t *testing.T) {
 	got, err := ReadService("service.yaml", strings.NewReader("run: ./shop --port $PORT\nhealth: /up"), func(model.Service) error { return nil })
 	require.NoError(t, err)
 	require.Equal(t, model.Service{Run: []string{"/bin/sh", "-ec", "./shop --port $PORT"}, Health: model.Health{HTTP: "/up"}}, got)

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestFrozenCopyIsReportedAndRestarted(t *testing.T) {
+func TestFrozenProcessIsReportedAndRestarted(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version, frozen := w.try("run: [serve]\nhealth: {http: /up}\ndrain: 1s", model.Live).Version, w.Hosts[1]
@@ -126,7 +126,7 @@ func TestFleetContinuesWithoutAHostThatDies(t *testing.T) {
 	})
 }
 
-func TestSilentCanaryIsNotReplaced(t *testing.T) {
+func TestUnresponsiveCanaryHostIsNotReplaced(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, canary := w.deploy(), w.Hosts[0]

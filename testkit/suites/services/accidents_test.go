@@ -50,7 +50,7 @@ func (w *world) recoverDatabase(restore func()) {
 	w.ActiveAbove(role, view.Epoch, w.Nodes...)
 }
 
-func TestRequestFromABackupDowngradesNothing(t *testing.T) {
+func TestStaleRolloutInARestoredDatabaseDoesNotDowngradeHosts(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
@@ -92,7 +92,7 @@ func TestPromotionDoesNotSupersedeAStop(t *testing.T) {
 	})
 }
 
-func TestRemovedHostThatReturnsIsAFinding(t *testing.T) {
+func TestDoctorReportsARemovedHostThatReturns(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, away := w.deploy(), w.Hosts[2]

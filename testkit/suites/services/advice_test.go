@@ -40,7 +40,7 @@ func appendTo(t *testing.T, file, line string) string {
 	return string(text)
 }
 
-func TestRecipeAndItsAdviceBringNoOldImageBack(t *testing.T) {
+func TestFollowingRecipeAdviceNeverRedeploysAnOldImage(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

@@ -111,7 +111,7 @@ func unusedPort(t testing.TB) uint16 {
 	return uint16(l.Addr().(*net.TCPAddr).Port)
 }
 
-func TestApplicationOfTheGuide(t *testing.T) {
+func TestApplicationGuideWorksAsWritten(t *testing.T) {
 	registry := startRegistry(t)
 	builder, hosts := newPodman(t, registry).importBase(t, withGunicorn), newPodman(t, registry).forHosts(t)
 	m := newTeam(t, fleet.Options{Git: true, Secrets: true, HTTPPort: unusedPort(t), HTTPSPort: unusedPort(t)}, "")
@@ -234,7 +234,7 @@ func (m *team) checkExec() {
 	require.True(m.t, m.holds(`SELECT count(*) > 0 FROM forge.commands WHERE exit_code = 9 AND log = E'ready\n'`))
 }
 
-func TestExecAndFollowWithoutAnImage(t *testing.T) {
+func TestExecTasksAndLogFollowingWorkWithoutAContainerImage(t *testing.T) {
 	t.Parallel()
 	m := newTeam(t, fleet.Options{}, "")
 	m.rollout("deploy", m.release("", "health: {steady: 100ms}\ntasks: {greet: echo hello from the task, stuck: sleep 600}"), "--wait")

@@ -101,7 +101,7 @@ func TestPrintedCommandUndoesAMigration(t *testing.T) {
 	})
 }
 
-func TestNothingIsMigratedWithoutItsBackup(t *testing.T) {
+func TestMigrationDoesNotRunIfItsBackupFails(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		admin := w.startStorefront(production)

@@ -59,11 +59,11 @@ while [ ! -e uploads/enough ]; do
 	grep -ls only-for-restic /proc/[0-9]*/environ >>uploads/found || true
 done`
 
-func TestBackupsWithDebiansRestic(t *testing.T) {
+func TestBackupAndRestoreWorkWithDebiansRestic(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, _ *runtimes.Runtime) { checkBackups(t) }, runtimes.Podman)
 }
 
-func TestBackupsWithTheNewerRestic(t *testing.T) {
+func TestBackupAndRestoreWorkWithTheNewerRestic(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, _ *runtimes.Runtime) {
 		t.Setenv("PATH", newerRestic(t)+":"+os.Getenv("PATH"))
 		checkBackups(t)

@@ -35,7 +35,7 @@ type gatedDay struct {
 	restore     func()
 }
 
-func TestBadDayAtTheGate(t *testing.T) {
+func TestPromotionGateBlocksBadVersionsUnderRandomFaults(t *testing.T) {
 	sample.Costly(t)
 	t.Parallel()
 	for seed := uint64(firstSeed); seed < firstSeed+uint64(*badDays); seed++ {

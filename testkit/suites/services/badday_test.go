@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-var badDays = flag.Int("bad-days", 1, "how many seeds TestBadDay tries")
+var badDays = flag.Int("bad-days", 1, "how many seeds TestRolloutsAndTasksStayCorrectUnderRandomFaults tries")
 
 // firstSeed draws faults of the rules 1, 2 and 4.
 const firstSeed = 5
@@ -86,7 +86,7 @@ type day struct {
 	wanted   string // the version that must be live in the end; "" if that depends on timing
 }
 
-func TestBadDay(t *testing.T) {
+func TestRolloutsAndTasksStayCorrectUnderRandomFaults(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	for seed := uint64(firstSeed); seed < firstSeed+uint64(*badDays); seed++ {

@@ -132,7 +132,7 @@ func (m *bucketTeam) requireConcurrent(what string, few, many farbucket.Counts) 
 	require.Less(m.t, many.Sequential, many.Requests/4, "%s: the requests wait for each other", what)
 }
 
-func TestFleetWithAFarBucket(t *testing.T) {
+func TestHighLatencyBucketIsUsableThroughConcurrentRequests(t *testing.T) {
 	limits := farbucket.Behavior{Delay: 25 * time.Millisecond, NoConditions: true, WriteInterval: time.Second}
 	m := newBucketTeam(t, fleet.Options{Nodes: 3, Hosts: 1}, limits)
 	limits.Delay = 250 * time.Millisecond
@@ -175,7 +175,7 @@ func TestFleetWithAFarBucket(t *testing.T) {
 	require.Less(t, asked.Requests, 15, "doctor reports the background probe")
 }
 
-func TestShipAndDoctorSayThatTheBucketIsSilent(t *testing.T) {
+func TestShipAndDoctorReportAnUnresponsiveBucket(t *testing.T) {
 	m := newBucketTeam(t, fleet.Options{Nodes: 1, Hosts: 1}, farbucket.Behavior{})
 	m.proxy.Set(farbucket.Behavior{Delay: time.Hour})
 	ctx, cancel := context.WithCancel(t.Context())

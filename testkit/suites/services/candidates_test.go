@@ -60,7 +60,7 @@ func load(hosts ...*hosttest.Host) (failed int) {
 	return failed
 }
 
-func TestErrorsUnderTraffic(t *testing.T) {
+func TestCanaryWithAHighErrorRateRevertsTheRollout(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old := w.deploy()
 		bad := w.try("run: [serve, answer-500, only-on=web2]"+probed, model.Live)
@@ -88,7 +88,7 @@ func TestErrorsUnderTraffic(t *testing.T) {
 	})
 }
 
-func TestRollbackRestartStopAndDelete(t *testing.T) {
+func TestRollbackRestartStopAndDeleteTakeEffectOnAllHosts(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		require.Contains(t, w.refusal(envPath+"/rollback", model.RolloutRequest{}), "no earlier revision")
@@ -132,7 +132,7 @@ func TestRollbackRestartStopAndDelete(t *testing.T) {
 	})
 }
 
-func TestWorkersAndFiles(t *testing.T) {
+func TestWorkerAndFileServicesGoLiveOrRevert(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(func(s *model.Settings) { s.Listen = "" })
 		worker := w.try("run: [serve]", model.Live).Version
@@ -199,7 +199,7 @@ func TestFollowDeploysEachPromotionOnce(t *testing.T) {
 	})
 }
 
-func TestBadFilesChangeNothing(t *testing.T) {
+func TestInvalidServiceAndEnvironmentFilesChangeNothing(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		for service, cause := range map[string]string{
 			"run: [serve]\nhelth: /up":       `service.yaml:3:1: .*helth`,

@@ -132,7 +132,7 @@ func TestConsoleChangesVariables(t *testing.T) {
 	})
 }
 
-func TestConsoleAsksBeforeItDeletesUnkeptFiles(t *testing.T) {
+func TestConsoleAsksBeforeItDeletesFilesOutsideOfVolumes(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const loss = "deletes files: the image declares VOLUME /data"

@@ -62,7 +62,7 @@ func (w *world) restartOnlyDaemon() {
 	w.ActiveAbove(role, 0, w.via)
 }
 
-func TestConsoleNameBelongsToNoEnvironment(t *testing.T) {
+func TestEnvironmentCannotUseTheConsolesDomain(t *testing.T) {
 	name := localConsole
 	inWorldWith(t, 1, withConsole(&name), func(t *testing.T, w *world) {
 		w.writeSecretKey()
@@ -106,7 +106,7 @@ func TestConsoleNameBelongsToNoEnvironment(t *testing.T) {
 	})
 }
 
-func TestConsoleNameFollowsDaemonsAndHosts(t *testing.T) {
+func TestConsoleDomainIsUpdatedWhenDaemonsAndHostsChange(t *testing.T) {
 	sample.Long(t)
 	inWorldWith(t, 3, withConsole(new(localConsole)), func(t *testing.T, w *world) {
 		old := w.Hosts[2]

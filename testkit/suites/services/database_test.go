@@ -138,7 +138,7 @@ func TestAdvisedRestoreBringsBackADroppedColumn(t *testing.T) {
 	}, runtimes.Podman)
 }
 
-func TestDatabaseOfTheGuide(t *testing.T) {
+func TestDatabaseGuideWorksAsWritten(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		g := followDatabaseGuide(t, rt)
 		m, image, service, restore := g.team, g.image, g.service, g.restore

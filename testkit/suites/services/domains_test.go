@@ -180,7 +180,7 @@ func proxies(h *fleet.Host) (statuses []string) {
 	return statuses
 }
 
-func TestDomainsOnThreeHosts(t *testing.T) {
+func TestThreeHostsServeDomainsWithAutomaticHTTPS(t *testing.T) {
 	m := newNamed(t, "shop.test")
 	m.setDomains("blog/production", "blog.test")
 	m.deploySite("1")
@@ -267,7 +267,7 @@ func TestDomainsOnThreeHosts(t *testing.T) {
 	m.replaceKeeperByOlder(first)
 }
 
-func TestCoordinatorLostAtEachStepOfAnOrder(t *testing.T) {
+func TestCertificateIsIssuedOnceDespiteFailoverAtAnyACMEStep(t *testing.T) {
 	domains, begun, ctx := []string{unreachable, limited}, time.Now(), t.Context()
 	m := newNamed(t, domains...)
 	m.await("both names fail", func() bool {

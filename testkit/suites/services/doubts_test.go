@@ -50,7 +50,7 @@ func TestShrunkBackupDeletesNothingUntilAPersonAccepts(t *testing.T) {
 	})
 }
 
-func TestRestoredFleetDoubtsASnapshotThatShrankAfterItsOwnBackup(t *testing.T) {
+func TestRestoredFleetWarnsOfASnapshotThatShrankAfterTheFleetsBackup(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
@@ -77,7 +77,7 @@ func TestRestoredFleetDoubtsASnapshotThatShrankAfterItsOwnBackup(t *testing.T) {
 	})
 }
 
-func TestMoveGoesBackIfTheServerWasKilled(t *testing.T) {
+func TestMoveIsRevertedIfTheServerWasKilled(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(strings.Replace(dumping, "[serve]", "[serve, ignore-sigterm]", 1))
@@ -88,7 +88,7 @@ func TestMoveGoesBackIfTheServerWasKilled(t *testing.T) {
 	})
 }
 
-func TestStagingIsKeptFromThePortOfProduction(t *testing.T) {
+func TestStagingIsRefusedAVariableWithProductionsPort(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

@@ -22,7 +22,7 @@ import (
 // A fault strikes when one of these is about to be stored, so the hosts are in the phase before it.
 var phases = []model.Phase{model.Stage, model.Prepare, model.Before, model.Canary, model.Apply, model.Verify, model.Commit, receipt}
 
-func TestFaultInEachPhase(t *testing.T) {
+func TestRolloutGoesLiveDespiteAFaultInAnyPhase(t *testing.T) {
 	sample.Costly(t)
 	t.Parallel()
 	faults := map[string]func(w *world, r model.Rollout, resume func()){
@@ -70,7 +70,7 @@ func TestFaultInEachPhase(t *testing.T) {
 	}
 }
 
-// This is the one case of TestFaultInEachPhase that make test runs.
+// This is the one case of TestRolloutGoesLiveDespiteAFaultInAnyPhase that make test runs.
 func TestRolloutIsDecidedOnceWhenItsCoordinatorIsReplaced(t *testing.T) {
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.awaitHealthy()
@@ -121,7 +121,7 @@ func (w *world) loseCoordinator(fault string, r model.Rollout, resume func()) {
 }
 
 // The host reverts by its own clock, so the rollout must not go live without it.
-func TestHostCutOffBeforeItsCommit(t *testing.T) {
+func TestRolloutFailsIfAHostIsPartitionedBeforeItCommits(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, lost := w.deploy(), w.Hosts[2]
@@ -138,7 +138,7 @@ func TestHostCutOffBeforeItsCommit(t *testing.T) {
 	})
 }
 
-func TestHostCutOffAfterItsCommit(t *testing.T) {
+func TestRolloutGoesLiveIfAHostIsPartitionedAfterItCommits(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, lost := w.deploy(), w.Hosts[2]

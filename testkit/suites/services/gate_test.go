@@ -70,7 +70,7 @@ func TestGateWaitsForAHostThatIsCutOffDuringItsWatch(t *testing.T) {
 	})
 }
 
-func TestGateHoldsAPromotionThatAnOlderDaemonHasApproved(t *testing.T) {
+func TestGateBlocksAPromotionThatAnOlderDaemonHasApproved(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()

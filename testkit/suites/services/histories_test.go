@@ -32,7 +32,7 @@ func (w *world) takeSnapshot() string {
 	return w.environment().Data.Backup.Last.ID
 }
 
-func TestReturnedServerStopsNoBackupAndLosesNoSnapshot(t *testing.T) {
+func TestReturnOfAReplacedServerBlocksNoBackupAndDeletesNoSnapshot(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
@@ -73,7 +73,7 @@ func TestReturnedServerStopsNoBackupAndLosesNoSnapshot(t *testing.T) {
 	})
 }
 
-func TestHomeThatHasDeployedSinceTheFleetsBackupIsBackedUp(t *testing.T) {
+func TestHostWithANewerVersionThanTheRestoredDatabaseIsStillBackedUp(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestLabelsDoNotMoveADatabase(t *testing.T) {
+func TestChangingHostLabelsDoesNotMoveADatabase(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
@@ -146,7 +146,7 @@ func TestOldHomeStaysStoppedWhenTheFleetDatabaseLosesAMove(t *testing.T) {
 	})
 }
 
-func TestVolumesWithoutAHome(t *testing.T) {
+func TestCommandsWorkOnVolumesOfAnEnvironmentWithoutAHomeHost(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		oldest, newer := w.Hosts[1], w.Hosts[0]

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestHostRebootsWithoutAControlPlane(t *testing.T) {
+func TestRebootedHostServesWhileAllDaemonsAreDown(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version := w.deploy()
@@ -28,7 +28,7 @@ func TestHostRebootsWithoutAControlPlane(t *testing.T) {
 	})
 }
 
-func TestHostsReturnJoinAndLeave(t *testing.T) {
+func TestReturningAndNewHostsCatchUpAndUnlabelledHostsStop(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, away := w.deploy(), w.Hosts[2]
 		require.Contains(t, w.refusal("/v1/hosts/web3/remove", struct{}{}), "FY-SVC-006")
@@ -113,7 +113,7 @@ func TestOrderOfAnOldEpochIsRefused(t *testing.T) {
 	})
 }
 
-func TestDatabaseRestoredToBeforeTheLiveRevision(t *testing.T) {
+func TestHostsKeepTheirRevisionAfterARestoreOfAnOlderDatabase(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first := w.deploy()

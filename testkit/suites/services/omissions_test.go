@@ -42,7 +42,7 @@ func (w *world) answerNow(status int, hosts ...*hosttest.Host) {
 	}
 }
 
-func TestShipOpensASiteOnlyForNoneAndAfterTheWatch(t *testing.T) {
+func TestShipRemovesAnAccessRuleOnlyExplicitlyAndAfterTheWatch(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		admin, ci := &pipeline{w: w, admin: true}, w.withToken("ci", "--ship", production)
@@ -72,7 +72,7 @@ func TestShipOpensASiteOnlyForNoneAndAfterTheWatch(t *testing.T) {
 	})
 }
 
-func TestOlderFileKeepsTheBackupAndTheChannel(t *testing.T) {
+func TestEnvSetAsksBeforeItRemovesBackupAndFollowSettings(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
@@ -93,7 +93,7 @@ func TestOlderFileKeepsTheBackupAndTheChannel(t *testing.T) {
 	})
 }
 
-func TestAbsentHostConfirmsNothing(t *testing.T) {
+func TestAccessChangeFailsIfAnAbsentHostCannotConfirmIt(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

@@ -52,7 +52,7 @@ func (w *world) requireOrderedStart(h *hosttest.Host) {
 	require.Equal(w.t, []string{ip, "7000"}, slices.Concat(h.Variables(frontend, "API_HOST"), h.Variables(frontend, "API_PORT")))
 }
 
-func TestEachHostStartsItsCopyBeforeTheApplication(t *testing.T) {
+func TestEachHostStartsItsLocalDependencyBeforeTheApplication(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		operator := &pipeline{w: w}
@@ -88,7 +88,7 @@ func TestEachHostStartsItsCopyBeforeTheApplication(t *testing.T) {
 	})
 }
 
-func TestApplicationStartsAfterAMinuteWithoutItsCopy(t *testing.T) {
+func TestApplicationStartsAfterAMinuteWithoutItsLocalDependency(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		operator, broken := &pipeline{w: w}, w.Hosts[2]

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 )
 
-// visitPrivateSite is a part of TestDomainsOnThreeHosts. browse returns the document that Chromium shows for a URL.
+// visitPrivateSite is a part of TestThreeHostsServeDomainsWithAutomaticHTTPS. browse returns the document that Chromium shows for a URL.
 func (m named) visitPrivateSite(browse func(url string) string) {
 	const blog, password = "blog/production", "open-sesame"
 	t, dir := m.t, filepath.Join(m.t.TempDir(), "site")

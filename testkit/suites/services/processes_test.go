@@ -36,7 +36,7 @@ func (w *world) runs(h *hosttest.Host, version string, names ...string) {
 	w.Await(fmt.Sprint(h.Name, " runs only ", want), func() bool { return slices.Equal(h.Processes(production), want) })
 }
 
-func TestProcessesChangeAndGoBackTogether(t *testing.T) {
+func TestProcessesOfAServiceDeployAndRollBackTogether(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
@@ -93,7 +93,7 @@ func TestProcessesChangeAndGoBackTogether(t *testing.T) {
 	})
 }
 
-func TestReleasedKeeperIsRefusedAnApplication(t *testing.T) {
+func TestOldKeeperIsRefusedImagesProcessesAndCommands(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
@@ -110,7 +110,7 @@ func TestReleasedKeeperIsRefusedAnApplication(t *testing.T) {
 	})
 }
 
-func TestAllHostsRunTheDigestThatTheFirstResolved(t *testing.T) {
+func TestAllHostsRunTheImageDigestThatTheFirstHostResolved(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		pinned := w.try("image: registry.test/shop:1\n"+good, model.Live)
 		require.Regexp(t, `^registry.test/shop:1@sha256:[0-9a-f]{64}$`, pinned.Receipt.Image)
@@ -170,7 +170,7 @@ func (w *world) requireEachDueTimeOnce() {
 	require.Zero(w.t, w.count(`SELECT coalesce(extract(epoch FROM max(due_at) - min(due_at))::int / 60 + 1 - count(due_at), 0) FROM forge.commands`), "a due time has no record")
 }
 
-func TestTaskThroughFaults(t *testing.T) {
+func TestScheduledTaskNeverOverlapsDespiteRolloutsRebootsAndFailovers(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		defer w.watchTasks()()

@@ -94,7 +94,7 @@ func (l laptop) status(path string, header http.Header) int {
 }
 
 // The fleet's API has no TLS and trusts loopback, which is the dangerous case. The lab of hosts tests the name with TLS.
-func TestColleagueWorksThroughThePublicName(t *testing.T) {
+func TestRemoteUserReachesTheAPIThroughTheConsolesPublicDomain(t *testing.T) {
 	a := startAuthority(t)
 	a.options.Console = fmt.Sprintf("(name: %q)", publicConsole)
 	m := newNamedWith(t, a)

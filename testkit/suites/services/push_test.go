@@ -125,7 +125,7 @@ const asksRegistry = `ask() { method=$1 path=$2; shift 2; curl -s -o answer -w '
 	"http://${FORGEYARD_IMAGE%%/*}/v2/forgeyard/image/$path"; }; login=$(grep -o '"auth":"[^"]*' ~/.docker/config.json | cut -d '"' -f 4)
 `
 
-func TestPushedImagesAreKeptApartAndCollected(t *testing.T) {
+func TestPushedImagesAreIsolatedAndGarbageCollected(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		s := newImageShop(t, rt, fleet.Options{}, "", "")
 		recipe := func(script string) {

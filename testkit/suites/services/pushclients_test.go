@@ -22,7 +22,7 @@ func (m *team) submit(jobs string) (code int, log string) {
 	return m.try("run", "submit", m.write("run.yaml", "name: push\njobs:\n"+jobs), "--source", filepath.Join(m.dir, "src"), "--follow")
 }
 
-func TestCraneAndKoPush(t *testing.T) {
+func TestCraneAndKoCanPushImages(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		t.Setenv("PATH", filepath.Dir(programs.Find(t, "crane"))+":"+filepath.Dir(programs.Find(t, "ko"))+":"+os.Getenv("PATH"))
 		base := rt.PublishBase(t, "")

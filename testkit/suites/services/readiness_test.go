@@ -52,7 +52,7 @@ func (w *world) deployWithADomain() (version string) {
 	return version
 }
 
-func TestBrokenCopiesLeaveTheBalancerButNeverAll(t *testing.T) {
+func TestBrokenHostsLeaveTheBalancerButNeverAllOfThem(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		version := w.deployWithADomain()
@@ -81,7 +81,7 @@ func TestBrokenCopiesLeaveTheBalancerButNeverAll(t *testing.T) {
 	})
 }
 
-func TestOutdatedCopyLeavesTheBalancer(t *testing.T) {
+func TestHostWithAnOutdatedVersionLeavesTheBalancer(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, behind := w.deployWithADomain(), w.Hosts[2]
@@ -103,7 +103,7 @@ func TestOutdatedCopyLeavesTheBalancer(t *testing.T) {
 	})
 }
 
-func TestFrozenCopyLeavesTheBalancer(t *testing.T) {
+func TestHostWithAFrozenProcessLeavesTheBalancer(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deployWithADomain()

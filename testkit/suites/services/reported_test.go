@@ -17,7 +17,7 @@ func (w *world) awaitFailure(path, text string) {
 	w.Await(path+" reports "+text, func() bool { row := w.row(path); return row.Failures > 0 && strings.Contains(row.LastFailure, text) })
 }
 
-func TestFailedCheckOfKeysReachesItsRow(t *testing.T) {
+func TestFailedCheckOfSecretKeysAppearsInTheActorStatus(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const path = "services/secret-keys"
 		w.exec(`ALTER TABLE forge.secret_versions RENAME TO hidden`)
@@ -28,7 +28,7 @@ func TestFailedCheckOfKeysReachesItsRow(t *testing.T) {
 	})
 }
 
-func TestFailedSearchForDeletedEnvironmentsReachesItsRow(t *testing.T) {
+func TestFailedQueryForDeletedEnvironmentsAppearsInTheActorStatus(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const path = "services/host-links"

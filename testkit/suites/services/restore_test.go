@@ -123,7 +123,7 @@ func TestHomeComesBackWhenItIsLostWithTheFleetDatabase(t *testing.T) {
 	}
 }
 
-func TestFirstDrillTakesTheVersionOfItsSource(t *testing.T) {
+func TestFirstRestoreIntoANewEnvironmentUsesTheSourcesVersion(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)

@@ -28,7 +28,7 @@ func (w *world) revoke(h *hosttest.Host) {
 	})
 }
 
-func TestRevokedHomeStopsItsServiceAndKeepsItsVolumes(t *testing.T) {
+func TestRevokedHomeHostStopsItsServiceAndKeepsItsVolumes(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		home := w.Hosts[0]

@@ -42,7 +42,7 @@ func behind(r model.Rollout) (hosts []string) {
 	return hosts
 }
 
-func TestRollbackWins(t *testing.T) {
+func TestRollbackIsNotBlockedByOtherRolloutsOrHungHosts(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.follow(func(s *model.Settings) { s.Rollout.Watch = new(model.Duration(time.Minute)) })
@@ -80,7 +80,7 @@ func TestRollbackWins(t *testing.T) {
 	})
 }
 
-func TestBeforeNeverRunsTwiceAtOnce(t *testing.T) {
+func TestBeforeCommandNeverRunsTwiceAtOnce(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		defer w.watchBefores()()
@@ -173,7 +173,7 @@ func TestFollowConvergesOnTheChannelsVersion(t *testing.T) {
 	})
 }
 
-func TestPlanLogsAndRetention(t *testing.T) {
+func TestPlanAndLogsAreServedAndOldRolloutsArePruned(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		crashed := w.try(crashes, model.Reverted)

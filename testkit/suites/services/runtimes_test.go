@@ -52,7 +52,7 @@ func (m *team) awaitServed(version string) {
 	m.await(version+" is served", func() bool { page, _ := get(http.DefaultClient, "http://"+m.addresses[0]); return page == version })
 }
 
-func TestEachRuntime(t *testing.T) {
+func TestServicesRunUnderEachContainerRuntime(t *testing.T) {
 	runtimes.EachInEveryTier(t, func(t *testing.T, rt *runtimes.Runtime) {
 		m := newSoloTeam(t, rt, fleet.Options{}, "")
 		m.checkJobsWithServices(rt)

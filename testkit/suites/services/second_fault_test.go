@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestRollbackSkipsAValueThatARestartHasRefused(t *testing.T) {
+func TestRollbackSkipsASecretValueThatFailedARestart(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		w.store("revoked")
@@ -51,7 +51,7 @@ func TestRollbackSkipsAValueThatARestartHasRefused(t *testing.T) {
 	})
 }
 
-func TestRollbackSkipsAValueWhoseRestartIsStillReverting(t *testing.T) {
+func TestRollbackSkipsASecretValueWhoseRestartIsStillReverting(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

@@ -168,7 +168,7 @@ func TestShipExitsWithZeroOnlyAfterTheWatch(t *testing.T) {
 	})
 }
 
-func TestShipTokenKeepsToItsEnvironmentAndItsGate(t *testing.T) {
+func TestShipTokenCannotBypassItsEnvironmentOrPromotionGate(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const staging = "shop/staging"

@@ -69,7 +69,7 @@ func TestShipRefusesARebuiltCommitThatWasRolledBack(t *testing.T) {
 	})
 }
 
-func TestShipRefusesAPipelineThatWasOvertaken(t *testing.T) {
+func TestShipRefusesACIRunThatANewerOneHasOvertaken(t *testing.T) {
 	directlyAndByChannel(t, func(t *testing.T, w *world, ci *pipeline) {
 		ci.inGitLab(10, commitB).exits(0, passed, w.shipping(good)...)
 		ci.inGitLab(9, commitA).exits(1, "is older than pipeline 10", w.shipping(good)...)

@@ -106,7 +106,7 @@ func (s *shipShop) breakPush(code int) {
 	s.prelude = "PATH=$PWD/broken:$PATH; "
 }
 
-func TestShipTakesAnImageFromEverywhere(t *testing.T) {
+func TestShipAcceptsAnImageFromEverySupportedSource(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		s := newShipShop(t, rt, fleet.Options{}, "")
 		s.build("shop", "local")
@@ -215,7 +215,7 @@ func (s *shipShop) checkJobsOfTheGuide() {
 	}
 }
 
-func TestCLIOfThePreviousReleaseShips(t *testing.T) {
+func TestShipWorksWithTheCLIOfThePreviousRelease(t *testing.T) {
 	previous := released.Binary(t) // built outside the namespaces, and found in the cache inside them
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		s := newShipShop(t, rt, fleet.Options{}, "")

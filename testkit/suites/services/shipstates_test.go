@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestShipAndVariablesBesideAnAbsentHost(t *testing.T) {
+func TestShipAndVariableChangesNeedTheAbsentFlagWhileAHostIsDown(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
@@ -40,7 +40,7 @@ func TestShipAndVariablesBesideAnAbsentHost(t *testing.T) {
 	})
 }
 
-func TestShipAndVariablesAfterARestore(t *testing.T) {
+func TestShipAndVariableChangesAreRefusedAfterARestoreUntilARedeploy(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		admin := w.piping("")

@@ -45,7 +45,7 @@ func (w *world) fetch(kind pki.Kind, name, environment string, digest fmt.String
 	return answer, err
 }
 
-func TestOnlyAHostFetchesAndOnlyItsOwnReleases(t *testing.T) {
+func TestOnlyHostsMayDownloadAndOnlyTheirOwnReleases(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		own, err := w.api().Release(t.Context(), "shop", "2.0.0", good)
 		require.NoError(t, err)
@@ -67,7 +67,7 @@ func TestOnlyAHostFetchesAndOnlyItsOwnReleases(t *testing.T) {
 }
 
 // The host speaks as the first keepers do: it names no capability, and reports every environment that it has ever had.
-func TestAnOldHostIsBelievedOnlyAboutItsOwnEnvironments(t *testing.T) {
+func TestOldHostsReportsAreStoredOnlyForItsOwnEnvironments(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()

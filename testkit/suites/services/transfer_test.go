@@ -35,7 +35,7 @@ func newExecTeam(t testing.TB, opts fleet.Options) (*team, []*fleet.Node) {
 	return m, nodes
 }
 
-func TestExecOutlastsItsDaemonsDuringATransfer(t *testing.T) {
+func TestExecSurvivesTheLossOfDaemonsDuringATransfer(t *testing.T) {
 	t.Parallel()
 	const size = 96 << 20
 	m, nodes := newExecTeam(t, fleet.Options{})

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestCommandsAskBeforeTheyDeleteUnkeptFiles(t *testing.T) {
+func TestCommandsAskBeforeTheyDeleteFilesOutsideOfVolumes(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const loss, refused = "deletes files: the image declares VOLUME /data", 5

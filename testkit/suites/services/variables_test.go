@@ -100,7 +100,7 @@ func TestBrokenVariableIsNeverKept(t *testing.T) {
 	})
 }
 
-func TestFailedWatchAndRollbackTakeVariablesBack(t *testing.T) {
+func TestAutomaticAndManualRollbacksRestoreVariables(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
@@ -133,7 +133,7 @@ func TestFailedWatchAndRollbackTakeVariablesBack(t *testing.T) {
 	})
 }
 
-func TestVariableAppliesNothingElse(t *testing.T) {
+func TestSettingAVariableDeploysNoOtherPendingChange(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
@@ -151,7 +151,7 @@ func TestVariableAppliesNothingElse(t *testing.T) {
 	})
 }
 
-func TestVariablesBesideOtherChangesAndAnAbsentHost(t *testing.T) {
+func TestVariableChangesAreNotLostToConcurrentChangesOrAbsentHosts(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.try(choosy, model.Live)
@@ -235,7 +235,7 @@ func TestOnlyNamedSecretsReachTheService(t *testing.T) {
 	})
 }
 
-func TestVariablesBeforeAndAfterTheirEnvironment(t *testing.T) {
+func TestVariablesCanPrecedeAnEnvironmentAndAreDeletedWithIt(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		admin := w.piping("")
@@ -264,7 +264,7 @@ func TestDeployPermissionAloneChangesNoVariable(t *testing.T) {
 	})
 }
 
-func TestAdvicePassesNoKeyOfAFutureBackup(t *testing.T) {
+func TestSecretImportNeverAdvisesPassingBackupCredentialsToTheService(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-func TestWorkersAndTasksOfTheGuide(t *testing.T) {
+func TestWorkersAndTasksGuideWorksAsWritten(t *testing.T) {
 	t.Parallel()
 	m := newTeam(t, fleet.Options{Hosts: 2}, "")
 	for _, h := range m.Hosts() {

@@ -14,7 +14,7 @@ import (
 
 var here, there = wire.Home{Number: 2, Host: "a", Here: true}, wire.Home{Number: 3, Host: "b"}
 
-func TestRecordFollowsOnlyHigherNumbers(t *testing.T) {
+func TestHostAcceptsANewHomeOnlyWithAHigherNumber(t *testing.T) {
 	stored := wire.Home{Number: 2, Host: "a", Here: true, Stored: true}
 	restored := wire.Home{Number: 4, Host: "a", Here: true, Rollout: "R", Restored: true}
 	for name, c := range map[string]struct {
@@ -65,7 +65,7 @@ func TestPermitDecidesWhetherAHostMayRunAService(t *testing.T) {
 	}
 }
 
-func TestStopOutlastsARestoreOfTheDatabase(t *testing.T) {
+func TestStoppedServiceStaysStoppedAfterADatabaseRestore(t *testing.T) {
 	var h Host
 	h.Follow(&wire.Order{Stamp: wire.Stamp{Generation: 1}, Home: &here, Handover: &wire.Handover{Rollout: "A", Step: wire.Stopped}}, "")
 	h.Follow(&wire.Order{Stamp: wire.Stamp{Generation: 2}, Home: &here}, "")
@@ -74,7 +74,7 @@ func TestStopOutlastsARestoreOfTheDatabase(t *testing.T) {
 	require.Equal(t, Permit{Runs: Service}, h.Permit(Activity{}))
 }
 
-func TestLostAndEmptiedVolumes(t *testing.T) {
+func TestLostVolumesAreDistinguishedFromThoseThatTheServiceEmptied(t *testing.T) {
 	filled, emptied, replaced, missing := Folder{Inode: 1, Filled: true}, Folder{Inode: 1}, Folder{Inode: 2}, Folder{}
 	always := func(f Folder) func(string) Folder { return func(string) Folder { return f } }
 	rows := []string{"rows"}
@@ -133,7 +133,7 @@ func TestCoordinatorChoosesTheHomeHost(t *testing.T) {
 	require.False(t, found, "a person's choice outranks both")
 }
 
-func TestSpoolThatWasEmptiedJustBeforeAPowerCutIsNoLoss(t *testing.T) {
+func TestVolumeEmptiedByItsServiceJustBeforeAPowerCutIsNotTreatedAsLost(t *testing.T) {
 	cut, spool := time.Unix(1000, 0), []string{"spool"}
 	for name, c := range map[string]struct {
 		found Folder

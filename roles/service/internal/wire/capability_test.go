@@ -73,7 +73,7 @@ func examples(t reflect.Type, path string) map[string]string {
 	return all
 }
 
-func TestNeedsKnowsEveryFieldOfAService(t *testing.T) {
+func TestEveryServiceFieldIsMappedToTheKeeperCapabilityItNeeds(t *testing.T) {
 	unlisted := examples(reflect.TypeFor[model.Service](), "")
 	unlisted["port"] = `{"port": 1, "image": "shop"}` // it is valid only with an image
 	for capability, fields := range fieldsOf {

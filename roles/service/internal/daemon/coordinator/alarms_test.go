@@ -51,7 +51,7 @@ func (w *watched) messagesAfter(judgements int) (heard string) {
 	return heard
 }
 
-func TestOnlyALastingChangeIsAnnounced(t *testing.T) {
+func TestOnlyALastingHealthChangeCausesANotification(t *testing.T) {
 	w := newWatched()
 	w.Hosts[0].Present = false
 	require.Empty(t, w.messagesAfter(6))
@@ -81,7 +81,7 @@ func TestOutageIsAnnouncedWhileAnAlarmIsOpen(t *testing.T) {
 	require.Equal(t, "[host.mended down=false still absent, or removed: web1]", w.messagesAfter(20))
 }
 
-func TestCausesAreNotStoredBeforeFeatureVersion8(t *testing.T) {
+func TestAlarmCausesAreNotStoredBeforeFeatureVersion8(t *testing.T) {
 	w := newWatched()
 	w.byCause = false
 	w.Hosts[0].Present = false
@@ -104,7 +104,7 @@ func TestDiskProblemIsAnnouncedWhenItGetsWorse(t *testing.T) {
 	}
 }
 
-func TestEachDiskIsAnnouncedOnce(t *testing.T) {
+func TestEachLowDiskCausesOneNotification(t *testing.T) {
 	w := newWatched()
 	for i := range 7 {
 		e := *w.Environments[0]

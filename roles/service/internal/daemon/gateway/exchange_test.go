@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/treetest"
 )
 
-func TestHangingExchangeIsStalled(t *testing.T) {
+func TestHungGatewayLoopIsReportedAsStalled(t *testing.T) {
 	g := New(Config{Bus: events.NewBus()})
 	g.mu.Lock()
 	backend, err := local.Open(local.Config{})

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestWorkThatANameNeeds(t *testing.T) {
+func TestIssuerChoosesTheCertificateWorkThatIsDueForADomain(t *testing.T) {
 	const directory = "https://authority.example/directory"
 	past, future := time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
 	for name, c := range map[string]struct {
@@ -55,7 +55,7 @@ func TestWorkThatANameNeeds(t *testing.T) {
 	}
 }
 
-func TestRefusalsStayBelowTheAuthoritysLimit(t *testing.T) {
+func TestFailedValidationsStayBelowTheACMERateLimit(t *testing.T) {
 	var failures []time.Duration
 	for at, n := time.Duration(0), 1; n <= 60; at, n = at+refusalPause(n), n+1 {
 		failures = append(failures, at)
@@ -65,7 +65,7 @@ func TestRefusalsStayBelowTheAuthoritysLimit(t *testing.T) {
 	}
 }
 
-func TestPauseAfterAFailure(t *testing.T) {
+func TestIssuerBacksOffAccordingToTheKindOfFailure(t *testing.T) {
 	for name, c := range map[string]struct {
 		err        error
 		retryAfter time.Duration

@@ -39,7 +39,7 @@ func TestFirstRefusedRenewalCausesNoNotification(t *testing.T) {
 }
 
 // The authority behaves as Let's Encrypt does: a challenge stays pending, and a second request for it gets 409.
-func TestChallengeIsPostedOnce(t *testing.T) {
+func TestACMEChallengeIsPostedOnce(t *testing.T) {
 	var posts, nonces atomic.Int32
 	authority := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Replay-Nonce", fmt.Sprint("nonce", nonces.Add(1)))

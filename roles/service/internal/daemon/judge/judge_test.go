@@ -66,7 +66,7 @@ func onlyOnFirst(process string) fault {
 	}
 }
 
-func TestStateAndAdvice(t *testing.T) {
+func TestEachFaultOfAnEnvironmentYieldsItsStateAndAdvice(t *testing.T) {
 	for name, c := range map[string]struct {
 		faults    []fault
 		state     model.HealthState
@@ -125,7 +125,7 @@ func TestMissingWorkerIsNotCountedAsDown(t *testing.T) {
 	require.Equal(t, "environments that are down: 1", both.Findings()[0].Summary)
 }
 
-func TestWhenAServiceFailsAndRecovers(t *testing.T) {
+func TestServiceIsJudgedFailingOrHealthyFromReportsAndErrorRates(t *testing.T) {
 	minute := func(ago time.Duration, requests, errors int64) record.RequestCount {
 		return record.RequestCount{Minute: now.Truncate(time.Minute).Add(-ago * time.Minute), Requests: requests, Errors: errors}
 	}
@@ -180,7 +180,7 @@ func TestOutageSpreadsThroughCircularDependencies(t *testing.T) {
 	require.True(t, p.Hosts[0].Present, "the snapshot is not changed")
 }
 
-func TestSinglePointsOfFailure(t *testing.T) {
+func TestHostThatAnEnvironmentCannotLoseIsReported(t *testing.T) {
 	require.Equal(t, CodeNeedsAllHosts, SinglePoints(healthy().Snapshot)[0].Code)
 	for _, fault := range []fault{homeOnFirst, onlyOnFirst("worker")} {
 		p := healthy()

@@ -33,7 +33,7 @@ func (p *planner) addStart(state model.CommandState) *record.Command {
 	return &p.Commands[len(p.Commands)-1]
 }
 
-func TestDueTimesOfATask(t *testing.T) {
+func TestDueTaskIsStartedOrRecordedAsMissed(t *testing.T) {
 	const starts, outage = "waiting: ", "missed: the fleet had no coordinator or no database when it was due"
 	for name, c := range map[string]struct {
 		due    time.Time
@@ -69,7 +69,7 @@ func TestDueTimesOfATask(t *testing.T) {
 	}
 }
 
-func TestStateTransitionsOfATaskRun(t *testing.T) {
+func TestTaskRunIsAssignedReassignedOrFailedAsItsHostsChange(t *testing.T) {
 	type change = func(*planner, *record.Command)
 	unchanged := func(*planner, *record.Command) {}
 	after := func(d time.Duration) change {
@@ -128,7 +128,7 @@ func TestScheduleContinuesFromNowAfterAWrongClock(t *testing.T) {
 	require.WithinDuration(t, noon.Add(time.Hour), *changes.Schedules[0].NextAt, 0)
 }
 
-func TestWaitsThatBeganInTheFutureCountFromTheClocksCorrection(t *testing.T) {
+func TestTimeoutsRestartWhenAClockThatRanAheadIsCorrected(t *testing.T) {
 	future := noon.Add(8 * time.Hour)
 	for _, c := range []struct {
 		from, want model.CommandState

@@ -22,7 +22,7 @@ func newUserPlanner(listen string) *planner {
 	return p
 }
 
-func TestNewAddressDoesNotEndAWatch(t *testing.T) {
+func TestAddressChangeDoesNotCutThePostDeploymentWatchShort(t *testing.T) {
 	p := newUserPlanner("10.0.0.2:5432")
 	_, due := p.AddressRestart()
 	require.False(t, due)
@@ -36,7 +36,7 @@ func TestNewAddressDoesNotEndAWatch(t *testing.T) {
 	require.Equal(t, order.Wanted, p.Step().Orders[0].Wanted, "the host does not go back to the old address meanwhile")
 }
 
-func TestAdmissionOfRequestsThatConcernData(t *testing.T) {
+func TestUnsafeDeploymentsRestoresAndMovesAreRefused(t *testing.T) {
 	restore := func(p *planner, r *record.Rollout) {
 		r.Action, r.Restore = model.Restore, &record.Restore{Action: model.Restore, To: "web2", Live: "old", Generation: testGeneration}
 	}
@@ -77,7 +77,7 @@ func TestAdmissionOfRequestsThatConcernData(t *testing.T) {
 	}
 }
 
-func TestMoveEndsBeforeTheStopIfTheVolumesDoNotFit(t *testing.T) {
+func TestMoveFailsBeforeStoppingTheServiceIfTheVolumesDoNotFit(t *testing.T) {
 	for free, want := range map[int64]model.Phase{1 << 30: model.Revert, 3 << 30: model.Handover} {
 		p := newTestPlanner()
 		r := p.startIn(model.Copy)
@@ -93,7 +93,7 @@ func TestMoveEndsBeforeTheStopIfTheVolumesDoNotFit(t *testing.T) {
 	}
 }
 
-func TestFailedLoadKeepsItsOutput(t *testing.T) {
+func TestFailedLoadOfADumpKeepsTheCommandsOutput(t *testing.T) {
 	p := newTestPlanner()
 	r := p.startIn(model.Apply)
 	p.Reports["web1"] = wire.Report{Rollout: r.ID, Failure: "load: exit status 3", Blameless: true, Log: []string{"no such role"}}
@@ -101,7 +101,7 @@ func TestFailedLoadKeepsItsOutput(t *testing.T) {
 	require.Equal(t, []string{"no such role"}, r.Progress.Log)
 }
 
-func TestOnlyHostOfABackupBecomesItsHome(t *testing.T) {
+func TestSoleHostOfABackedUpEnvironmentBecomesItsHome(t *testing.T) {
 	p := newTestPlanner()
 	p.Served, p.Settings.Backup = p.Live, &model.Backup{}
 	require.False(t, p.Step().HomeChanged, "three hosts have volumes")

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestWhichSilentHostsAreLeftOut(t *testing.T) {
+func TestRolloutSkipsUnresponsiveHostsOnlyAsItsPolicyAllows(t *testing.T) {
 	for name, c := range map[string]struct {
 		phase             model.Phase
 		applying, allowed int
@@ -55,7 +55,7 @@ func TestWhichSilentHostsAreLeftOut(t *testing.T) {
 	}
 }
 
-func TestSilentCanaryHoldsTheRolloutAndThenRevertsIt(t *testing.T) {
+func TestUnresponsiveCanaryDelaysTheRolloutAndThenRevertsIt(t *testing.T) {
 	for name, c := range map[string]struct {
 		phase     model.Phase
 		policy    model.Policy
@@ -101,7 +101,7 @@ func TestStoppingCanaryIsReplacedWithoutASecondMigration(t *testing.T) {
 	}
 }
 
-func TestWhichHostsAreLeftOutOfTheWatch(t *testing.T) {
+func TestWatchSkipsAbsentHostsOnlyAsItsPolicyAllows(t *testing.T) {
 	watching := func(host string) func(*planner) {
 		return func(p *planner) { p.changeReport(host, func(r *wire.Report) { r.Watching = true }) }
 	}
@@ -145,7 +145,7 @@ func TestWhichHostsAreLeftOutOfTheWatch(t *testing.T) {
 	}
 }
 
-func TestRemovalOfAHostEndsItsClaims(t *testing.T) {
+func TestRemovingAHostEndsTheCommandsThatItClaimed(t *testing.T) {
 	for _, labelledAgain := range []bool{false, true} {
 		p := newTaskPlanner(noon.Add(time.Hour))
 		p.addStart(model.CommandRunning)

@@ -87,7 +87,7 @@ func (p *planner) disconnect(i int, since time.Duration) {
 	p.hosts[h.Name] = *h
 }
 
-func TestPhasesOfARollout(t *testing.T) {
+func TestRolloutRunsThePhasesThatItsPolicyRequires(t *testing.T) {
 	for name, c := range map[string]struct {
 		policy model.Policy
 		before []string
@@ -162,7 +162,7 @@ func TestSingleHostRunsItsChecksOnePhaseEarly(t *testing.T) {
 	}
 }
 
-func TestWhatKeepsARolloutFromGoingLive(t *testing.T) {
+func TestRolloutWaitsOrRevertsUnlessEveryHostHasCommitted(t *testing.T) {
 	reports := func(change func(*wire.Report)) func(*planner) {
 		return func(p *planner) { p.changeReport("web2", change) }
 	}

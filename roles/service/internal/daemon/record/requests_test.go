@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestGeneratedFileWithoutACheckInheritsOne(t *testing.T) {
+func TestGeneratedServiceFileInheritsTheLiveHealthCheck(t *testing.T) {
 	page, command := model.Health{FrontPage: new(true)}, model.Health{Command: &[]string{"check"}}
 	domains := []string{"shop.example.org"}
 	for name, c := range map[string]struct {

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestLinksLeadToNothingOfTheHost(t *testing.T) {
+func TestSymlinksCannotReachFilesOfTheHost(t *testing.T) {
 	cat, err := exec.LookPath("cat")
 	require.NoError(t, err)
 	if os.Geteuid() != 0 {

@@ -81,7 +81,7 @@ func TestBackupAfterAFailedCheckFailsAndDeletesNothing(t *testing.T) {
 	})
 }
 
-func TestServiceIsStoppedOnlyForTheSecondCopy(t *testing.T) {
+func TestBackupStopsTheServiceOnlyForItsSecondPass(t *testing.T) {
 	withHome(t, model.BackupSteps{Stop: true}, func(t *testing.T, f *fixture) {
 		f.onBackup = func(restic.Contents) error { return map[int]error{2: restic.ErrLocked}[len(f.copies)] }
 		f.backUp()
@@ -95,7 +95,7 @@ func TestServiceIsStoppedOnlyForTheSecondCopy(t *testing.T) {
 	})
 }
 
-func TestStopWaitsForAMigrationAndNamesItsVersion(t *testing.T) {
+func TestBackupWaitsForAMigrationBeforeStoppingTheServiceAndRecordsItsVersion(t *testing.T) {
 	withHome(t, model.BackupSteps{Stop: true}, func(t *testing.T, f *fixture) {
 		next := *f.facts.Base
 		f.facts.Writing, next.Revision.ID, next.Revision.Version = true, "2", "2"
@@ -104,7 +104,7 @@ func TestStopWaitsForAMigrationAndNamesItsVersion(t *testing.T) {
 	})
 }
 
-func TestLongStopIsAProblemAndARolloutEndsIt(t *testing.T) {
+func TestLongStopForABackupIsReportedAndARolloutCancelsTheBackup(t *testing.T) {
 	withHome(t, model.BackupSteps{Stop: true}, func(t *testing.T, f *fixture) {
 		var problem string
 		f.onBackup = func(c restic.Contents) error {
@@ -121,7 +121,7 @@ func TestLongStopIsAProblemAndARolloutEndsIt(t *testing.T) {
 	})
 }
 
-func TestShrinkWarningPersistsBeforeTheFleetCanStoreIt(t *testing.T) {
+func TestWarningAboutAShrunkBackupPersistsEvenIfTheFleetCannotStoreIt(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		f.backUp()
 		f.write("rows/table", "")
@@ -135,7 +135,7 @@ func TestShrinkWarningPersistsBeforeTheFleetCanStoreIt(t *testing.T) {
 	})
 }
 
-func TestAcceptEndsAForkThatNoBackupHasSeen(t *testing.T) {
+func TestBackupAcceptResolvesAForkedHistoryThatWasNotYetReported(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 2, Number: 1} // a rehearsal
 		f.backUp()

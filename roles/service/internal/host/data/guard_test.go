@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestHomeWithoutOneVolumeStartsNothing(t *testing.T) {
+func TestHomeHostStartsNothingIfOneVolumeIsMissing(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		f.write("dumps/socket", "")
 		f.settle()
@@ -38,7 +38,7 @@ func TestHomeWithoutOneVolumeStartsNothing(t *testing.T) {
 	})
 }
 
-func TestMoveReadsEveryFileAndNoticesAKill(t *testing.T) {
+func TestMoveReadsEveryFileAndDetectsThatTheServiceWasKilled(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		step := func(h wire.Handover) *wire.HandoverReport {
 			f.Follow(&wire.Order{Handover: &h}, "")
@@ -88,7 +88,7 @@ func TestRestoredVolumesStayOnlyIfTheRestoreGoesLive(t *testing.T) {
 	})
 }
 
-func TestRestoresThatAreRefused(t *testing.T) {
+func TestRestoreOfAnUnsuitableSnapshotIsRefused(t *testing.T) {
 	for want, change := range map[string]func(*fixture, *wire.Rollout){
 		"has only 1.0 MiB free":          func(f *fixture, _ *wire.Rollout) { f.free = 1 << 20 },
 		"is not a complete snapshot":     func(_ *fixture, o *wire.Rollout) { o.Restore.Snapshot = "0000aaaa" },

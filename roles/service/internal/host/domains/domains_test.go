@@ -32,7 +32,7 @@ func TestHostDecidesWhichDomainsToServe(t *testing.T) {
 	}
 }
 
-func TestACertificateServesUntilThereIsAnother(t *testing.T) {
+func TestCertificateIsServedUntilItsReplacementArrives(t *testing.T) {
 	served := wire.Domains{List: []wire.Domain{{Name: "shop.example.org", PEM: "old"}}}
 	for name, c := range map[string]struct {
 		next wire.Domain

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestNoDeadlineIsLost(t *testing.T) {
+func TestEventLoopWakesUpForEveryDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, began, passes := New(t.Context()), time.Now(), 0
 		require.False(t, l.Due(began.Add(2*time.Minute)))

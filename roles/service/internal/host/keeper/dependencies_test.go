@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-func TestEnvironmentsWaitOnlyOutsideOfCycles(t *testing.T) {
+func TestEnvironmentsWaitForDependenciesUnlessTheyAreCircular(t *testing.T) {
 	var d dependencies
 	var woken []string
 	publish := func(name string, starting bool, uses ...string) {

@@ -77,7 +77,7 @@ func TestRolloutStepFollowsTheCandidatesHealth(t *testing.T) {
 	}
 }
 
-func TestHostKeepsADecisionThatTheDatabaseHasLost(t *testing.T) {
+func TestHostKeepsALiveRevisionThatARestoredDatabaseLacks(t *testing.T) {
 	own := adopted{Decision: "b", Number: 2}
 	for live, holds := range map[wire.Decision]bool{
 		{}: true, {ID: "a", Number: 1}: true, {ID: "x", Number: 2}: true, {ID: "b", Number: 2}: false, {ID: "c", Number: 3}: false,
@@ -86,7 +86,7 @@ func TestHostKeepsADecisionThatTheDatabaseHasLost(t *testing.T) {
 	}
 }
 
-func TestReleasedStateKeepsEveryField(t *testing.T) {
+func TestStateFileOfAnEarlierReleaseKeepsEveryField(t *testing.T) {
 	const released = `{"stamp": {"generation": 1, "epoch": 2, "seq": 3}, "cluster": "c", "decision": "d", "number": 4, "rejected": "r",
 		"rejected_log": ["l"], "holds": true, "leaving": true, "recent": ["a"], "rollout": {"id": "i", "candidate": "n", "switched": true},
 		"ended_commands": [{"id": "e", "state": "lost"}]}`

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/wayout"
 )
 
-func TestLostWayOutIsReportedAfterTheTimeToRestoreIt(t *testing.T) {
+func TestLostOutboundConnectivityIsReportedOnlyIfRepairFails(t *testing.T) {
 	// Each character is one check. It finds no fault (.), dropped packets (d), or no masquerading (m). Afterwards it restores the
 	// rules (r), reports the result, or does nothing (-).
 	faults := map[byte]wayout.Finding{'d': {Fault: wayout.Dropped, Advice: "d"}, 'm': {Fault: wayout.NotMasqueraded, Advice: "m"}}

@@ -35,7 +35,7 @@ func TestContainerHostnameDependsOnTheCommand(t *testing.T) {
 	}
 }
 
-func TestDockerMountsNoInnerVolumeThroughALink(t *testing.T) {
+func TestDockerMountsNoNestedVolumeThroughASymlink(t *testing.T) {
 	c := process.Command{Folder: folder.Folder(t.TempDir()), Service: model.Service{Volumes: map[string]string{"db": "/db/"}}}
 	volume, outside := c.Folder.Volumes("db"), t.TempDir()
 	require.NoError(t, os.MkdirAll(volume, 0o700))

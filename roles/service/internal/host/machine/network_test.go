@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
 )
 
-func TestPingNeedsAProcessThatAccepts(t *testing.T) {
+func TestPingSucceedsOnlyIfAProcessAcceptsTheConnection(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer l.Close()
@@ -47,7 +47,7 @@ func TestPingNeedsAProcessThatAccepts(t *testing.T) {
 	require.Empty(t, findBlocked(t.Context(), map[string]string{"db": address}, 0), "a stopped database is not a firewall")
 }
 
-func TestBlockedAddressNamesTheRule(t *testing.T) {
+func TestAdviceForABlockedAddressNamesTheFirewallRule(t *testing.T) {
 	timeout := os.ErrDeadlineExceeded
 	for want, a := range map[string]attempt{
 		"ufw allow in on podman0 to any port 5432 proto tcp":  {inContainer: true, fromInside: timeout, local: true},

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestHostKeepsItsRuntime(t *testing.T) {
+func TestHostKeepsUsingTheSameContainerRuntime(t *testing.T) {
 	for name, c := range map[string]struct{ used, installed, withImages, down, want string }{
 		"a new host has neither":              {want: "podman"},
 		"a new host has Docker":               {installed: "docker", want: "docker"},
@@ -36,7 +36,7 @@ func TestHostKeepsItsRuntime(t *testing.T) {
 	}
 }
 
-func TestRemovedRuntimeIsNamed(t *testing.T) {
+func TestErrorNamesAContainerRuntimeThatWasUninstalled(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	for record, want := range map[string]string{
 		"docker\r\n": "this host has run its images with docker, which is no longer installed",

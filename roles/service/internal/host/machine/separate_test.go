@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestCopiedEnvironmentGetsIDsOfItsOwn(t *testing.T) {
+func TestCopiedEnvironmentGetsItsOwnUserIDs(t *testing.T) {
 	if os.Geteuid() != 0 || !isMapped(firstSubordinate) {
 		sample.Unavailable(t, "only root can change the owners of files")
 	}

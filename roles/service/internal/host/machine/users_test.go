@@ -35,7 +35,7 @@ func TestOnlyAnOperatorChangesTheUserThroughTheDataFolder(t *testing.T) {
 	}
 }
 
-func TestAConversionCanBeRepeated(t *testing.T) {
+func TestFileOwnerConversionIsIdempotent(t *testing.T) {
 	own, account := owner{firstUser, firstUser}, owner{1000, 1001}
 	root := owner{firstSubordinate, firstSubordinate}
 	toNamespace := userRecord{owner: root, Subordinate: firstSubordinate, Changing: &userChange{From: own, Namespace: true}}
@@ -55,7 +55,7 @@ func TestAConversionCanBeRepeated(t *testing.T) {
 	}
 }
 
-func TestTheCommandOfAContainer(t *testing.T) {
+func TestContainerCommandAndStopSignalDefaultToThoseOfTheImage(t *testing.T) {
 	image := v1.ImageConfig{Entrypoint: []string{"entry"}, Cmd: []string{"serve"}, StopSignal: "SIGQUIT"}
 	for name, c := range map[string]struct {
 		command process.Command

@@ -73,7 +73,7 @@ func TestSearchFindsLinesInRotatedLogs(t *testing.T) {
 	})
 }
 
-func TestPagesAndCursorsOutlastRotationsAndKeepers(t *testing.T) {
+func TestLogCursorsSurviveRotationsAndKeeperRestarts(t *testing.T) {
 	file, limits := filepath.Join(t.TempDir(), "output.log"), Limits{Keep: 2 << 20}
 	l, written := newLog(t, file, limits), 0
 	write := func(lines int) {

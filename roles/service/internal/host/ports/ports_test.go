@@ -31,7 +31,7 @@ func (n network) Listen(environment, address string) (Port, error) {
 func (p port) Close()              { delete(p.network, p.address) }
 func (port) Drain(context.Context) {}
 
-func TestAPortIsYieldedOnlyByAnOutdatedInstance(t *testing.T) {
+func TestOnlyAnOutdatedInstanceGivesItsPortToAnotherEnvironment(t *testing.T) {
 	for name, c := range map[string]struct {
 		shop, blog *Move
 		want       string

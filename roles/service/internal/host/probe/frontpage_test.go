@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestFrontPageFailsOnlyForServerErrors(t *testing.T) {
+func TestFrontPageCheckFailsOnlyForServerErrors(t *testing.T) {
 	for status, healthy := range map[int]bool{200: true, 302: true, 400: true, 401: true, 404: true, 500: false, 502: false} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("X-Forwarded-Proto") == "" {

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestLinesOmitOnlySuccessfulProbes(t *testing.T) {
+func TestLogFilterDropsOnlyLinesOfSuccessfulProbes(t *testing.T) {
 	for _, c := range []struct {
 		path, line string
 		omitted    bool
@@ -46,7 +46,7 @@ func TestLinesOmitOnlySuccessfulProbes(t *testing.T) {
 	}
 }
 
-func TestLinesKeepOtherAgentsAmongBufferedProbes(t *testing.T) {
+func TestLogFilterDropsProbeLinesAndKeepsOtherUserAgents(t *testing.T) {
 	l := NewLines(model.Health{}, func(string) {})
 	for range 5 {
 		l.expect()

@@ -136,7 +136,7 @@ func TestReadinessNeedsNoHostHeader(t *testing.T) {
 	require.Empty(t, s.takeRecords(), "checks are not in the request log")
 }
 
-func TestVisitorsAddressWithTheProxyProtocol(t *testing.T) {
+func TestProxyProtocolSetsTheClientAddressOnlyFromListedPeers(t *testing.T) {
 	s := newBalancedSite(t)
 	ports := []string{s.open(routes.HTTPPort), s.open("shop/production")}
 	extended := signatureV2 + "\x21\x11\x02\x0c" + addressesV2 + "\x04\x01\xfd" + strings.Repeat("x", 509)
@@ -181,7 +181,7 @@ func TestEarlyHintsDoNotReachHTTP10(t *testing.T) {
 	require.Equal(t, "200 127.0.0.1", s.exchange(address, "GET /hints HTTP/1.0\r\nHost: shop.test\r\n\r\n"))
 }
 
-func TestAHostThatIsNotReadyShedsItsClients(t *testing.T) {
+func TestHostThatIsNotReadyClosesClientConnections(t *testing.T) {
 	t.Run("plain answers", func(t *testing.T) { checkShedding(t, "/") })
 	t.Run("early hints", func(t *testing.T) { checkShedding(t, "/hints") })
 }
@@ -218,7 +218,7 @@ func checkShedding(t *testing.T, page string) {
 	require.True(t, reconnects())
 }
 
-func TestAFailedRequestClosesItsConnectionOnceTheHostHasLeft(t *testing.T) {
+func TestFailedRequestClosesItsConnectionWhenTheHostIsNotReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, w := New(Config{}), httptest.NewRecorder()
 		h.environment("shop/production").upstream.Set("", routes.Route{Hold: true})

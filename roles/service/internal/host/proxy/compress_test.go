@@ -107,7 +107,7 @@ func TestCompressionKeepsValidatorsAndRangesCorrect(t *testing.T) {
 	}
 }
 
-func TestAnswersThatAreNotCompressed(t *testing.T) {
+func TestUnsuitableResponsesAreNotCompressed(t *testing.T) {
 	cases := []http.Header{
 		{"Content-Type": {"image/png"}}, {"Content-Type": {"application/grpc+json"}}, {"Content-Type": nil}, {"Content-Encoding": {"br"}},
 		{"Cache-Control": {"no-cache, No-Transform"}}, {"X-Accel-Buffering": {"no"}}, {"Content-Digest": {"sha-256=:x:"}}, {"Content-Length": {"900"}},

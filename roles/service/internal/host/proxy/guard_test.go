@@ -116,7 +116,7 @@ func TestContainersOfAListedHostReachItsPrivatePort(t *testing.T) {
 	}
 }
 
-func TestRulesCoverEveryWayIntoASite(t *testing.T) {
+func TestAccessRulesApplyToEveryPortAndDomainOfASite(t *testing.T) {
 	for status, rules := range map[int]wire.Rules{
 		http.StatusUnauthorized:       {Access: passwordOrOffice(t)},
 		http.StatusForbidden:          {Access: &wire.Access{Addresses: []string{office}}},
@@ -211,7 +211,7 @@ func TestRequestsWaitForRulesThatAreBeingFetched(t *testing.T) {
 	})
 }
 
-func TestPreflightOfAListedOriginPassesThePassword(t *testing.T) {
+func TestCORSPreflightOfAListedOriginNeedsNoPassword(t *testing.T) {
 	const pages = "https://www.shop.test"
 	rule := passwordOrOffice(t)
 	rule.Origins = []string{"https://WWW.shop.test:443/"}

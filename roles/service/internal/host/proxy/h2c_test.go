@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestH2CServiceGetsUpgrades(t *testing.T) {
+func TestH2CServiceReceivesProtocolUpgradeRequests(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.Handle("/echo", websocket.Handler(func(c *websocket.Conn) { _, _ = io.Copy(c, c) }))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Protocol", r.Proto) })

@@ -83,7 +83,7 @@ func recorded(t *testing.T, r *environment) (requests []model.Request, notes []s
 	return requests, notes
 }
 
-func TestEachAnswerOfTheProxyHasItsCause(t *testing.T) {
+func TestRequestLogNamesTheCauseOfEachResponseFromTheProxyItself(t *testing.T) {
 	for cause, c := range map[string]struct {
 		answer string
 		linger bool
@@ -119,7 +119,7 @@ func TestEachAnswerOfTheProxyHasItsCause(t *testing.T) {
 	require.Contains(t, notes[notesPerWindow], "more answers of the proxy follow")
 }
 
-func TestRequestLog(t *testing.T) {
+func TestRequestLogRecordsRequestsAndReportsDroppedEntries(t *testing.T) {
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.Header.Get("X-Request-Id")) }))
 	defer service.Close()
 	_, r := shopBehind(t, service.Listener.Addr().String(), nil)
@@ -159,7 +159,7 @@ func TestNoPostIsLostOnAConnectionThatTheProcessCloses(t *testing.T) {
 	require.Equal(t, []string{"the process closes its connections without saying so; from now on each request gets a new one"}, notes)
 }
 
-func TestConnectionsAreReusedOnceThatHasWorked(t *testing.T) {
+func TestPostsReuseBackendConnectionsOnlyOnceKeepAliveIsKnownToWork(t *testing.T) {
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.RemoteAddr) }))
 	defer service.Close()
 	for name, c := range map[string]struct {
@@ -185,14 +185,14 @@ func TestConnectionsAreReusedOnceThatHasWorked(t *testing.T) {
 	}
 }
 
-func TestNoContentHasNoLength(t *testing.T) {
+func TestNoContentResponseHasNoContentLength(t *testing.T) {
 	_, r := shopBehind(t, rawProcess(t, "HTTP/1.1 204 No Content\r\nContent-Length: 2\r\n\r\n{}", false), nil)
 	w := visitWith(r, http.MethodDelete, "/orders/7", nil)
 	require.Equal(t, 204, w.Code)
 	require.Empty(t, w.Header().Values("Content-Length"))
 }
 
-func TestSinglePageApplication(t *testing.T) {
+func TestSinglePageApplicationServesItsIndexOnlyForUnknownPages(t *testing.T) {
 	_, r := shopBehind(t, "", func(e *routes.Entry) { e.Settings.SinglePage = true })
 	for _, c := range []struct{ path, accept, want string }{
 		{"/orders/7", "text/html,*/*", "shop/2/public/index.html"},
@@ -214,7 +214,7 @@ func TestCacheControlSkipsPagesAndMissingFiles(t *testing.T) {
 	}
 }
 
-func TestOtherDomainsRedirect(t *testing.T) {
+func TestSecondaryDomainsRedirectToTheMainDomain(t *testing.T) {
 	for _, c := range []struct{ to, method, url, want string }{
 		{"shop.test", "GET", "http://www.shop.test:8080/a%2Fb?from=mail", "301 http://shop.test:8080/a%2Fb?from=mail"},
 		{"shop.test", "POST", "http://www.shop.test/orders", "308 http://shop.test/orders"},

@@ -195,7 +195,7 @@ func (v *visitor) do(seed uint64, x drawnExchange) (got string, err error) {
 	return got, err
 }
 
-func TestExchangesAreTheSameThroughTheProxy(t *testing.T) {
+func TestRandomRequestsAndResponsesPassTheProxyUnchanged(t *testing.T) {
 	const visitors = 16
 	exchanges := uint64(sample.Count(3_000, 20_000))
 	var received [visitors]chan string
@@ -242,7 +242,7 @@ func TestExchangesAreTheSameThroughTheProxy(t *testing.T) {
 	all.Wait()
 }
 
-func TestRefusalOfAnUploadArrives(t *testing.T) {
+func TestClientReceivesTheServicesRefusalOfAnUpload(t *testing.T) {
 	proxy := front(t, rawService(t, func(conn net.Conn, _ *http.Request) bool {
 		_, _ = io.WriteString(conn, "HTTP/1.1 413 Too Large\r\nConnection: close\r\nContent-Length: 7\r\n\r\ntoo big")
 		return false // The upload stays unread, so the connection is reset.

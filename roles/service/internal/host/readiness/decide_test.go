@@ -291,7 +291,7 @@ func TestSomeHostIsReadyWheneverOneServes(t *testing.T) {
 	})
 }
 
-func TestRemovalByTheBalancer(t *testing.T) {
+func TestHostInfersItsRemovalFromBalancerChecksAndIdleTime(t *testing.T) {
 	const s = time.Second
 	for r, want := range map[removal]bool{
 		{waited: 17 * s, checks: 3, quiet: 3 * s}:  true,

@@ -19,7 +19,7 @@ type runtime struct{ Machine }
 
 func (runtime) RemoveImages(_ context.Context, records string) error { return os.RemoveAll(records) }
 
-func TestPruneLeavesOnlyWhatIsKept(t *testing.T) {
+func TestPruneDeletesAllButTheKeptRevisions(t *testing.T) {
 	for name, c := range map[string]struct{ keep, want []string }{
 		"one revision":       {[]string{"b", "b"}, []string{"data/uploads", "images/b", "revisions/b"}},
 		"a partial download": {[]string{"c"}, []string{"data/uploads", "staging/c"}},

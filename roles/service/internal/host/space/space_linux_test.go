@@ -31,7 +31,7 @@ func write(t *testing.T, path string, size int) {
 	require.NoError(t, os.WriteFile(path, make([]byte, size), 0o600))
 }
 
-func TestEachBlockIsCountedOnce(t *testing.T) {
+func TestDiskUsageCountsEachBlockOnce(t *testing.T) {
 	dir := t.TempDir()
 	mount(t, "tmpfs", dir, 0)
 	shop, images := dir+"/environments/shop/production", dir+"/images"

@@ -23,7 +23,7 @@ func newTree(t *testing.T) (tree, outside string) {
 	return tree, outside
 }
 
-func TestWritableThroughALinkIsRefusedUnlessItWasLive(t *testing.T) {
+func TestWritableFolderBehindASymlinkIsRefusedUnlessTheRevisionWasLive(t *testing.T) {
 	for dir, refused := range map[string]bool{"app": false, "new/cache": false, "tmp": true, "tmp/sub": true, "tmp/new": true, "out": true, "out/new": true} {
 		tree, outside := newTree(t)
 		job := Job{Revision: model.Revision{Service: model.Service{Writable: []string{dir}}}}
@@ -40,7 +40,7 @@ func TestWritableThroughALinkIsRefusedUnlessItWasLive(t *testing.T) {
 	}
 }
 
-func TestARepairFollowsNoLinkOutOfTheRevision(t *testing.T) {
+func TestRepairFollowsNoSymlinkOutOfTheRevision(t *testing.T) {
 	tree, outside := newTree(t)
 	job, file := Job{Scratch: t.TempDir()}, model.File{Name: "out/passwd"}
 	require.NoError(t, os.WriteFile(job.downloaded(file), nil, 0o600))
@@ -56,7 +56,7 @@ func TestARepairFollowsNoLinkOutOfTheRevision(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestAVolumeWithoutAnImageIsALink(t *testing.T) {
+func TestVolumeOfAServiceWithoutAnImageIsASymlink(t *testing.T) {
 	tree, _ := newTree(t)
 	job := Job{Revision: model.Revision{Service: model.Service{Volumes: map[string]string{"uploads": "app/sub/"}}}}
 	require.NoError(t, job.linkVolumes(tree))

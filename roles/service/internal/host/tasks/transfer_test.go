@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestTransferOfInput(t *testing.T) {
+func TestInputTransferResumesWithoutGapsOrDuplicates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStream(t.Context(), model.ExecRequest{Input: true}, func(error) {})
 		send := func(offset, size int64, data string) string {
@@ -38,7 +38,7 @@ func TestTransferOfInput(t *testing.T) {
 	})
 }
 
-func TestTransferOfOutput(t *testing.T) {
+func TestOutputTransferIsResentUntilAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStream(t.Context(), model.ExecRequest{}, func(error) {})
 		const size = 3 * model.MaxTransfer

@@ -42,7 +42,7 @@ const (
 	holdBytes = `printf -v text '%16777216s'; `
 )
 
-func TestCopiesAreAddedUpAndSharedPagesCountOnce(t *testing.T) {
+func TestMemoryOfProcessesIsSummedAndSharedPagesCountOnce(t *testing.T) {
 	var m Meter
 	alone, _ := start(t, holdBytes+"echo; read")
 	track(&m, alone, "blog/production", "run")
@@ -114,7 +114,7 @@ func TestCPUTimeIncludesEndedChildren(t *testing.T) {
 	}
 }
 
-func TestCoresAreARate(t *testing.T) {
+func TestCPUUsageIsTheRateBetweenTwoSamples(t *testing.T) {
 	began := time.Now()
 	started, adopted := tracked{began: began}, tracked{began: began, adopted: true}
 	require.InDelta(t, 0.5, started.cores(500, began.Add(10*time.Second)), 1e-9)
@@ -124,7 +124,7 @@ func TestCoresAreARate(t *testing.T) {
 	require.InDelta(t, 1, adopted.cores(1_001_000, began.Add(11*time.Second)), 1e-9)
 }
 
-func TestSharesAreReadAgainWhenOldOrAfterALargeChange(t *testing.T) {
+func TestSharedMemoryIsMeasuredAgainWhenStaleOrAfterALargeChange(t *testing.T) {
 	require.False(t, share{resident: 1000, age: 1}.outdated(1100))
 	require.True(t, share{resident: 1000, age: 1}.outdated(800))
 	require.True(t, share{resident: 1000, age: 1}.outdated(2000))

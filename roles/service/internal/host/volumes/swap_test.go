@@ -24,7 +24,7 @@ func contents(f folder.Folder) string {
 	return string(rows) + " " + string(note)
 }
 
-func TestUndoAfterACrashAtEachRename(t *testing.T) {
+func TestUndoRestoresTheOldVolumesAfterACrashAtAnyRename(t *testing.T) {
 	const id = "ROLLOUT"
 	move := func(from, to, part string) error {
 		return os.Rename(filepath.Join(from, part), filepath.Join(to, part))
@@ -68,7 +68,7 @@ func TestSwapLeavesNoOldFolderInPlace(t *testing.T) {
 	require.EqualValues(t, 6, Size(f.SetAside("A")))
 }
 
-func TestLinksAreRefused(t *testing.T) {
+func TestSymlinksInPlaceOfVolumeFoldersAreRefused(t *testing.T) {
 	for _, path := range []string{"data", "volumes", "volumes/db"} {
 		dir := t.TempDir()
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, path)), 0o700))

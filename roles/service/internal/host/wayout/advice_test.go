@@ -27,7 +27,7 @@ func table(name, policy, rules string) string {
 		"\tchain forward {\n\t\ttype filter hook forward priority filter; policy " + policy + ";\n\t\t" + rules + "\n\t}\n}\n"
 }
 
-func TestDropNamesTheFirewallThatIsInTheWay(t *testing.T) {
+func TestAdviceNamesTheFirewallThatDropsContainerTraffic(t *testing.T) {
 	const (
 		ufw      = "ufw drops their packets; run: sudo ufw route allow in on podman0"
 		nft      = "sudo nft insert rule inet own forward iifname podman0 accept && sudo nft insert rule inet own forward oifname podman0 ct state"
@@ -60,7 +60,7 @@ func TestDropNamesTheFirewallThatIsInTheWay(t *testing.T) {
 	}
 }
 
-func TestRuleForTheUplinkPreventsAFalseAlarm(t *testing.T) {
+func TestFirewallRuleThatAllowsOutboundTrafficPreventsAWarning(t *testing.T) {
 	for rule, applies := range map[string]bool{
 		"-A ufw-user-forward -i podman0 -o eth0 -j ACCEPT":                        true,
 		"-A FORWARD -s 10.0.0.0/8 -o eth+ -j ACCEPT":                              true,
@@ -78,7 +78,7 @@ func TestRuleForTheUplinkPreventsAFalseAlarm(t *testing.T) {
 	}
 }
 
-func TestMissingMasqueradingNamesTheRule(t *testing.T) {
+func TestAdviceForMissingMasqueradingNamesTheRuleToAdd(t *testing.T) {
 	found := firewall{nat: "-A POSTROUTING -s 10.8.0.0/24 -o eth0 -j MASQUERADE\n"}.explainSource(docker)
 	require.Equal(t, NotMasqueraded, found.Fault)
 	require.Contains(t, found.Advice, "sudo iptables -t nat -A POSTROUTING -s 172.17.0.0/16 ! -o docker0 -j MASQUERADE;")

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestChooseEncoding(t *testing.T) {
+func TestCompressionIsChosenFromAcceptEncoding(t *testing.T) {
 	for accepted, want := range map[string]encoding{
 		"": "", "identity": "", "br, *": "", "GZIP": "gzip", "gzip, deflate, br, zstd": "zstd", "zstd;q=0, gzip": "gzip", "gzip; q=0": "",
 		"zstd;q=0.5, gzip;q=0.9": "gzip", "gzip;q=x": "",

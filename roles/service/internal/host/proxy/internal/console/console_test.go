@@ -100,7 +100,7 @@ func digest(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "%x", sha256.Sum256(body))
 }
 
-func TestDaemonLearnsOnlyTheProvedAddress(t *testing.T) {
+func TestDaemonReceivesOnlyTheVerifiedClientAddress(t *testing.T) {
 	for name, c := range map[string]struct {
 		trusted []string
 		header  http.Header
@@ -164,7 +164,7 @@ func TestSickDaemonServesOnlyIfNoOtherCan(t *testing.T) {
 	}
 }
 
-func TestChangeIsNeverSentTwice(t *testing.T) {
+func TestMutatingRequestIsNeverSentTwice(t *testing.T) {
 	s := newSite(t, model.Balancers{})
 	var received atomic.Int32
 	for name, fail := range map[string]http.HandlerFunc{
@@ -200,7 +200,7 @@ func TestRefusalOfAnUploadReachesTheClient(t *testing.T) {
 	require.Equal(t, http.StatusForbidden, recorder.Code, recorder.Body.String())
 }
 
-func TestStreamIsNotDelayedAndOutlastsNewDaemons(t *testing.T) {
+func TestStreamIsUnbufferedAndSurvivesAChangeOfTheDaemonList(t *testing.T) {
 	s := newSite(t, model.Balancers{})
 	lines, ended := make(chan string, 1), make(chan struct{})
 	s.SetDaemons([]wire.Daemon{s.daemon("", func(w http.ResponseWriter, r *http.Request) {

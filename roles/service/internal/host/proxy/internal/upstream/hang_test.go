@@ -92,7 +92,7 @@ func (v visit) send(u *Upstream) {
 	u.Retrying(u).ServeHTTP(exchange.Begin(upgradable{httptest.NewRecorder()}, req, u.Route(), u.cfg.Journal))
 }
 
-func TestWhichWaitingRequestsAreErrors(t *testing.T) {
+func TestHungRequestsCountAsErrorsButLongPollsDoNot(t *testing.T) {
 	const forever = 1000
 	other := visit{path: "/other", after: 1}
 	const html = "text/html,application/xhtml+xml,*/*"
