@@ -30,7 +30,8 @@ type Console struct {
 	Key string
 }
 
-// registerEvery limits how long the row stays outdated after a restore of the database or a rotation of the authority.
+// registerEvery is how often the daemon rewrites its row.
+// It limits how long the row stays outdated after a database restore or a rotation of the certificate authority.
 const registerEvery = 5 * time.Second
 
 // register keeps this daemon's row current until ctx is cancelled.

@@ -28,19 +28,18 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Options are for harnesses; the zero value is for production.
+// Options holds hooks for test harnesses. Production uses the zero value.
 type Options struct {
-	// Before is called before a rollout's phase is stored, and with "" before its receipt is. It may block, as a
-	// stopped process does.
+	// Before is called before a rollout's phase is stored, and with the phase "" before its receipt is stored. It may block, to simulate a paused process.
 	Before func(environment string, phase model.Phase)
 	// Authority replaces the connection to the ACME authority.
 	Authority http.RoundTripper
 }
 
-// ModuleConfig is what the subsystem uses besides its host.
+// ModuleConfig holds the subsystem's settings and dependencies, other than the module.Host.
 type ModuleConfig struct {
 	Options
-	Retention time.Duration // how long finished rollouts are kept; 0 means for ever
+	Retention time.Duration // how long finished rollouts are kept; 0 means forever
 	Runnable  bool          // this daemon's configuration has the DeploymentCoordinator
 	Vault     *vault.Vault  // holds stored secrets; if nil, hosts get none
 	ACME      config.ACME
@@ -75,7 +74,7 @@ func (c Coordinated) AddTo(role *actors.RoleSpec) {
 	}
 }
 
-// Module is New with all coordinated work in one loop, so that a failure of one part restarts the others too.
+// Module is like New, but runs all of the coordinator's work in one loop. A failure of one part therefore restarts the others too.
 func Module(host module.Host, cfg ModuleConfig) (m module.Module, rollouts actors.Loop, err error) {
 	m, coordinated, err := New(host, cfg)
 	return m, actors.Loop{Name: "services", Run: func(ctx context.Context, g cluster.RoleGuard) error {

@@ -1,4 +1,4 @@
-// This file tests that the host's program and the daemon's run on different machines, and share only the protocol and the model.
+// This file tests that the host's code and the daemon's code, which run on different machines, share only the protocol and model packages.
 
 package service
 

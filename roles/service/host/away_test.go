@@ -25,7 +25,7 @@ func TestHungKeeperCountsAsAbsentAndDropsStaleOrders(t *testing.T) {
 		<-time.After(time.Minute)
 		s.with(func() { require.Contains(t, s.keeperError, "does not answer") })
 		s.decide(s.rollout(s.v1), 0)
-		<-time.After(time.Second) // until this order has reached the link, the earlier one is the newest that the host can know
+		<-time.After(time.Second) // let the order reach the link first, or the host still takes the earlier order for the newest
 		s.host.HangKeeper(false)
 		s.awaitServing(s.v1)
 		require.Equal(t, 1, strings.Count(s.output(100), "started 1"), "it has never left version 1")
@@ -85,7 +85,7 @@ func TestStopFirstServiceNeverRunsTwoProcessesAtOnce(t *testing.T) {
 		s.deploy(alone("3"), time.Minute)
 		s.decide(s.rollout(s.v1), 0)
 		s.until("it stops", func() bool { return s.report().Stamp == s.stamp && s.report().Serving == "" })
-		s.answers("1") // the request waits out the gap
+		s.answers("1") // the proxy holds the request until the old version runs again
 		s.awaitServing(s.v1)
 		close(done)
 		require.Equal(t, 1, <-most)

@@ -23,7 +23,7 @@ import (
 // readBalancersEvery is how soon a change of the file takes effect.
 const readBalancersEvery = time.Second
 
-// balancers combines the flags with the file. One goroutine uses it at a time.
+// balancers combines the load balancer settings of the flags with those of the file. It is not safe for concurrent use.
 type balancers struct {
 	flags model.Balancers
 	log   *slog.Logger

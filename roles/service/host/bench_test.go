@@ -32,7 +32,7 @@ http://%s {
 }
 `
 
-// BenchmarkProxyBesideCaddy alternates between the two, and reports the round with the median ratio.
+// BenchmarkProxyBesideCaddy measures the keeper's proxy and Caddy in alternating rounds, and reports the round with the median ratio of their rates.
 func BenchmarkProxyBesideCaddy(b *testing.B) {
 	program, dir := programs.Find(b, "caddy"), b.TempDir()
 	ours := startMachine(b)

@@ -23,8 +23,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/programs"
 )
 
-// BenchmarkCompressionBesideCaddy alternates between the two. Beside their rates it reports the CPU time for each answer, which
-// depends less on what else the machine does.
+// BenchmarkCompressionBesideCaddy measures the keeper's proxy and Caddy in alternating rounds.
+// Besides their request rates it reports the CPU time for each answer, which depends less on what else the machine does.
 func BenchmarkCompressionBesideCaddy(b *testing.B) {
 	ours, dir := startMachine(b), b.TempDir()
 	service := ours.webService()

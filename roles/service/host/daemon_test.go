@@ -37,8 +37,8 @@ type daemon struct {
 	name      string // the environment on which the methods act
 	live      wire.Decision
 	stamp     wire.Stamp
-	domains   string // the digest in its orders
-	rules     string // the digest in its orders
+	domains   string // the digest of the domains, as sent in orders
+	rules     string // the digest of the access rules, as sent in orders
 
 	*received
 }
@@ -89,7 +89,7 @@ func (d *daemon) endpoint(conn net.PacketConn, identity *pki.Identity) *transpor
 	return endpoint
 }
 
-// about returns the same daemon for another environment.
+// about returns a view of the same fake daemon whose methods act on another environment.
 func (d *daemon) about(name string) *daemon {
 	return &daemon{t: d.t, name: name, stamp: d.stamp, received: d.received}
 }
@@ -216,7 +216,7 @@ func (d *daemon) report() (r wire.Report) {
 	return r
 }
 
-// await waits for a report that answers the last order and is ok.
+// await waits for a report that answers the last order and for which the function ok returns true.
 func (d *daemon) await(what string, ok func(wire.Report) bool) (r wire.Report) {
 	d.t.Helper()
 	d.until(what, func() bool { r = d.report(); return r.Stamp == d.stamp && ok(r) })

@@ -34,7 +34,7 @@ func TestVolumeOnItsOwnDiskIsMeasured(t *testing.T) {
 	m.deploy(m.instance("1", "", model.Service{Run: fill, Volumes: map[string]string{"db": "db"}}, nil), 0)
 	m.until("the disk is full", func() bool { return strings.Contains(m.output(5), "No space left") })
 
-	m.stopLink() // a new session measures at once
+	m.stopLink() // a new connection makes the host measure its disks at once
 	m.startLink()
 	var disks []model.Disk
 	m.until("the report of both disks", func() bool { m.with(func() { disks = m.disks }); return len(disks) == 2 && disks[1].Contents != nil })
@@ -61,7 +61,7 @@ func TestAdviceAboutAFullDiskFreesItsSpace(t *testing.T) {
 	m.startKeeper()
 	judged := func(wanted func(model.Disk) bool) judge.Disk {
 		var disks []model.Disk
-		m.startLink() // a new session measures at once
+		m.startLink() // a new connection makes the host measure its disks at once
 		defer m.stopLink()
 		m.until("the report of the disk", func() bool { m.with(func() { disks = m.disks }); return len(disks) == 1 && wanted(disks[0]) })
 		return judge.Disks(record.Snapshot{Hosts: []model.Host{{Name: "web-1", Disks: disks}}})[0]

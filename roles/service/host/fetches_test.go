@@ -43,7 +43,7 @@ func (d *daemon) catchUpWith(i wire.Instance) {
 }
 
 func TestHostConvergesAfterOneFailedFetch(t *testing.T) {
-	// Each case prepares the next order. It returns the digest whose request fails, and the page that a visitor then gets.
+	// Each case prepares the next order. It returns the digest of the download that will fail, and the page that a visitor then gets.
 	for thing, prepare := range map[string]func(simulation) (digest, page string){
 		"a release": func(s simulation) (string, string) {
 			i := s.web("2")

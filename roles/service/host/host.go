@@ -58,7 +58,7 @@ type KeeperConfig struct {
 	LogSize string
 	// HTTPPort and HTTPSPort serve the domains; default: 80 and 443.
 	HTTPPort, HTTPSPort uint16
-	// Replace asks the keeper to execute the file that it was started as, with the same arguments. Its services continue.
+	// Replace asks the keeper to re-execute its binary with the same arguments, as for an upgrade. Its services keep running.
 	Replace <-chan os.Signal
 }
 
@@ -141,8 +141,7 @@ func privateAddress(cfg KeeperConfig) (string, error) {
 // socketFolder returns the folder of the keeper's socket. Its permissions decide who may give orders to the keeper.
 func socketFolder(dir string) string { return filepath.Join(dir, "link") }
 
-// atSocket calls use with a path of the keeper's socket. It goes through /proc, because the path of a socket has at
-// most 107 bytes.
+// atSocket calls the function use with a path of the keeper's socket. It goes through /proc, because the path of a socket has at most 107 bytes.
 func atSocket(dir string, use func(path string) error) error {
 	folder, err := os.Open(socketFolder(dir))
 	if err != nil {

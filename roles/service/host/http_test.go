@@ -206,7 +206,7 @@ func TestRebootedHostServesWithoutDaemonsAndIgnoresOrdersOfAnOldEpoch(t *testing
 	m.startKeeper()
 	m.until("the last finalized revision answers", func() bool { return m.get("/") == "1" })
 
-	// A deposed coordinator's order would stop the service.
+	// This order comes from a former coordinator with an old epoch. It would stop the service if the host obeyed it.
 	m.send(wire.Order{Environment: shop, Stamp: wire.Stamp{Generation: 1, Epoch: 4, Seq: 999}, Live: wire.Decision{ID: "stop", Number: 9}})
 	m.startLink()
 	m.await("the report of the reboot", func(r wire.Report) bool { return r.Failure != "" })

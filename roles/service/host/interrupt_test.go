@@ -44,7 +44,7 @@ func TestPortIsCheckedBeforeTheServerStops(t *testing.T) {
 		require.Equal(t, 1, s.starts("2"))
 		require.Zero(t, s.starts("3"))
 
-		s.deploy(s.database("4", "10.1.0.1:5432"), 0) // the port that the server holds itself is no obstacle
+		s.deploy(s.database("4", "10.1.0.1:5432"), 0) // the port is in use only by the server that is being replaced, so the check passes
 	})
 }
 

@@ -30,7 +30,7 @@ func (m *machine) read(elem ...string) string {
 	return string(text)
 }
 
-// worker ignores SIGTERM and leaves a child in another session. Both hold a lock, by which the next copy notices them.
+// worker is a script that ignores SIGTERM and leaves a child in another session. Both hold a file lock, so the next copy notices if either still runs.
 const worker = `#!/bin/sh
 trap '' TERM
 cd "$FORGEYARD_DATA"

@@ -137,7 +137,7 @@ func (m *machine) servingPID() int {
 	return pid
 }
 
-// alive counts a zombie as dead: nothing may be there to reap it.
+// alive reports whether a process runs. A zombie counts as dead, because there may be no parent to reap it.
 func alive(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	return err == nil && !strings.Contains(string(stat), ") Z ")

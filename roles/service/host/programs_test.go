@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// service has no graceful stop: a request that is open at SIGTERM is lost.
+// service is the HTTP server that the tests deploy. It has no graceful shutdown, so a request that is open at SIGTERM is lost.
 func service(faults []string) error {
 	version := os.Getenv("FORGEYARD_VERSION")
 	if slices.Contains(faults, "ignore-sigterm") {

@@ -35,7 +35,7 @@ func (d *daemon) addDomain(name string) {
 	d.await("the domain is served", func(r wire.Report) bool { return r.Domains == name })
 }
 
-// observe describes the answers to a check, to a visit of each site, and at the own port of the shop. 0 is a closed port.
+// observe describes the responses to a readiness check, to a visit of each domain, and to a request at the shop's own port. Status 0 means a closed port.
 func (s simulation) observe() string {
 	shopStatus, _ := s.host.Visit("http://shop.test/")
 	blogStatus, _ := s.host.Visit("http://blog.test/")

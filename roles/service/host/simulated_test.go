@@ -26,7 +26,7 @@ type simulation struct {
 	*daemon
 	host *hosttest.Host
 	net  *netsim.Network
-	v1   wire.Instance // is live at the start
+	v1   wire.Instance // the instance that is live when the test starts
 }
 
 func simulate(t *testing.T, test func(*testing.T, simulation)) {
@@ -177,7 +177,7 @@ func TestHostKeepsAVersionThatTheDatabaseLostUntilANewerOrder(t *testing.T) {
 			s.stamp.Seq++
 			s.send(wire.Order{Environment: shop, Stamp: s.stamp, Live: s.live, Leave: true})
 		}
-		s.live = first // a restored database
+		s.live = first // simulate a database restored to the first deployment
 		leave()
 		require.Equal(t, v2.ID, s.await("the hold", func(r wire.Report) bool { return r.Holds }).Serving)
 		s.advance(s.rollout(s.web("3")), model.Applied)

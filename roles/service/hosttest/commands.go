@@ -32,7 +32,7 @@ func (h *Host) RunsTasks(environment string) int {
 // tasksOf is the key under which an environment's tasks are counted beside its `before`.
 func tasksOf(environment string) string { return "tasks of " + environment }
 
-// LoadImage resolves a name differently on each host, as a tag that has moved in between would.
+// LoadImage resolves an image name to a different digest on each host, as if the tag had moved between the pulls.
 func (m *machine) LoadImage(_ context.Context, i hostprocess.Image) (string, error) {
 	if i.Name != "" && i.Digest == "" {
 		i.Digest = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(m.host.Name+i.Name)))

@@ -107,7 +107,7 @@ func (h *Host) SetSecret(environment, name, value string) {
 // HideCapability makes the keeper look like an older one that lacks a capability, from its next start on.
 func (h *Host) HideCapability(name string) { h.hidden = name }
 
-// FillDisk makes the disk look full to staging, or not.
+// FillDisk sets whether the disk looks full when the keeper unpacks a revision.
 func (h *Host) FillDisk(full bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -155,7 +155,7 @@ func (h *Host) StartKeeper() {
 		if planned {
 			close(stop)
 		} else {
-			cancel() // first, so that the keeper does not react to the deaths
+			cancel() // cancel the keeper first, so that it does not react when its processes die
 			close(m.off)
 		}
 		require.NoError(h.t, <-done)

@@ -68,7 +68,7 @@ func parse(argv []string, host string) program {
 
 func (p program) has(word string) bool { _, ok := p[word]; return ok }
 
-// after fires when a word's duration has passed, and never without the word.
+// after returns a channel that fires after the duration given for word, as in take=2s. It never fires if the argv lacks that word.
 func (p program) after(word string) <-chan time.Time {
 	if d, err := time.ParseDuration(p[word]); err == nil {
 		return time.After(d)

@@ -21,7 +21,7 @@ func (h *Host) Serves(environment string) bool {
 	return h.booted().system.handler(environment) != nil && len(h.Running(environment)) > 0
 }
 
-// prepareVolumes creates a command's folders, and obeys the word copy.
+// prepareVolumes creates a command's volume folders, and carries out the argument copy=FROM:TO if the program has it.
 func prepareVolumes(c hostprocess.Command, p program) (err error) {
 	if len(c.Service.Volumes) > 0 {
 		err = os.MkdirAll(c.Folder.Data(), 0o700)

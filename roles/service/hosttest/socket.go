@@ -55,7 +55,7 @@ func (s *socket) dial(ctx context.Context) (net.Conn, error) {
 	}
 }
 
-// relay passes on what it reads while the keeper is awake.
+// relay copies bytes from one connection to the other, and pauses while the keeper is hung.
 func (s *socket) relay(from, to net.Conn) {
 	buffered := make(chan []byte, 256)
 	go func() {

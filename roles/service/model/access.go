@@ -74,8 +74,8 @@ func (s Settings) checkAccess() error {
 	return nil
 }
 
-// checkRanges also refuses one address with a prefix so short that it must be a mistake for /32 or /128. ParseRanges accepts
-// that, because hosts must keep enforcing the rules that are stored.
+// checkRanges validates address ranges that a user has entered. Unlike ParseRanges, it refuses a single address with a prefix so short that
+// /32 or /128 must have been meant. ParseRanges accepts that, because hosts must keep enforcing stored rules.
 func checkRanges(entries []string) error {
 	ranges, err := ParseRanges(entries)
 	if err != nil {

@@ -31,7 +31,7 @@ type BackupStatus struct {
 	Last       *Snapshot  `json:"last,omitempty"` // the newest complete snapshot
 	NextAt     *time.Time `json:"next_at,omitempty"`
 	Overdue    bool       `json:"overdue,omitempty"`
-	// Fork describes the snapshots of another history, among which a restored fleet could not choose by itself.
+	// Fork describes snapshots of a rival backup history in the repository. After a restore, the fleet could not choose between the histories by itself.
 	Fork string `json:"fork,omitempty"`
 }
 

@@ -72,8 +72,8 @@ func (d Disk) LacksOnlyInodes() bool {
 	return d.lowOnInodes() && !Disk{Free: d.Free, Size: d.Size}.Low()
 }
 
-// NearlyLow reports whether the disk has less than one and a half times the free space or inodes at which it is low. The alarm of
-// such a disk stays open, so that it does not come and go at the threshold.
+// NearlyLow reports whether the disk's free space or inodes are below 1.5 times the threshold of Low.
+// The alarm of such a disk stays open, so that it does not flap at the threshold.
 func (d Disk) NearlyLow() bool {
 	d.Free, d.FreeInodes = d.Free/3*2, d.FreeInodes/3*2
 	return d.Low()

@@ -156,14 +156,14 @@ type Rollout struct {
 	// To is the target host of a restore or a move, and Snapshot is the snapshot that was restored there.
 	To       string `json:"to,omitempty"`
 	Snapshot string `json:"snapshot,omitempty"`
-	// Backups are those that the rollout took before its migration. A rollback has those of the version that it leaves,
-	// except in lists.
+	// Backups lists the backups that the rollout took before its migration.
+	// For a rollback, it lists the backups taken before the migration of the version that is rolled back, except in lists of rollouts.
 	Backups []MigrationBackup `json:"backups,omitempty"`
 	// The remaining fields are omitted in lists.
 	Hosts   []HostStatus `json:"hosts,omitempty"` // the hosts' current reports; set only for the environment's latest rollout
 	Receipt *Receipt     `json:"receipt,omitempty"`
-	// EarlierBackups are those of the first failed attempt since the previous deployment. Backups may already have
-	// what that attempt's migration has changed.
+	// EarlierBackups lists the backups of the first failed attempt since the previous deployment.
+	// Those in Backups may already contain the changes of that attempt's migration.
 	EarlierBackups []MigrationBackup `json:"earlier_backups,omitempty"`
 	// UndoneBy is the id of the rollback that undid this rollout.
 	UndoneBy string `json:"undone_by,omitempty"`
@@ -195,10 +195,10 @@ type HostStatus struct {
 	Unkept string `json:"unkept,omitempty"`
 	// Stopping is set while a present host is in its planned stop.
 	Stopping bool `json:"stopping,omitempty"`
-	// Exited says that the host has carried out the live stop, and that no process of the environment runs there any more:
-	// no web process, worker, migration, task or command. A backup does not count. Hosts of 0.9.0 or older never set it.
+	// Exited says that the host has carried out the environment's stop, and that no process of the environment runs there any more: no web
+	// process, worker, migration, task or command. A backup does not count. Hosts of 0.9.0 or older never set it.
 	Exited bool `json:"exited,omitempty"`
-	// Remains says what still runs on a host that has received the live stop. Current is false meanwhile.
+	// Remains says what still runs on a host that has been told to stop the environment. Current is false meanwhile.
 	Remains string `json:"remains,omitempty"`
 	// Processes gives the healthy and the desired number of copies of each named process, such as "web 1/1, worker
 	// 2/2".

@@ -75,7 +75,7 @@ type Domain struct {
 // Works reports whether visitors are served at the domain.
 func (d Domain) Works() bool { return d.State == DomainReady || d.State == DomainWarning }
 
-// HasFailedBy reports whether it is useless to wait until a deadline for a domain that does not work yet.
+// HasFailedBy reports whether a domain that does not work yet has no chance of working by the deadline, so that waiting is useless.
 func (d Domain) HasFailedBy(deadline, now time.Time) bool {
 	return d.State == DomainFailing || now.After(deadline) || d.Certificate == nil && d.NextOrder.After(deadline)
 }

@@ -11,7 +11,7 @@ const (
 	MaintenanceRule Rule = "maintenance"
 )
 
-// KeptRule is a change of a rule that a restored database has lost. The host enforces it until the rule is set again.
+// KeptRule is a change of an access rule or of maintenance that a restored database has lost. The host keeps enforcing it until the rule is set again.
 type KeptRule struct {
 	Host string `json:"host"`
 	Rule Rule   `json:"rule"`

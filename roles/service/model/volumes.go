@@ -102,7 +102,7 @@ func (s Service) UnkeptVolumes(declared map[string]struct{}) string {
 	}
 	advice := fmt.Sprintf("add to service.yaml: volumes: {%s: %.200s}", name, lost[0])
 	for _, inner := range names(s.Volumes) {
-		if isBelow(path.Clean(s.Volumes[inner]), lost[0]) { // Volumes may not overlap.
+		if isBelow(path.Clean(s.Volumes[inner]), lost[0]) { // Volumes must not overlap, so an existing inner volume has to be replaced.
 			advice = fmt.Sprintf("replace the volume %s, which keeps only a part, by {%s: %.200s}, and copy its files over", inner, name, lost[0])
 		}
 	}

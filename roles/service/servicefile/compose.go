@@ -14,7 +14,7 @@ import (
 
 const onePort = "a service has only one port. Give the container's port as port, like port: 5672, and the public one as listen in the environment"
 
-// composeAdvice says what to write in place of a field of Compose; "" for any other name.
+// composeAdvice returns what to write instead of a Docker Compose field. It returns "" if field is not one of Compose.
 func composeAdvice(field string) string {
 	switch field {
 	case "ports", "expose":
@@ -76,8 +76,8 @@ func refuseComposeFields(v ron.Value) error {
 	return nil
 }
 
-// readVolumes turns each spelling of volumes into a map from names to paths. Files with an entry that cannot be mounted
-// are already deployed, and must keep their meaning, so such an entry is left out with a warning.
+// readVolumes turns each spelling of volumes into a map from names to paths.
+// An entry that cannot be mounted is skipped with a warning instead of an error, because files with such entries are already deployed and must keep working.
 func readVolumes(v *ron.Value) (ignored []string, err error) {
 	if v.Kind == ron.String {
 		v.Kind, v.Items = ron.List, []ron.Value{*v}

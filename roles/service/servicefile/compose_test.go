@@ -1,5 +1,4 @@
-// This file tests the spellings of Compose that are read, and those that have always been accepted without the effect
-// that was meant.
+// This file tests the Docker Compose syntax that service.yaml accepts, including entries that are accepted but have no effect.
 
 package servicefile
 

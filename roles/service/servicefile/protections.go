@@ -1,4 +1,4 @@
-// This file lists the settings that protect an environment, and reads the word with which a file removes one.
+// This file lists the settings that protect an environment, and reads the value "none" with which a file removes one.
 
 package servicefile
 
@@ -16,9 +16,9 @@ import (
 type Protection struct {
 	Field string // its path in the file, with dots between the levels
 	Loss  string // what happens without it
-	// IsSet reports whether the settings have it.
+	// IsSet reports whether the protection is set in the settings.
 	IsSet func(model.Settings) bool
-	// Copy copies it, or its absence, between settings.
+	// Copy copies the protection from one Settings value to another, even if it is unset.
 	Copy func(to *model.Settings, from model.Settings)
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ReadService reads a service.yaml and validates it with check. Errors name the file and, where there is one, the line.
+// ReadService reads a service.yaml and validates it with the function check. Errors name the file and, where there is one, the line.
 func ReadService(path string, r io.Reader, check func(model.Service) error) (model.Service, error) {
 	var ignored []string
 	kind := yamlfile.Document{Noun: "service", Needs: "a service needs run, or activate for one of files"}
@@ -33,7 +33,7 @@ func ReadEnvironment(path string, r io.Reader) (model.Settings, error) {
 	return file.Settings, err
 }
 
-// readDocument parses and decodes a file. It calls prepare with the parsed document, and check with the decoded value.
+// readDocument parses and decodes a file. It calls the function prepare with the parsed document, and the function check with the decoded value.
 func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepare func(*ron.Value) error, check func(T) error) (out T, err error) {
 	src, err := io.ReadAll(io.LimitReader(r, ron.MaxSize+1))
 	if err != nil {
@@ -77,7 +77,7 @@ func checkAsWritten(environment *ron.Value) error {
 	return checkLimitsHaveProcesses(environment)
 }
 
-// checkLimitsHaveProcesses explains the mistake of writing an environment's limits as those of a service.
+// checkLimitsHaveProcesses returns a helpful error if an environment's limits are written as in service.yaml, without the name of a process.
 func checkLimitsHaveProcesses(environment *ron.Value) error {
 	for _, f := range environment.Fields {
 		for _, entry := range f.Value.Fields {
@@ -128,7 +128,7 @@ func loosenService(name string, v *ron.Value) error {
 			}
 			v.Kind, v.Items = ron.List, words
 		}
-	case "volumes": // readVolumes has rewritten them, and their names are not fields
+	case "volumes": // readVolumes has already rewritten the volumes, and their names are not field names
 		return nil
 	case "static":
 		if text { // static: public

@@ -10,7 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// numbersPerGeneration makes a choice after a restore of the database outrank those that the database has lost.
+// numbersPerGeneration reserves a range of home numbers for each generation.
+// A home that is chosen after a database restore thus outranks any choice that the restore lost.
 const numbersPerGeneration = 1000
 
 // Choice is the column home of forge.environments. It outlasts the deletion of the environment, as the volumes do.
@@ -31,8 +32,8 @@ type Choice struct {
 // Fleet is what the coordinator knows about the hosts.
 type Fleet struct {
 	Generation uint64
-	Reports    map[string]wire.Report // by host
-	Selects    func(host string) bool // whether the environment has chosen a host; any host can report about any name
+	Reports    map[string]wire.Report // the hosts' latest reports, by host name
+	Selects    func(host string) bool // reports whether the environment selects a host; needed because any host can report about any environment
 }
 
 // For returns the choice in the form that is sent to the given host.
@@ -41,8 +42,8 @@ func (c Choice) For(host string) wire.Home {
 	return wire.Home{Number: c.Number, Host: c.Host, Here: here, Rollout: c.Rollout, Stored: c.Stored && here, Restored: c.Restored}
 }
 
-// trusts reports whether a host's record may overrule the database. A host can know better only if the database has been
-// restored, or has chosen its first home without knowing of an earlier one.
+// trusts reports whether a host's own record of the home may override the database.
+// That is so only if the database has been restored, or chose its first home without knowing of an earlier one.
 func (c Choice) trusts(host string, f Fleet) bool {
 	restored := c.Number > 0 && c.Generation != f.Generation
 	return restored || c.Number <= 1 && f.Selects(host)
@@ -60,7 +61,7 @@ func (c Choice) Rival(f Fleet) (rival string, found bool) {
 	return "", false
 }
 
-// Adopt lets the hosts' records win over a restored database.
+// Adopt returns the choice corrected by the hosts' own records of the home, which take precedence over a restored database.
 func (c Choice) Adopt(f Fleet) Choice {
 	for _, host := range slices.Sorted(maps.Keys(f.Reports)) {
 		if r := f.Reports[host].Home; r != nil && r.Number > c.Number && c.trusts(host, f) {
@@ -87,8 +88,8 @@ func (c Choice) Assign(host string, f Fleet) Choice {
 	}
 }
 
-// AssignFirst is Assign for a home that no person has chosen. The very first one gets the lowest number, which any record that
-// the database has lost outranks.
+// AssignFirst is Assign for a home that no person has chosen.
+// The very first home gets the lowest number, so a host's record of an earlier choice that the database has lost still wins.
 func (c Choice) AssignFirst(host string, f Fleet) Choice {
 	if c.Number > 0 {
 		return c.Assign(host, f)
@@ -96,7 +97,7 @@ func (c Choice) AssignFirst(host string, f Fleet) Choice {
 	return Choice{Host: host, Number: 1, Generation: f.Generation, Request: c.Request}
 }
 
-// former lists the hosts that must be told that another one is the home.
+// former lists the hosts that must be told that another host is now the home.
 func (c Choice) former(home string, f Fleet) []string {
 	if home == "" {
 		return nil
@@ -112,7 +113,7 @@ func (c Choice) former(home string, f Fleet) []string {
 	return slices.DeleteFunc(slices.Compact(hosts), func(name string) bool { return name == "" || name == home })
 }
 
-// Confirm notes which former homes have yielded, and whether the home has stored its record.
+// Confirm records which former home hosts have stopped the service, and whether the new home has stored its record.
 func (c Choice) Confirm(f Fleet, yielded, connected func(host string) bool) Choice {
 	c.Former = slices.DeleteFunc(slices.Clone(c.Former), yielded)
 	c.Pending = c.Pending && slices.ContainsFunc(c.Former, connected)

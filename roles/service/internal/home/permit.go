@@ -30,12 +30,12 @@ type Host struct {
 
 	Record Record // stored in home.json
 	Stop   Stop   // stored in state.json
-	Swap   string // stored in swap.json: the rollout whose volumes are in place, and may yet be taken back
+	Swap   string // stored in swap.json: the restore whose volumes are swapped in, and may still be swapped back
 
 	Lost        bool // the host was the home, and no longer has what it had stored
 	Dismissed   bool // the fleet has revoked the host's certificate, so the host would not hear of a new home
 	SwapUnknown bool // swap.json is damaged
-	Paused      bool // a backup is copying the volumes at rest
+	Paused      bool // a backup is copying the volumes while the service is stopped
 }
 
 // Activity is what the host is doing. Restore and Undecided are ids of rollouts, or "".
@@ -62,14 +62,14 @@ type Permit struct {
 	Runs         Runs
 	StopCommands bool       // running tasks and commands must end
 	Swap         SwapAction // the next step of a restore
-	// Refusal says why the service may not run, if only a person or a new home can change that. Rollouts other than restores fail.
+	// Refusal is the reason why the service may not run, if only an operator or a new home can change that. While it is set, all rollouts except restores fail.
 	Refusal string
 }
 
 // SwapAction is what the host must do next about the volumes of a restore.
 type SwapAction int
 
-// The actions.
+// These are the values of SwapAction.
 const (
 	SwapNothing SwapAction = iota
 	SwapWait               // wait for processes to exit, or for the rollout's outcome
@@ -112,8 +112,8 @@ func (h Host) nextSwap(a Activity) SwapAction {
 	return SwapBegin
 }
 
-// Follow takes over the part of an order that concerns the data. If the host must not run the service on the volumes that it has,
-// Follow removes the decision from the order and reports true.
+// Follow applies the part of an order that concerns the data.
+// If the host must not run the service on its current volumes, Follow clears the order's live decision and returns true.
 func (h *Host) Follow(o *wire.Order, cluster string) (barred bool) {
 	h.Generation, h.Stop = o.Stamp.Generation, h.Stop.follow(o)
 	h.Record, h.Lost = h.Record.In(cluster).follow(o.Home, cluster, h.Swap)
@@ -143,7 +143,7 @@ func (h Host) Loss() string {
 		"or start with what is there: forgeyard env home %[2]s HOST", what, h.Environment)
 }
 
-// Doubt says why the host stays stopped after a restore of the database; "" unless that happened during a hand-over.
+// Doubt explains why the service stays stopped if the database was restored while the data was moving to another host. Otherwise it returns "".
 func (h Host) Doubt() string {
 	if h.Stop.Rollout == "" || h.Stop.Generation == h.Generation {
 		return ""

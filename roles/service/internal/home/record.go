@@ -14,7 +14,7 @@ type Record struct {
 	Cluster      string            `json:"cluster,omitempty"`
 	VolumesSince time.Time         `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
 	Emptied      bool              `json:"emptied,omitempty"`      // the home has found that volumes are gone
-	Volumes      map[string]Volume `json:"volumes,omitempty"`      // those that have had files; from feature version 7
+	Volumes      map[string]Volume `json:"volumes,omitempty"`      // the volumes that have contained files; set from feature version 7 on
 }
 
 // In returns the part of the record that is valid in the given cluster. The numbering of homes restarts in another
@@ -31,9 +31,9 @@ func (r Record) follow(ordered *wire.Home, cluster, swap string) (_ Record, lost
 	switch {
 	case ordered == nil || ordered.Number <= r.Number:
 		return r, false
-	case ordered.Here && ordered.Stored: // the host has had this record before
+	case ordered.Here && ordered.Stored: // the host once stored this record and no longer has it, so it has lost its disk
 		return r, true
-	case ordered.Here && ordered.Restored && swap != ordered.Rollout: // the host has had the restored volumes
+	case ordered.Here && ordered.Restored && swap != ordered.Rollout: // the host once had the restored volumes, and no longer has them
 		return r, true
 	}
 	r = Record{Home: *ordered, Cluster: cluster, VolumesSince: r.VolumesSince}
@@ -44,7 +44,7 @@ func (r Record) follow(ordered *wire.Home, cluster, swap string) (_ Record, lost
 // Elsewhere reports whether another host holds the data.
 func (r Record) Elsewhere() bool { return r.Host != "" && !r.Here }
 
-// Outdates reports whether this host is the home, and an order does not know that, as after a restore of the database.
+// Outdates reports whether this host is the home although the order does not say so, as after a restore of the database.
 func (r Record) Outdates(ordered *wire.Home) bool {
 	if !r.Here {
 		return false
@@ -52,8 +52,8 @@ func (r Record) Outdates(ordered *wire.Home) bool {
 	return ordered == nil || ordered.Number < r.Number || ordered.Number == r.Number && !ordered.Here
 }
 
-// Stop is the restore or the move for which the host has stopped the service. It is stored, and has no timeout: the
-// coordinator may start the new home at any moment, so only an order can say that it is safe to serve again.
+// Stop records the restore or the move for which the host has stopped the service.
+// It is saved on disk, and has no timeout: the coordinator may start the new home at any moment, so only an order can say that it is safe to serve again.
 type Stop struct {
 	Rollout    string `json:"rollout"`
 	Generation uint64 `json:"generation"`

@@ -30,7 +30,7 @@ type Survey struct {
 	Track  []string // the volumes that are recorded once they have files
 	Needed []string // the volumes without which the service must not start
 	Used   bool     // a process of the service has run since the last survey
-	// UsedUntil is set after a crash of the host or its keeper: processes of the service may have run until then.
+	// UsedUntil is set after a crash of the host or its keeper. It is the latest time at which processes of the service may have run.
 	UsedUntil time.Time
 }
 
@@ -39,7 +39,8 @@ func (s Survey) emptiedByService(was Volume, now Folder) bool {
 	return now.Inode == was.Inode && (s.Used || was.Scratch || now.Changed.Before(s.UsedUntil))
 }
 
-// After returns the record after a survey. A loss stays until Recheck, so that nothing starts while files are being copied back.
+// After returns the record updated with an inspection of the volumes.
+// A volume stays marked as lost until Recheck, so that nothing starts while an operator copies files back.
 func (r Record) After(s Survey) Record {
 	if !r.Here || r.Emptied {
 		return r
@@ -78,7 +79,7 @@ func (r Record) Recheck(look func(volume string) Folder, present, needed []strin
 		r.Emptied = len(slices.DeleteFunc(lost, filled)) > 0
 	case r.Emptied:
 		r.Emptied = !slices.ContainsFunc(present, filled)
-	case r.Here && len(needed) > 0 && len(r.Volumes) == 0: // before feature version 7 only a loss of all volumes shows
+	case r.Here && len(needed) > 0 && len(r.Volumes) == 0: // before feature version 7, only the loss of all volumes can be detected
 		r.Emptied = len(present) == 0
 	}
 	return r

@@ -16,7 +16,7 @@ import (
 
 const advice = "write to a file instead of a pipe"
 
-// withPipefail runs the shell $0 with its arguments. Debian 12's sh lacks pipefail, so bash stands in for it.
+// withPipefail is a script that runs the shell $0 with the option pipefail. Debian 12's sh lacks that option, so bash is used instead.
 const withPipefail = `if (set -o pipefail) 2>/dev/null; then exec "$0" -o pipefail "$@"; fi
 if command -v bash >/dev/null; then exec bash --posix -O xpg_echo -o pipefail "$@"; fi
 echo '== warning: the shell has no pipefail, so a failure inside a pipe goes unnoticed; add bash, or ` + advice + `' >&2
@@ -26,7 +26,7 @@ var (
 	pipe       = regexp.MustCompile(`(^|[^|])\|($|[^|])`)
 	shellName  = regexp.MustCompile(`^(a|ba|da|k|z)?sh$`)
 	scriptFlag = regexp.MustCompile(`^-[a-z]*c[a-z]*$`)
-	// innerScript finds a script for a further shell, which does not inherit the option.
+	// innerScript matches a command that starts a nested shell, which does not inherit the option pipefail.
 	innerScript = regexp.MustCompile(`\b(?:[a-z]{0,2}sh|su|runuser|flock)\b[^|;&'"]* -[a-z]*c +('[^']*'|"[^"]*")`)
 )
 
@@ -49,7 +49,7 @@ func Strict(argv []string) []string {
 	return append([]string{argv[0], "-c", withPipefail}, argv...)
 }
 
-// Warnings names the commands of a backup that have a pipe which Strict cannot reach.
+// Warnings names the backup commands that contain a pipe for which Strict cannot enable pipefail.
 func Warnings(steps model.BackupSteps) (warnings []string) {
 	for i, argv := range [][]string{steps.Dump, steps.Load} {
 		text := strings.Join(argv, " ")

@@ -11,14 +11,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Capability is a feature that the keepers of 0.3.0 lack. Its text is stored and shown, and never changes.
+// Capability names a keeper feature that was added after release 0.3.0. Its text is stored and shown, and never changes.
 //
-// A new one needs a constant, a place in the list of a feature version that is not released yet, and a line in Needs if
-// revisions depend on it. The plan, the claim and the gateway then keep such revisions from older keepers, and from a
-// fleet below its feature version.
+// A new one needs a constant, a place in the list of a feature version that is not released yet, and a line in Needs if revisions depend on it.
+// The plan, the start of a rollout and the gateway then refuse such revisions for older keepers, and in a fleet below that feature version.
 type Capability string
 
-// The capabilities.
+// These are the capabilities. In their comments, "it" is the keeper.
 const (
 	CanLease      Capability = "before-lease" // it obeys Order.Lease, and reports Before
 	CanCheck      Capability = "secret-check" // it answers a SecretCheck
@@ -85,7 +84,7 @@ func Capabilities() []Capability {
 	return slices.Concat(feature4, feature5, feature6, feature7, feature9, feature10)
 }
 
-// Feature returns the feature version from which all daemons carry the fields of a capability.
+// Feature returns the feature version from which all daemons pass on the fields that a capability needs.
 func (c Capability) Feature() fsm.FeatureVersion {
 	switch {
 	case slices.Contains(feature4, c):

@@ -1,4 +1,4 @@
-// This file tests that every field of service.yaml is kept from the keepers that would ignore it.
+// This file tests that every field of service.yaml requires a capability, so that it is never sent to a keeper that would ignore it.
 
 package wire
 
@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// fieldsOf lists the fields that each capability has brought. Keepers of 0.3.0 knew those without one. A keeper that
-// was released with a capability does not know a later field, so a new field needs a new capability.
+// fieldsOf lists the fields of service.yaml that each capability introduced. Keepers of 0.3.0 already knew the fields without a capability.
+// A keeper that was released with a capability does not know a later field, so a new field needs a new capability.
 var fieldsOf = map[Capability]string{
 	"":            "run unpack before activate check health.http health.within health.steady timeout drain secrets",
 	CanProbe:      "health.host health.timeout health.interval",
@@ -75,7 +75,7 @@ func examples(t reflect.Type, path string) map[string]string {
 
 func TestEveryServiceFieldIsMappedToTheKeeperCapabilityItNeeds(t *testing.T) {
 	unlisted := examples(reflect.TypeFor[model.Service](), "")
-	unlisted["port"] = `{"port": 1, "image": "shop"}` // it is valid only with an image
+	unlisted["port"] = `{"port": 1, "image": "shop"}` // a port is valid only together with an image
 	for capability, fields := range fieldsOf {
 		for field := range strings.FieldsSeq(fields) {
 			var s model.Service

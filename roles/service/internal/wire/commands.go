@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// claimPrefix begins the digest of a Fetch that asks for permission to start a command. The answer is a ClaimedCommand.
+// claimPrefix is the prefix of the digest of a Fetch that asks for permission to start a command. The answer is a ClaimedCommand.
 const claimPrefix = "claim:"
 
 // Claim asks for permission to start a command with an instance. PostgreSQL grants the command to only one Nonce, so an order
@@ -37,7 +37,7 @@ type ClaimedCommand struct {
 	Repository *Repository `json:"repository,omitempty"` // set for a task that runs restic
 }
 
-// Lease is how long after its claim the command may be running. The margin is for killed processes and their container to end.
+// Lease returns how long after its claim the command may still be running. It includes a margin for killed processes and their container to exit.
 func (c ClaimedCommand) Lease(r model.Revision) time.Duration {
 	const margin = 25 * time.Second
 	return time.Duration(c.Timeout+r.Service.Drain) + margin
@@ -62,7 +62,7 @@ type StreamRequest struct {
 	Command string              `json:"command"`
 	Input   *model.CommandInput `json:"input,omitempty"`
 	After   int64               `json:"after,omitempty"`
-	// CancelBy asks to stop the command instead, which may also be a task. It is the name of the caller.
+	// CancelBy, if set, turns the request into a cancellation of the command or task. It is the name of the user who cancels.
 	CancelBy string `json:"cancel_by,omitempty"`
 }
 

@@ -18,6 +18,6 @@ type Daemon struct {
 	Addresses []string `json:"addresses"`
 	// Authorities verify the daemon's certificate, in PEM. If it is empty, the daemon speaks plain HTTP on loopback.
 	Authorities string `json:"authorities,omitempty"`
-	// Key makes the daemon believe the visitor's address. It grants no permission.
+	// Key is a shared secret that makes the daemon trust the client address which the proxy forwards. It grants no permission.
 	Key string `json:"key"`
 }

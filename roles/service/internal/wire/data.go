@@ -18,9 +18,9 @@ import (
 type Home struct {
 	Number  uint64 `json:"number"`
 	Host    string `json:"host,omitempty"`    // "": the environment no longer has a home
-	Here    bool   `json:"here,omitempty"`    // Host is the receiver
+	Here    bool   `json:"here,omitempty"`    // Host is the host that receives this message
 	Rollout string `json:"rollout,omitempty"` // the last restore or move that went live
-	// Stored says that the home has reported this record before. A home without the record has lost its disk.
+	// Stored is set if the home host has reported this record before. If that host now lacks the record, it has lost its disk.
 	Stored bool `json:"stored,omitempty"`
 	// Restored says that Rollout has made Host the home. A home with neither this record nor that rollout's volumes has lost its
 	// disk. It is set from feature version 7 on.
@@ -35,7 +35,7 @@ type Restore struct {
 	Move     bool   `json:"move,omitempty"`     // the old home takes the snapshot, so Snapshot is empty until the step Ready
 }
 
-// HandoverStep is how far the old home has come in giving the service up.
+// HandoverStep is the progress of the old home host in handing the data over to another host.
 type HandoverStep string
 
 // The steps, in order.
@@ -51,7 +51,7 @@ type Handover struct {
 	Backup  bool         `json:"backup,omitempty"` // the step Stopped includes a backup of all volumes
 }
 
-// HandoverReport is how far the old home has come.
+// HandoverReport reports the old home host's progress in a restore or a move.
 type HandoverReport struct {
 	Rollout  string       `json:"rollout"`
 	Step     HandoverStep `json:"step,omitempty"`
@@ -75,14 +75,15 @@ type Repository struct {
 	// Histories says that snapshots record their history, as they do from feature version 8 on. Recorded is then the origin of Last.
 	Histories bool          `json:"histories,omitempty"`
 	Recorded  restic.Origin `json:"recorded,omitzero"`
-	// Overrule says that a person has accepted this history since Last, so it also overrules the histories that no backup has seen yet.
+	// Overrule is set if an operator has accepted this backup history since the snapshot Last.
+	// The history then also takes precedence over rival histories that no backup has noticed yet.
 	Overrule bool `json:"overrule,omitempty"`
 }
 
 // Doubts holds the warnings about a repository. No snapshot is deleted until their cause is gone or a user has accepted
 // them.
 type Doubts struct {
-	Sound  model.Snapshot `json:"sound,omitzero"`   // the last snapshot whose size was not in doubt
+	Sound  model.Snapshot `json:"sound,omitzero"`   // the last snapshot whose size was not suspicious
 	Shrunk string         `json:"shrunk,omitempty"` // describes a snapshot that was less than half as large
 	Damage string         `json:"damage,omitempty"` // why the last check has failed
 }
@@ -99,7 +100,8 @@ func (d Doubts) Problem(environment string) string {
 	return ""
 }
 
-// ForkAdvice says what to do about another history in an environment's repository; "" if there is none.
+// ForkAdvice says what to do if an environment's repository also has snapshots of a rival history, such as those of a restored copy of the fleet.
+// It returns "" if there are none.
 func ForkAdvice(f restic.Fork, environment string) string {
 	if f.Description == "" {
 		return ""
@@ -107,7 +109,7 @@ func ForkAdvice(f restic.Fork, environment string) string {
 	return fmt.Sprintf("%s; stop that copy, and if this fleet is the real one, run: forgeyard env backup %s --accept", f.Description, environment)
 }
 
-// repositoryPrefix begins the digest of a Fetch that asks for the Repository of a restore or a move.
+// repositoryPrefix is the prefix of the digest of a Fetch that asks for the Repository of a restore or a move.
 const repositoryPrefix = "repository:"
 
 // FetchRepository asks for the repository of a rollout that an order for this host names.
@@ -133,11 +135,11 @@ type BackupResult struct {
 	Shrunk     string           `json:"shrunk,omitempty"` // see Doubts
 	// Oversized says that the snapshot has volumes which other backups leave out, so later ones are not compared with it.
 	Oversized bool `json:"oversized,omitempty"`
-	// The following are set if Repository.Histories is.
+	// The following fields are set only if Repository.Histories is set.
 	Origin restic.Origin `json:"origin,omitzero"`
 	Fork   restic.Fork   `json:"fork,omitzero"`
 
-	// The result of a check has only Repository and the following.
+	// The result of a repository check sets only Repository and the following fields.
 	Checked bool   `json:"checked,omitempty"`
 	Damage  string `json:"damage,omitempty"`
 }
@@ -150,7 +152,7 @@ const privatePrefix = "private-address="
 // PrivateAddress returns the capability with which a keeper reports its host's private address.
 func PrivateAddress(ip string) Capability { return Capability(privatePrefix + ip) }
 
-// PrivateAddressOf returns "" for a host whose keeper knows of no private address.
+// PrivateAddressOf returns a host's private address, or "" if its keeper has reported none.
 func PrivateAddressOf(h model.Host) string {
 	for _, c := range h.Capabilities {
 		if ip, found := strings.CutPrefix(c, privatePrefix); found && net.ParseIP(ip) != nil {

@@ -23,7 +23,7 @@ func FetchDomains(environment string) Fetch {
 // AsksForDomains reports whether the answer is a Domains in JSON.
 func (f Fetch) AsksForDomains() bool { return f.Digest == domainsDigest }
 
-// Domains is all that a host needs to serve an environment's names. An order has only its digest, since it holds keys.
+// Domains is all that a host needs to serve an environment's names. It contains private keys, so an order carries only its digest.
 type Domains struct {
 	Digest string   `json:"digest"`
 	List   []Domain `json:"list"`
@@ -38,8 +38,8 @@ type Domain struct {
 	Since      time.Time `json:"since"`
 	Thumbprint string    `json:"thumbprint,omitempty"` // the thumbprint of the ACME account, if challenges are to be answered
 	PEM        string    `json:"pem,omitempty"`        // the certificate's chain and its key
-	// StoredAs is the name or wildcard under which the database has PEM, and StoredAt is since when. By them a host
-	// recognises a restored database. A daemon before 0.5.0 sends neither.
+	// StoredAs is the domain or wildcard under which the database stores the certificate, and StoredAt is when it was stored.
+	// A host uses them to recognize an older certificate from a restored database. A daemon before 0.5.0 sends neither.
 	StoredAs string    `json:"stored_as,omitempty"`
 	StoredAt time.Time `json:"stored_at,omitzero"`
 	// Newer is set only by a host, in its own copy: PEM is newer than what the database has.
@@ -56,7 +56,7 @@ func UsualPorts() Ports { return Ports{HTTP: 80, HTTPS: 443} }
 
 const portsFormat = "domain-ports=%d,%d"
 
-// Capabilities returns how a keeper announces ports that are not the usual ones.
+// Capabilities encodes non-default ports as capabilities, which is how a keeper reports them.
 func (p Ports) Capabilities() []Capability {
 	if p == UsualPorts() {
 		return nil
@@ -64,7 +64,7 @@ func (p Ports) Capabilities() []Capability {
 	return []Capability{Capability(fmt.Sprintf(portsFormat, p.HTTP, p.HTTPS))}
 }
 
-// Takes reports whether a `listen` has one of the ports.
+// Takes reports whether the address listen uses one of the two ports.
 func (p Ports) Takes(listen string) bool {
 	return strings.HasSuffix(listen, ":"+strconv.Itoa(p.HTTP)) || strings.HasSuffix(listen, ":"+strconv.Itoa(p.HTTPS))
 }
@@ -88,10 +88,11 @@ type Traffic struct {
 	Requests uint64     `json:"requests"`
 	Errors   uint64     `json:"errors,omitempty"` // answers of 500 and above, and requests that hang
 	Seconds  float64    `json:"seconds"`          // the total time until the response headers
-	Within   [10]uint64 `json:"within"`           // each request counts under the first bound that it meets
+	Within   [10]uint64 `json:"within"`           // a latency histogram; each request counts in the first bucket of LatencyBounds that it fits
 }
 
-// Plausible reports whether a host can have counted t. One host's wrong counts must not keep those of others from being stored.
+// Plausible reports whether the counts in t are possible at all.
+// Implausible ones are dropped, so that one host cannot prevent the counts of others from being stored.
 func (t Traffic) Plausible() bool {
 	const most = 1 << 40
 	return t.Requests > 0 && t.Requests < most && t.Errors <= t.Requests && slices.Max(t.Within[:]) <= t.Requests && t.Seconds >= 0 && t.Seconds < most

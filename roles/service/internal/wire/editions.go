@@ -16,13 +16,14 @@ func (e Edition) Before(other Edition) bool {
 	return cmp.Or(cmp.Compare(e.Generation, other.Generation), cmp.Compare(e.Number, other.Number)) < 0
 }
 
-// Editions has one edition for each part of Rules. They are separate, so that ending a maintenance cannot open a private site.
+// Editions has one edition for each part of Rules.
+// They are separate, so that ending a maintenance after a database restore cannot also remove a newer access rule.
 type Editions struct {
 	Access      Edition `json:"access,omitzero"`
 	Maintenance Edition `json:"maintenance,omitzero"`
 }
 
-// Including gives the lowest edition to each rule that exists without one, because release 0.9.0 stored it.
+// Including returns the editions, with the lowest edition assigned to each rule that exists but has none. Release 0.9.0 stored rules without editions.
 func (e Editions) Including(access, maintenance bool) Editions {
 	if access {
 		e.Access = cmp.Or(e.Access, Edition{Number: 1})

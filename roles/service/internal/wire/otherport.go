@@ -1,6 +1,5 @@
-// This file finds settings that name a used environment with the port of another one. A name under `uses` is only the
-// address of a host, so such a setting reaches whichever environment has that port there, such as production's database
-// from staging.
+// This file finds variables that combine the host name of a used environment with the port of a different environment. A name under `uses` resolves only to a
+// host's address, so such a variable reaches whichever environment has that port there. Staging could thus reach production's database.
 
 package wire
 
@@ -14,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// OtherPort is a port of another environment that a name under `uses` also leads to.
+// OtherPort is a port of an unrelated environment that is reachable through a host name under `uses`.
 type OtherPort struct {
 	Name     string `json:"name"` // the name under `uses`
 	Used     string `json:"used"`
@@ -27,7 +26,7 @@ func (o OtherPort) String() string {
 	return fmt.Sprintf("%s:%s leads to %s, which shares a host with %s; to reach %[4]s, write %[1]s:%[5]s", o.Name, o.Port, o.Other, o.Used, o.UsedPort)
 }
 
-// defaultPorts are those that clients use if a URL names none, by a part of the URL's scheme.
+// defaultPorts maps a part of a URL's scheme to the port that clients use if the URL names none.
 var defaultPorts = map[string]string{
 	"postg": "5432", "pgsql": "5432", "mysql": "3306", "mariadb": "3306", "redis": "6379", "valkey": "6379", "mongodb": "27017",
 	"amqp": "5672", "memcache": "11211", "nats": "4222", "sqlserver": "1433",
@@ -77,7 +76,7 @@ func (o OtherPort) namedBy(variable string, all map[string]string) bool {
 		return port[1] == o.Port
 	case all["PGPORT"] == o.UsedPort:
 		return false
-	case url == nil: // the kind of server is unknown, so its default port is the used one's if that is a default port
+	case url == nil: // the kind of server is unknown, so flag a well-known default port, unless the used environment has such a port itself
 		return isDefault && !slices.Contains(slices.Collect(maps.Values(defaultPorts)), o.UsedPort)
 	}
 	for scheme, port := range defaultPorts {

@@ -27,7 +27,7 @@ func ResolveOwnCopies(r model.Revision, privateIP string) (model.Revision, error
 		if privateIP == "" {
 			return r, fmt.Errorf("uses.%s: this host has no private address; start its keeper with --private-address", name)
 		}
-		_, port, _ := net.SplitHostPort(address) // OwnCopyAddress has joined them.
+		_, port, _ := net.SplitHostPort(address) // OwnCopyAddress built the address, so it is valid.
 		r.Addresses[name] = net.JoinHostPort(privateIP, port)
 	}
 	return r, nil

@@ -4,7 +4,7 @@ package wire
 
 import "time"
 
-// CopyState is the state of one host's copy of an environment that has a domain and is meant to run.
+// CopyState is the state of an environment on one host. It applies to environments that have a domain and should be running.
 type CopyState string
 
 // The states of a copy. A reader treats a state that it does not know like CopyBroken.
@@ -12,7 +12,7 @@ const (
 	CopyServing  CopyState = "serving"
 	CopyOutdated CopyState = "outdated" // it answers, but with an instance that is no longer live
 	CopyBroken   CopyState = "broken"
-	CopyStarting CopyState = "starting" // it has not been healthy since the keeper's start, which was recent
+	CopyStarting CopyState = "starting" // the keeper started recently, and the service has not been healthy yet
 )
 
 // Readiness is what a host tells the others about itself.
@@ -22,11 +22,11 @@ type Readiness struct {
 	Unready bool `json:"unready,omitempty"`
 	// Stopping says that the host has begun its planned stop, and must get no new work. Daemons store it from feature version 10 on.
 	Stopping bool `json:"stopping,omitempty"`
-	// Claim announces that the host wants to leave the balancer. Each such wish has a new random value.
+	// Claim announces that the host intends to leave the load balancer. Each announcement has a new random value.
 	Claim string `json:"claim,omitempty"`
 }
 
-// NeedsPeers reports whether the host's answer can depend on the other hosts.
+// NeedsPeers reports whether the host's answer to a load balancer's check can depend on the state of the other hosts.
 func (r Readiness) NeedsPeers() bool {
 	for _, state := range r.Copies {
 		if state != CopyServing {
@@ -54,6 +54,6 @@ type Peer struct {
 const (
 	// PeersEvery is how often a daemon repeats Peers that have not changed.
 	PeersEvery = 2 * time.Second
-	// PeersTTL is how long a host relies on Peers. It outlasts a change of the host's daemon.
+	// PeersTTL is how long a host relies on Peers. It is longer than the host needs to reconnect to another daemon.
 	PeersTTL = 10 * time.Second
 )

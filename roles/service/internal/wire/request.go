@@ -14,9 +14,9 @@ type Request interface {
 // LogRequest asks for the last lines of an environment's output, at most MaxLogBytes of them.
 type LogRequest struct {
 	Lines int
-	// After asks for the lines that follow the answer which had this Next.
+	// After is the Next of an earlier answer. It asks for the lines that follow that answer.
 	After string
-	// Query asks for a page of the last Lines lines that it selects, or of all of them if Lines is 0.
+	// Query, if set, asks for one page of the last Lines matching lines, or of all matching lines if Lines is 0.
 	Query *model.LogQuery
 }
 
@@ -61,8 +61,7 @@ func (e EncodedRequest) Decode() Request {
 	return LogRequest{Lines: e.Lines, After: e.After, Query: e.Query}
 }
 
-// Question is a request with the ID that its Answer repeats. The ID 0 is the link's own: every keeper answers it, which
-// shows that it is alive.
+// Question is a request with the ID that its Answer repeats. The link uses the ID 0 as a ping, which every keeper answers.
 type Question struct {
 	ID uint64 `json:"id"`
 	EncodedRequest

@@ -10,7 +10,7 @@ import (
 // CrashLimit is how many restarts of one process within ten minutes are a failure.
 const CrashLimit = 3
 
-// MostRestarted returns the process with the most restarts. Several that have each crashed once are no crash loop.
+// MostRestarted returns the process with the most restarts. Restarts are not summed, because several processes that each crashed once are not a crash loop.
 func (r Report) MostRestarted() (process string, restarts int) {
 	if len(r.ProcessRestarts) == 0 { // a single process, or a keeper before 0.5.0, which does not count restarts by process
 		return "its process", r.Restarts

@@ -33,8 +33,8 @@ type Rules struct {
 // Access admits the visitors who have the password or one of the addresses.
 type Access struct {
 	Addresses []string  `json:"addresses,omitempty"`
-	User      string    `json:"user,omitempty"`     // "": any
-	Password  *Verifier `json:"password,omitempty"` // nil: none is asked for
+	User      string    `json:"user,omitempty"`     // if empty, any user name is accepted
+	Password  *Verifier `json:"password,omitempty"` // if nil, no password is required
 	Origins   []string  `json:"origins,omitempty"`  // see model.Access
 }
 
@@ -68,9 +68,9 @@ func (v Verifier) Matches(password string) bool {
 	return err == nil && subtle.ConstantTimeCompare(hash, v.Hash) == 1
 }
 
-// RequireRules makes the order name the environment's rules. It also sets Leave, which only the keepers that know rules
-// disregard. A keeper before 0.9.0 therefore stops the service, and does not serve it unprotected.
+// RequireRules puts the digest of the environment's access and maintenance rules into the order. It also sets Leave, which keepers that support
+// rules then ignore. A keeper before 0.9.0 obeys Leave, and so stops the service instead of serving it unprotected.
 func (o *Order) RequireRules(digest string) { o.Rules, o.Leave = digest, true }
 
-// Leaves reports whether a keeper that knows rules is to leave the environment.
+// Leaves reports whether the order really tells the host to leave the environment. See RequireRules for the other use of Leave.
 func (o Order) Leaves() bool { return o.Leave && o.Rules == "" }

@@ -4,8 +4,8 @@ package wire
 
 import "strings"
 
-// secretsPrefix begins the digest of a Fetch that asks for an instance's stored secrets. The answer is a JSON object of
-// their values. A link forwards the digest without reading it, so the link of release 0.3.0 can fetch secrets too.
+// secretsPrefix is the prefix of the digest of a Fetch that asks for an instance's stored secrets. The answer is a JSON object of their values.
+// A link forwards the digest without reading it, so the link of release 0.3.0 can fetch secrets too.
 const secretsPrefix = "secrets:"
 
 // FetchSecrets asks for the stored secrets of an instance that an order for this host names.

@@ -37,7 +37,7 @@ const TransferTimeout = 30 * time.Second
 
 const transferFrame = 256 << 10
 
-// ByteStream is the bytes of a stream's frames. Its reads and writes end with the context that it was made with.
+// ByteStream presents a stream's frames as a plain stream of bytes. Its reads and writes fail once the context that it was created with is done.
 type ByteStream struct {
 	ctx    context.Context
 	stream *transport.Stream
@@ -74,8 +74,8 @@ func Copy(to io.Writer, from io.Reader) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, transferFrame))
 }
 
-// Relay passes a transfer's input towards the keeper and its answer back. It calls abort, which must make the reads and
-// writes of both sides fail, when the answer has ended or the input has broken off.
+// Relay passes a transfer's input towards the keeper and its answer back.
+// When the answer is complete or the input is interrupted, it calls the function abort, which must make the reads and writes of both sides fail.
 func Relay(caller, keeper io.ReadWriter, abort func()) error {
 	var input tasks.Children
 	defer input.Wait()

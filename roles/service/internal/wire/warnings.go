@@ -29,7 +29,7 @@ const (
 	WarnUnwritable    WarningCode = "unwritable-volume"
 	WarnUnconverted   WarningCode = "unconverted-files"
 	WarnUnkeptVolume  WarningCode = "unkept-volume"
-	WarnUnkeptScratch WarningCode = "unkept-scratch" // the unkept volumes hold only temporary files
+	WarnUnkeptScratch WarningCode = "unkept-scratch" // the image's VOLUME folders that the service does not keep hold only temporary files
 	WarnForcedStop    WarningCode = "forced-stop"
 	WarnDeactivate    WarningCode = "deactivate-failed"
 	WarnBackupStop    WarningCode = "stopped-for-backup"
@@ -77,7 +77,7 @@ func (r Report) WarningOf(codes ...WarningCode) (text string, found bool) {
 		if i := slices.IndexFunc(r.Warnings, func(w Warning) bool { return w.Code == code }); i >= 0 {
 			return r.Warnings[i].Text, true
 		}
-		// The report may have passed a keeper or a daemon of 0.9.0 or older.
+		// Fall back to the text's prefix, because a keeper or a daemon of 0.9.0 or older drops the codes.
 		if prefix, known := uncodedPrefixes[code]; known && r.Warnings == nil {
 			if i := strings.Index(r.Warning, prefix); i >= 0 {
 				return r.Warning[i:], true

@@ -55,7 +55,7 @@ type ToHost struct {
 	Forget string `json:"forget,omitempty"`
 	// Transfer asks the link to open a stream with this id.
 	Transfer string `json:"transfer,omitempty"`
-	// Peers is repeated while the host's Readiness has a copy that does not serve. It needs feature version 9.
+	// Peers is sent repeatedly while the host reports an environment that is not serving there. It needs feature version 9.
 	Peers *Peers `json:"peers,omitempty"`
 }
 
@@ -64,7 +64,7 @@ type FromHost struct {
 	Keeper *Keeper `json:"keeper,omitempty"`
 	Report *Report `json:"report,omitempty"`
 	Answer *Answer `json:"logs,omitempty"`
-	// KeeperError says that the keeper cannot be reached; a pointer to "" that it can again. The host counts as absent meanwhile.
+	// KeeperError says why the keeper cannot be reached. A pointer to "" means that it is reachable again. The host counts as absent in between.
 	KeeperError *string            `json:"keeper_error,omitempty"`
 	Traffic     map[string]Traffic `json:"traffic,omitempty"` // by environment
 	// Disks replaces the last list. A keeper sends it when its session begins, and after each change.
@@ -75,8 +75,8 @@ type FromHost struct {
 	Usage *model.Usage `json:"usage,omitempty"`
 }
 
-// Stamp is the position of an order in its environment's sequence of orders. A host syncs the highest that it has
-// accepted, and refuses lower ones.
+// Stamp is the position of an order in its environment's sequence of orders.
+// A host stores the highest stamp that it has accepted on disk, and refuses lower ones.
 type Stamp struct {
 	Generation uint64 `json:"generation"`
 	Epoch      uint64 `json:"epoch"`
@@ -100,23 +100,23 @@ type Order struct {
 	Environment string   `json:"environment"` // PROJECT/NAME; each part matches [a-z0-9][a-z0-9._-]{0,63}
 	Stamp       Stamp    `json:"stamp"`
 	Live        Decision `json:"live"`
-	// Rollout is in flight on this host. If it is nil, or another one than before, the earlier one has ended: with its
-	// candidate as Live.Instance the host finalizes, and otherwise it reverts at once, even if it had committed.
+	// Rollout is the rollout in progress on this host. If it is nil or differs from the previous order's, the earlier rollout has finished.
+	// If that rollout's candidate is now Live.Instance, the host makes it live. Otherwise the host reverts at once, even if it had committed.
 	Rollout *Rollout `json:"rollout,omitempty"`
 	// Leave tells the host to stop the service and delete the environment's revisions and output, unless it holds a
 	// decision that the database has lost (see Decision).
 	Leave bool `json:"leave,omitempty"`
-	// Lease names the rollout whose `before`, if it has started, may run to its own end even if that rollout has failed
-	// or ended. The coordinator starts no other one meanwhile.
+	// Lease names a rollout whose `before` command, once started, may run to completion even if that rollout has failed or finished.
+	// The coordinator starts no other `before` meanwhile.
 	Lease string `json:"lease,omitempty"`
 	// Domains is the digest of the environment's Domains, which the host fetches; "": it has none.
 	Domains string `json:"domains,omitempty"`
 	// Rules is the digest of the environment's Rules, which the host fetches; "": it has none. See RequireRules.
 	Rules string `json:"rules,omitempty"`
-	// Editions are those of Rules, also if there are no rules. They are set from feature version 10 on.
+	// Editions holds the version numbers of the rules, even if the rules have been removed. It is set from feature version 10 on.
 	Editions *Editions `json:"editions,omitempty"`
-	// Commands are offered to the host, or run on it. It starts one only once it has claimed it, and reports its end
-	// until the order no longer names it.
+	// Commands lists the ids of the commands that are offered to the host or run on it.
+	// The host must claim a command before starting it, and reports its result until the order no longer lists it.
 	Commands []string `json:"commands,omitempty"`
 	// Dormant is the instance that was live last. It is set while a stopped environment has Commands, which run with it.
 	Dormant *Instance `json:"dormant,omitempty"`
@@ -140,17 +140,16 @@ type Decision struct {
 	ID       string    `json:"id,omitempty"` // the id of the rollout that made the decision; "" with Number 0 means that nothing was ever live
 	Number   uint64    `json:"number"`
 	Instance *Instance `json:"instance,omitempty"` // nil: the service is stopped
-	// Watch is how long a host that finalizes keeps the old HTTP process, and judges the new instance of any kind.
-	// If that dies or exceeds MaxErrors meanwhile, the host switches back and reports Rejected. It does not adopt the
-	// decision again. Without a prior instance it keeps serving, and reports WatchFailure. The watch ends with its time or with a newer decision; a
-	// rollout that has not been decided does not end it.
+	// Watch is how long a host monitors the new instance after switching to it. An old HTTP process keeps running for that time. If the new instance dies or
+	// exceeds MaxErrors meanwhile, the host switches back and reports Rejected. It does not adopt the decision again. Without a prior instance it keeps
+	// serving, and reports WatchFailure. The watch ends with its time or with a newer decision; a rollout that has not been decided does not end it.
 	Watch     time.Duration `json:"watch,omitempty"`
 	MaxErrors float64       `json:"max_errors,omitempty"` // share of 5xx, from 0 to 1, among at least MinRequests
 	// LeftOut says that the host does not take part in the watch. If it has switched back meanwhile, it converges again.
 	LeftOut bool `json:"left_out,omitempty"`
 }
 
-// MinRequests is the number of requests below which a share of errors means nothing.
+// MinRequests is the minimum number of requests from which an error rate is evaluated.
 const MinRequests = 20
 
 // Rollout is a host's part in a rollout. A host that has failed a step, or whose token has expired, reverts, reports
@@ -161,23 +160,22 @@ type Rollout struct {
 	Candidate Instance   `json:"candidate"` // may be an instance that the host runs, or serves, already
 	Step      model.Step `json:"step"`      // go this far, and no further
 	Before    bool       `json:"before,omitempty"`
-	// Traffic means that an HTTP candidate gets the requests as soon as it is Applied, and fails if it exceeds
-	// MaxErrors. Without it, it gets none before the host finalizes. Workers and files always switch in the step
-	// Applied.
+	// Traffic means that an HTTP candidate gets the requests as soon as it is Applied, and fails if it exceeds MaxErrors.
+	// Otherwise the candidate gets no requests until it is live. Workers and files always switch in the step Applied.
 	Traffic   bool    `json:"traffic,omitempty"`
 	MaxErrors float64 `json:"max_errors,omitempty"`
-	// TokenTTL runs on the host's monotonic clock from Prepared until Committed. Each order with a higher Stamp starts
-	// it again; a repeated order does not.
+	// TokenTTL is how long the host waits for a new order before it reverts by itself. It applies from Prepared until Committed, on the host's monotonic clock.
+	// Each order with a higher Stamp restarts the timer; a repeated order does not.
 	TokenTTL time.Duration `json:"token_ttl"`
 	Restore  *Restore      `json:"restore,omitempty"`
-	// OtherPorts fail the step Staged if the candidate's variables or secrets name one of them.
+	// OtherPorts lists ports of other environments. The step Staged fails if the candidate's variables or secrets contain one of them.
 	OtherPorts []OtherPort `json:"other_ports,omitempty"`
 }
 
 // Report is the state of one environment on a host. The host sends it whenever it differs from the last one.
 type Report struct {
 	Environment string `json:"environment"`
-	Stamp       Stamp  `json:"stamp"` // the highest accepted; the rest of the report has taken that order into account
+	Stamp       Stamp  `json:"stamp"` // the highest stamp that the host has accepted; the rest of the report reflects that order
 
 	Decision string `json:"decision,omitempty"` // the ID of the last adopted decision
 	Number   uint64 `json:"number,omitempty"`   // the Number of that decision
@@ -195,9 +193,9 @@ type Report struct {
 	Warning  string `json:"warning,omitempty"`  // the texts of Warnings, joined
 	Before   string `json:"before,omitempty"`   // the rollout whose `before` is running
 
-	// Warnings are about Serving, although it is healthy. Use Warn and WarningOf, which also serve 0.9.0 and older.
+	// Warnings concern the serving instance, which is still healthy. Use Warn and WarningOf, which are compatible with 0.9.0 and older.
 	Warnings []Warning `json:"warnings,omitempty"`
-	// WatchFailure says why Decision has failed its watch although the host keeps serving it, having nothing to switch back to.
+	// WatchFailure says why Decision failed its watch period, if the host keeps serving it because there is no earlier instance to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
 	// GaveUp says that the host no longer tries to adopt the order's decision. Problem says why.
 	GaveUp bool `json:"gave_up,omitempty"`
@@ -216,10 +214,10 @@ type Report struct {
 	Domains       string `json:"domains,omitempty"`        // the digest of the domains that the host serves
 	DomainProblem string `json:"domain_problem,omitempty"` // why the host does not serve the ordered domains
 	Rules         string `json:"rules,omitempty"`          // the digest of the rules that the host enforces
-	// Editions are the newest that the host has accepted. It is nil if the host's order has none.
+	// Editions holds the newest rule versions that the host has accepted. It is nil if the host's order has none.
 	Editions  *Editions `json:"editions,omitempty"`
 	KeptRules KeptRules `json:"kept_rules,omitzero"`
-	// NewerCertificates lists, with spaces, the names for which it keeps a certificate that a restored database lacks.
+	// NewerCertificates lists the space-separated domains for which the host keeps a certificate that a restored database lacks.
 	NewerCertificates string `json:"newer_certificates,omitempty"`
 
 	Home         *Home            `json:"home,omitempty"` // the record that the host has synced to disk

@@ -98,7 +98,7 @@ func (a API) Routes() []access.Route {
 			Parameters: []access.Parameter{
 				access.Query[int]("wait_ms", "How many milliseconds, up to 2000, to wait for the rollout to end and its hosts to switch."),
 			}}),
-		{ // maintenance does not forbid stopping work
+		{ // an abort is allowed during maintenance, because it only stops work
 			Method: http.MethodPost, Pattern: rollout + "/abort", Permission: access.EnvDeploy, Audit: "env.abort", Handler: access.JSON(a.abort),
 			Doc: &access.Doc{Summary: "Abort a rollout, so that all its hosts switch back", Response: rolloutDoc},
 		},
@@ -153,7 +153,7 @@ func (a API) read(ctx context.Context, name string) (record.Snapshot, error) {
 	return s, err
 }
 
-// requireReadable is for the checks that must see every environment, apart from the one named by except.
+// requireReadable fails if an environment other than except could not be decoded. Checks that must see every environment call it first.
 func requireReadable(ctx context.Context, s record.Snapshot, except string) error {
 	for name := range s.Unreadable {
 		if name != except {
@@ -170,7 +170,7 @@ type place struct {
 	record.Snapshot
 }
 
-// judged returns the place with the methods that say what is wrong there.
+// judged converts p to a judge.Place, whose methods diagnose the environment's problems.
 func (p place) judged() judge.Place { return judge.Place(p) }
 
 func (a API) find(ctx context.Context, name string) (place, error) {

@@ -19,8 +19,8 @@ import (
 
 const storedBackupFirstSQL = `SELECT (SELECT settings->'rollout'->'backup_first' FROM forge.environments WHERE name = $1 AND NOT deleted)`
 
-// completeBackupFirst keeps the stored setting if the caller may not know it, as the CLI of 0.9.0 does not. For each new entry
-// it requires the permission with which the caller could run that task.
+// completeBackupFirst keeps the stored value of rollout.backup_first if the client may not know that setting, such as the CLI of 0.9.0.
+// For each new entry, the caller needs the permission to run that backup task.
 func (a API) completeBackupFirst(ctx context.Context, settings *model.Settings, replace bool) error {
 	backups := settings.Rollout.Backups()
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "rollout.backup_first"); err != nil && backups != nil {
@@ -72,8 +72,8 @@ func (a API) backupObstacle(ctx context.Context, b model.MigrationBackup) string
 	return ""
 }
 
-// migratedBySQL selects the rollout that has migrated for the version which the rollout $1 has served. Later rollouts of that
-// version, such as one with new settings, found its migration done. A rollback to the same version, $2, undoes no migration.
+// migratedBySQL selects the rollout that ran the migration for the version of rollout $1. Later rollouts of that version, such as one with new
+// settings, had nothing left to migrate. It selects nothing if the rollback's target version, $2, is that same version.
 const migratedBySQL = `
 SELECT d.id, d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d ON (d.environment, d.version) = (u.environment, u.version)
  WHERE u.id = $1 AND u.version <> $2 AND d.state = 'live' AND d.progress ? 'backups' AND d.ordinal <= u.ordinal AND d.ordinal > coalesce((
@@ -81,8 +81,8 @@ SELECT d.id, d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d O
           WHERE o.environment = u.environment AND o.state = 'live' AND o.version <> u.version AND o.ordinal < u.ordinal), 0)
  ORDER BY d.ordinal LIMIT 1`
 
-// firstAttemptSQL selects the backups of the first rollout that has migrated and failed between the rollout $1 and the last
-// deployment that went live before it.
+// firstAttemptSQL selects the backups of the first rollout that ran its migration and then failed.
+// It searches between the rollout $1 and the last deployment that went live before $1.
 const firstAttemptSQL = `
 SELECT (SELECT d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d ON d.environment = u.environment
          WHERE u.id = $1 AND d.progress->'backups'->0 ? 'at' AND d.ordinal < u.ordinal AND d.ordinal > coalesce((

@@ -50,8 +50,8 @@ func (a API) cancelTask(_ http.ResponseWriter, r *http.Request) (int, model.Comm
 	return 0, model.Command{}, model.ErrState.Because("no task %s is running in %s", task, p.Name).Hinted("see: forgeyard env tasks %s", p.Name)
 }
 
-// cancel answers once the host has begun to stop the command, or if the command has ended. It gives one that is just
-// starting a moment to do so.
+// cancel answers once the host has begun to stop the command, or if the command has ended.
+// If the command is just starting, cancel briefly waits for it to start.
 func (a API) cancel(r *http.Request, p place, id string) (int, model.Command, error) {
 	ctx, stop := context.WithTimeout(r.Context(), 2*time.Second) // a client tries another daemon after 3 s
 	defer stop()

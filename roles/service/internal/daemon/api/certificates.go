@@ -29,7 +29,7 @@ const maxCertificate = 64 << 10
 
 func (a API) domainRoutes() []access.Route {
 	list := access.JSONOf[model.DomainList]()
-	// A wildcard certificate serves other environments too, so storing one needs the permission without a limit.
+	// A wildcard certificate serves other environments too, so storing one needs a permission that is not limited to some environments.
 	owner := &access.Scope{Of: "environment", Name: func(_ http.ResponseWriter, r *http.Request) (name string, err error) {
 		if model.CheckDomain(r.PathValue("name")) != nil {
 			return "", nil
@@ -64,7 +64,7 @@ func (a API) ownCertificates(ctx context.Context) (list []model.Certificate, err
 	return list, err
 }
 
-// domainList returns what the caller may read.
+// domainList returns the domains that the caller may read.
 func (a API) domainList(ctx context.Context) (model.DomainList, error) {
 	list, who := model.DomainList{Meta: meta("DomainList"), Domains: []model.Domain{}}, access.CallerOf(ctx)
 	s, err := a.read(ctx, "")
@@ -86,7 +86,7 @@ func (a API) domainList(ctx context.Context) (model.DomainList, error) {
 	if a.Console != "" {
 		console := a.consoleState(s)
 		if !who.May(access.EnvRead) {
-			console.Detail = "" // It may name an environment or a host.
+			console.Detail = "" // The detail may name an environment or a host that the caller may not see.
 		}
 		list.Domains = append(list.Domains, console)
 	}
@@ -203,7 +203,7 @@ func readCertificate(name string, in model.CertificateRequest, now time.Time) (s
 	return refuse("the key belongs to no certificate of the chain")
 }
 
-// certificatesBegun counts the certificates that a text was meant to have. pem.Decode skips a damaged one without an error.
+// certificatesBegun counts the certificates that a PEM text begins, including damaged ones, which pem.Decode skips without an error.
 func certificatesBegun(text string) int {
 	text = string(userinput.Text([]byte(text)))
 	return max(strings.Count(text, "BEGIN CERTIFICATE-"), strings.Count(text, "END CERTIFICATE-"))

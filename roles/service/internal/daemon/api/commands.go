@@ -58,7 +58,7 @@ func (a API) commandRoutes(environment string) []access.Route {
 				Response: access.JSONOf[model.CommandOutput](), Parameters: []access.Parameter{
 					access.Query[int]("after", "The field next of the previous response."),
 				}}},
-		// the exec itself is audited, so single keystrokes are not
+		// Input is not audited keystroke by keystroke, because the start of the exec is audited.
 		{Method: http.MethodPost, Pattern: command + "/input", Permission: access.EnvExec, Handler: access.JSON(a.commandInput),
 			Doc: &access.Doc{
 				Summary: "Send input, a signal or a window size to one's own exec",
@@ -162,7 +162,7 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 	})
 }
 
-// refuseLostHome fails while no task can start because the home has lost its data, or is gone.
+// refuseLostHome returns an error while no task can start because the home host, which holds the data, has lost that data or is gone.
 func (p place) refuseLostHome() error {
 	problem := ""
 	if refusal := p.Reports[p.Home.Host].Refusal; refusal != "" {
@@ -300,7 +300,7 @@ func (a API) ownExec(r *http.Request) (model.Command, model.Host, error) {
 
 type streamAnswer struct {
 	wire.StreamAnswer
-	relayed bool // through another daemon
+	relayed bool // the request goes through another daemon
 }
 
 // stream sends a request to the host that runs the caller's exec. If the host cannot be reached, the answer is empty and not
@@ -317,7 +317,7 @@ func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command
 	answer, err := a.Stream(ctx, host, c.Environment, question)
 	switch {
 	case err != nil:
-		// The rest of the output may still be on a host that is just changing its daemon.
+		// The rest of the output may still be on a host that is reconnecting to another daemon.
 		answer.Unknown = c.FinishedAt != nil && time.Since(*c.FinishedAt) > time.Minute || c.State == model.CommandLost || c.State == model.CommandMissed
 		_ = backoff.Sleep(ctx, 10*pause)
 	case !c.State.Final() && (answer.Unknown || answer.End && len(answer.Chunks) == 0):
@@ -338,7 +338,7 @@ func (a API) commandOutput(_ http.ResponseWriter, r *http.Request) (int, model.C
 	}
 	if c.State.Final() && (answer.End || answer.Unknown) {
 		c.Log, out.Ended = "", &c
-		out.Dropped = out.Dropped || answer.Unknown && c.ExitCode != nil // the host has forgotten the rest
+		out.Dropped = out.Dropped || answer.Unknown && c.ExitCode != nil // the host no longer has the rest of the output
 	}
 	return http.StatusOK, out, err
 }

@@ -30,8 +30,8 @@ func noBackupNote(s model.Service) string {
 		strings.Join(s.VolumeNames(), ", "))
 }
 
-// portNotes warns of the ports with which the names under `uses` would reach other environments. Once a rollout has
-// checked the variables and secrets for a name, only a variable that has such a port keeps its warning.
+// portNotes returns warnings about ports of other environments, which the service could reach by mistake through the host names under `uses`.
+// Once a rollout has checked the variables and secrets for a name, the warning remains only if a variable contains such a port.
 func (p place) portNotes(uses map[string]string) (notes []string) {
 	_, likely := p.OtherPorts(p.Name, uses)
 	for _, port := range likely {
@@ -101,7 +101,7 @@ func (p place) oldestVolumes(hosts []string) string {
 	})
 }
 
-// newVolumesWarning says that a host has started later than another one, on volumes of its own; "" if it has not.
+// newVolumesWarning returns a warning if h started the service later than another host, and so has separate, newer volumes. Otherwise it returns "".
 func (p place) newVolumesWarning(h model.Host) string {
 	const sameRollout = 10 * time.Minute
 	if !p.Serves() || p.HasHome() || p.Settings.HomeIsOff() || len(p.Live.Revision.Service.Volumes) == 0 || !p.Member(h) {
@@ -115,7 +115,7 @@ func (p place) newVolumesWarning(h model.Host) string {
 	return fmt.Sprintf("it started on new volumes, which lack the files that were written on %s", oldest)
 }
 
-// execHost chooses among the hosts that could run a command of `env exec`. note is for a caller who has named none.
+// execHost chooses among the hosts that could run a command of `env exec`. note is shown to a caller who has named no host.
 func (p place) execHost(able []string) (host, note string) {
 	all := slices.Concat(p.Place(p.Environment, p.Live.Selector))
 	if len(p.Served.Revision.Service.Volumes) == 0 || len(all) < 2 {

@@ -85,7 +85,8 @@ func (a API) haveKey() error {
 	return a.Vault.CanStore()
 }
 
-// checkOwners also keeps a caller with a limited permission from taking a name, or a key, that a wildcard covers.
+// checkOwners refuses a domain that another environment owns.
+// It also stops a caller with a limited permission from using a domain, or a certificate's key, that a wildcard covers.
 func (a API) checkOwners(ctx context.Context, s record.Snapshot, settings model.Settings) error {
 	owners := map[string]record.Domain{}
 	for _, e := range s.Sites() {

@@ -209,7 +209,7 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 	return a.environment(r.Context(), settings.Name)
 }
 
-// A request that commits just after this is refused by the coordinator.
+// If a rollout request commits just after this deletion, the coordinator refuses it.
 const deleteSQL = `
 UPDATE forge.environments e SET deleted = true, maintenance = NULL, maintenance_page = NULL WHERE name = $1 AND NOT EXISTS (
   SELECT FROM forge.rollouts r WHERE r.environment = e.name AND (r.finished_at IS NULL OR r.id = e.live AND r.action <> 'stop'))`
@@ -228,7 +228,7 @@ func (a API) delete(_ http.ResponseWriter, r *http.Request) (int, model.Environm
 	return http.StatusOK, doc, err
 }
 
-// pageOf reads the parameters of a list. Unlike other lists, these have always taken a limit of 0 for the default.
+// pageOf reads the pagination parameters. Unlike other lists, these routes have always treated a limit of 0 as the default limit.
 func pageOf(r *http.Request) (limit, before int, err error) {
 	if limit, err = number(r, "limit", 0, 500); err != nil {
 		return 0, 0, err

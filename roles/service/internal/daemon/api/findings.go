@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// CodeInactive is the code of the finding that the feature version does not allow the work which the database has.
+// CodeInactive is the code of the finding that the database contains work which the cluster's feature version does not allow yet.
 const CodeInactive = "FY-SVC-027"
 
 // readWithErrors reads all environments, and the request counts of those that had errors.
@@ -34,7 +34,7 @@ func (a API) readWithErrors(ctx context.Context) (s record.Snapshot, counts []re
 	return s, counts, err
 }
 
-// state reads and judges all environments. A database that does not answer has a finding of its own.
+// state reads and judges all environments. ok is false if the database does not answer, which another finding reports.
 func (a API) state(ctx context.Context) (s record.Snapshot, problems judge.Summary, ok bool) {
 	if writable, _ := a.Store.Writable(); !writable || a.View().Feature < fsm.Feature3 {
 		return s, nil, false
@@ -60,7 +60,7 @@ func (a API) inactiveFeatures(ctx context.Context) []health.Finding {
 	const countSQL = `SELECT (SELECT count(*) FROM forge.environments WHERE NOT deleted), (SELECT count(*) FROM forge.task_schedules),
 	                         (SELECT count(*) FROM forge.domains WHERE tls = 'auto')`
 	if err := a.Store.QueryRow(ctx, countSQL).Scan(&environments, &tasks, &domains); err != nil {
-		return nil // a database that does not answer has a finding of its own
+		return nil // another finding reports an unavailable database
 	}
 	if tasks+domains == 0 && (environments == 0 || active >= fsm.Feature3) {
 		return nil
@@ -72,7 +72,7 @@ func (a API) inactiveFeatures(ctx context.Context) []health.Finding {
 	}}
 }
 
-// Findings lists what keeps hosts from serving what is live.
+// Findings lists the problems that prevent hosts from serving the live revisions.
 func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	found = a.inactiveFeatures(ctx)
 	s, problems, ok := a.state(ctx)
@@ -95,7 +95,7 @@ func (a API) Placement(ctx context.Context) (diagnosis.Placement, error) {
 	for _, h := range s.Hosts {
 		p.Hosts[h.Name] = ""
 		for _, d := range h.Disks {
-			if len(s.Environments) > 0 { // Until then the coordinator is idle, and announces nothing.
+			if len(s.Environments) > 0 { // Without an environment the coordinator is idle, and sends no notification.
 				p.Disks = append(p.Disks, diagnosis.HostDisk{Host: h.Name, ID: d.ID, Size: uint64(d.Size), Free: uint64(d.Free), Low: d.Low()})
 			}
 		}
@@ -113,7 +113,7 @@ var (
 		"Cases of each finding about services, by its code; only on the coordinator.", []string{"code"}, nil)
 )
 
-// Gauges reads the metrics from PostgreSQL at a scrape of the daemon self, if that owns the role.
+// Gauges reads the metrics from PostgreSQL when this daemon is scraped, but only if this daemon, named by self, owns the coordinator's role.
 type Gauges struct {
 	API
 	Self fsm.NodeID

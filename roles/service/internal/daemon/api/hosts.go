@@ -23,7 +23,7 @@ func (a API) hosts(ctx context.Context, p access.Permission) ([]model.Host, erro
 	s, err := a.read(ctx, "")
 	if who := access.CallerOf(ctx); !who.May(p) {
 		foreign := func(environment string) bool { return !who.MayOn(p, environment) }
-		for i, h := range s.Hosts { // the path of a volume names its environment
+		for i, h := range s.Hosts { // a volume's path would reveal the name of an environment
 			s.Hosts[i].Disks = slices.DeleteFunc(withoutContents(h.Disks), func(d model.Disk) bool { return slices.ContainsFunc(d.Environments, foreign) })
 			s.Hosts[i].Usage = h.Usage.Only(func(environment string) bool { return !foreign(environment) })
 		}
@@ -62,7 +62,7 @@ func (a API) listHosts(_ http.ResponseWriter, r *http.Request) (int, model.HostL
 	return http.StatusOK, model.HostList{Meta: meta("HostList"), Hosts: hosts}, err
 }
 
-// $3 has the labels and the keys to drop.
+// $3 contains the labels and the label keys to remove.
 const labelSQL = `
 INSERT INTO forge.hosts AS h (name, labels) VALUES ($1, $2)
 ON CONFLICT (name) DO UPDATE SET labels = ARRAY(

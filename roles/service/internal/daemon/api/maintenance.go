@@ -59,13 +59,13 @@ func (a API) checkEnforceable(ctx context.Context, settings model.Settings, need
 	return nil
 }
 
-// announceSQL stores a Notification of roles/release/model for each row of "changed". $2 is its kind, and $3 its cause.
+// announceSQL stores a notification (see Notification in roles/release/model) for each row of the subquery "changed". $2 is its kind, and $3 its cause.
 const announceSQL = `
 INSERT INTO forge.notifications (id, message)
 SELECT gen_random_uuid(), jsonb_build_object('kind', $2::text, 'project', split_part(name, '/', 1), 'subject', name, 'cause', $3::text,
                                              'link', '/console/environments/' || name) FROM changed`
 
-// beginMaintenanceSQL keeps the beginning of a maintenance that is in progress, and does not announce it again.
+// beginMaintenanceSQL starts a maintenance. If one is already in progress, it keeps the start time and sends no second notification.
 const beginMaintenanceSQL = `
 WITH old AS (SELECT name, maintenance FROM forge.environments WHERE name = $1 AND NOT deleted FOR NO KEY UPDATE),
 changed AS (
@@ -146,13 +146,13 @@ func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.
 	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)
 }
 
-// replaceKeptSQL moves the edition of the rule %[1]s into the present generation.
+// replaceKeptSQL stamps the rule %[1]s with the current generation, so that hosts treat it as newer than a rule from before a database restore.
 const replaceKeptSQL = `
 UPDATE forge.environments SET %[1]s_edition = forge.next_edition(%[1]s_edition)
  WHERE name = $1 AND coalesce((%[1]s_edition->>'generation')::bigint, 1) < (SELECT generation FROM coordination.cluster)`
 
-// replaceKept makes the stored rule replace one that hosts have kept through a restore, even if the request has not changed
-// the stored rule. It returns the environment.
+// replaceKept makes hosts apply the stored rule in place of a newer one that they kept when the database was restored.
+// It does so even if the request did not change the stored rule. It returns the environment.
 func (a API) replaceKept(ctx context.Context, name string, rule model.Rule) (int, model.Environment, error) {
 	if _, err := a.Store.Exec(ctx, fmt.Sprintf(replaceKeptSQL, rule), name); err != nil {
 		return 0, model.Environment{}, err

@@ -55,7 +55,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	present, absent := p.PlaceRollout(p.Environment, selector)
 	plan.Hosts, plan.Absent = append([]string{}, present...), absent
 	obstacle := record.Obstacle(selector, present, p.MarkStopping(absent), plan.Policy.Absent)
-	if obstacle != "" && back == nil { // no host holds up a rollback
+	if obstacle != "" && back == nil { // a rollback never waits for a host
 		plan.Problems = append(plan.Problems, cmp.Or(p.HomeObstacle(p.Environment, selector), obstacle))
 	}
 	if access.Deployment.BlockedBy(a.View().Maintenance) {
@@ -144,10 +144,10 @@ func (a API) misfits(ctx context.Context, p place, revision model.Revision, host
 	}
 	if others, _ := p.OtherPorts(p.Name, revision.Uses); others != nil {
 		var secrets map[string]string
-		if a.Vault != nil { // if they cannot be read here, the hosts still check them
+		if a.Vault != nil { // if this daemon cannot read the secrets, the hosts still check them
 			secrets, _ = a.Vault.Newest(ctx, vault.Scope{Kind: vault.Environment, Name: p.Name}, revision.Service.Secrets)
 		}
-		revision.Addresses, _ = p.Addresses(revision.Uses) // planData reports a missing one
+		revision.Addresses, _ = p.Addresses(revision.Uses) // planData reports a missing address
 		if err := wire.CheckPorts(others, revision, secrets); err != nil {
 			problems = append(problems, err.Error())
 		}

@@ -23,7 +23,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// dataRoutes need env.exec, the permission to read and change an environment's data. A token that may only deploy lacks it.
+// dataRoutes returns the routes for restores, moves and homes.
+// They need env.exec, the permission to read and change an environment's data, which a deploy-only token lacks.
 func (a API) dataRoutes(environment string) []access.Route {
 	post := func(verb string, h http.Handler, doc access.Doc) access.Route {
 		return access.Route{
@@ -97,7 +98,7 @@ func (a API) move(w http.ResponseWriter, r *http.Request) (int, model.Rollout, e
 	})
 }
 
-// backupSource returns the environment whose repository a request uses. Its settings have a backup.
+// backupSource returns the environment whose repository a request uses. That environment always has backup settings.
 func (a API) backupSource(ctx context.Context, p place, from string) (_ place, err error) {
 	if from != "" && from != p.Name {
 		if !access.CallerOf(ctx).MayOn(access.EnvExec, from) {
@@ -113,8 +114,8 @@ func (a API) backupSource(ctx context.Context, p place, from string) (_ place, e
 	return p, nil
 }
 
-// firstVersionFrom returns the version with which an environment that has never run restores the data of another environment of
-// its project. It returns "" in all other cases.
+// firstVersionFrom returns the version to deploy when an environment that has never run restores data from another environment of its project.
+// It returns "" in all other cases.
 func (p place) firstVersionFrom(source place) string {
 	if p.Served != nil || source.Served == nil || source.Settings.Project() != p.Settings.Project() {
 		return ""
@@ -126,7 +127,7 @@ func errNoBackup(environment string) error {
 	return model.ErrNoBackup.Because("%s has no backup", environment)
 }
 
-// mayChangeHome refuses a change while the environment is changing anyway, or cannot have a home.
+// mayChangeHome refuses to change the home host while a rollout is in progress, or if the environment cannot have a home.
 func (a API) mayChangeHome(p place, what string) error {
 	if err := a.available(); err != nil {
 		return err
@@ -137,14 +138,14 @@ func (a API) mayChangeHome(p place, what string) error {
 	case p.Settings.HomeIsOff():
 		return model.ErrState.Because("%s has home: false, so each host has volumes of its own", p.Name).
 			Hinted("remove that line, and set the environment again")
-	case p.Running != nil && p.Running.RequestedBy != record.ByAddress, // the change waits for a restart that nobody has asked for
+	case p.Running != nil && p.Running.RequestedBy != record.ByAddress, // a restart for a new address only delays the change
 		slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool { return r.Restore != nil }):
 		return model.ErrState.Because("%s has a rollout in flight", p.Name).Hinted("wait for it, or: forgeyard env abort %s", p.Name)
 	}
 	return nil
 }
 
-// restoreRequest completes a restore or a move, and makes its request.
+// restoreRequest fills in the defaults of a restore or a move, and builds the rollout request for it.
 func (a API) restoreRequest(ctx context.Context, p place, version string, t record.Restore) (request record.Request, err error) {
 	if err := a.mayChangeHome(p, "a "+string(t.Action)); err != nil {
 		return request, err
@@ -197,7 +198,7 @@ func (p place) lacksAddress(host, ip string) bool {
 	return parsed != nil && !parsed.IsUnspecified() && !parsed.IsLoopback() && own != "" && own != ip
 }
 
-// refuseAbandoned fails while the home serves another version than the live one, because it has given up on a rollback.
+// refuseAbandoned returns an error while the home host serves a version other than the live one, because it gave up on a failed rollback.
 func (p place) refuseAbandoned() error {
 	if r := p.Reports[p.Home.Host]; p.judged().HomeGaveUp() {
 		return model.ErrState.Because("%s could not start %s, and serves %s", p.Home.Host, p.Live.Revision.Version, r.Version).

@@ -25,7 +25,7 @@ import (
 // A builder makes the rollout request for one action. version is "" if the caller has named none.
 type builder func(ctx context.Context, p place, version string) (record.Request, error)
 
-// request returns a handler that stores the rollout which build makes.
+// request returns a handler that calls the function build and stores the resulting rollout request.
 func (a API) request(action model.Action, build builder) http.Handler {
 	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
 		var in model.RolloutRequest
@@ -39,8 +39,8 @@ func (a API) request(action model.Action, build builder) http.Handler {
 	})
 }
 
-// requestOnce stores the rollout that build makes. If the caller's idempotency key was used before for a request with the same
-// summary, it returns that earlier rollout.
+// requestOnce stores the rollout request that the function build returns.
+// If the caller's idempotency key was used before for a request with the same summary, it returns that earlier rollout.
 func (a API) requestOnce(r *http.Request, summary string, in model.RolloutRequest, build builder) (int, model.Rollout, error) {
 	key, err := access.IdempotencyKey(r)
 	if err != nil {
@@ -50,7 +50,7 @@ func (a API) requestOnce(r *http.Request, summary string, in model.RolloutReques
 		return 0, model.Rollout{}, err
 	}
 	ctx, summary := r.Context(), store.Text(summary, 500)
-	// The lookup comes first: after a rollback, the same request would go back one revision further.
+	// Look up the idempotency key first. Otherwise a retried rollback request would go back one more revision.
 	if doc, found, err := a.repeated(ctx, caller(r), key, summary); found || err != nil {
 		return http.StatusOK, doc, err
 	}
@@ -233,7 +233,7 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 	var undoneBy string
 	var watchFailures []struct{ Host, Reason string }
 	id = store.Text(id, 64)
-	err := a.Store.Batch(ctx, func(b *pgx.Batch) { // in this order, a rollout that has ended has its receipt
+	err := a.Store.Batch(ctx, func(b *pgx.Batch) { // the queries are ordered so that a finished rollout is always read with its receipt
 		query.Structs(b, &rows, record.RolloutsSQL+`WHERE r.id = $1`, id)
 		query.Column(b, &receipts, `SELECT receipt FROM forge.rollout_receipts WHERE rollout_id = $1`, id)
 		query.Row(b, &undoneBy, `SELECT coalesce(min(id), '') FROM forge.rollouts WHERE undoes = $1 AND state IN ('waiting', 'running', 'live')`, id)
@@ -277,7 +277,7 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 	return doc, nil
 }
 
-// fromReceipt describes a rollout that retention has deleted.
+// fromReceipt describes a rollout from its receipt, after retention has deleted the rollout's own row.
 func fromReceipt(r model.Receipt) model.Rollout {
 	return model.Rollout{
 		Meta: meta("Rollout"), ID: r.Rollout, Environment: r.Environment, Action: r.Action, Version: r.Version, Revision: r.Revision, State: r.Outcome,

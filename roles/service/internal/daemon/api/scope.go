@@ -14,7 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// scopeOf returns nil for a route that needs the permission without a limit, such as the routes that change hosts.
+// scopeOf returns how to find the environment that a route is about.
+// It returns nil if the route needs a permission for all environments, as those that change hosts do.
 func (a API) scopeOf(method, pattern string) *access.Scope {
 	const of = "environment"
 	switch route := method + " " + pattern; {

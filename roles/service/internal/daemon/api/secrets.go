@@ -42,7 +42,7 @@ func (a API) newerSecrets(ctx context.Context, p place) ([]string, error) {
 // withStoredSecrets returns the revision with the versions of its secrets that a deployment would use now. It mirrors
 // forge.fix_instance_secrets.
 func (a API) withStoredSecrets(ctx context.Context, p place, r model.Revision) (_ model.Revision, err error) {
-	if p.Serves() && p.Live.Revision.ID == r.ID { // its processes stay
+	if p.Serves() && p.Live.Revision.ID == r.ID { // the same revision keeps its running processes, and so their secrets
 		r.Stored = p.Live.Revision.Stored
 	} else {
 		r.Stored.Versions, err = a.newestSecrets(ctx, p.Name, r)

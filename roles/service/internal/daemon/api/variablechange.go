@@ -27,7 +27,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// variablesOvertaken is the SQLSTATE of forge.lock_variables.
+// variablesOvertaken is the SQLSTATE that forge.lock_variables raises if the environment has changed since it was read.
 const variablesOvertaken = "FY610"
 
 // variableEdit handles one request for a change of variables.
@@ -126,7 +126,7 @@ func (e *variableEdit) prepareSecrets(ctx context.Context) (err error) {
 	named := model.Revision{Service: model.Service{Secrets: e.in.SecretNames()}}
 	for _, name := range e.in.Unset {
 		if v, set := p.Variables[name]; set && !v.Secret && p.Serves() && slices.Contains(p.Live.Overlay.FileSecrets, name) {
-			named.Service.Secrets = append(named.Service.Secrets, name) // The plain value has hidden this secret.
+			named.Service.Secrets = append(named.Service.Secrets, name) // A plain variable of the same name has overridden this secret so far.
 		}
 	}
 	if e.versions, err = e.api.newestSecrets(ctx, p.Name, named); err != nil {
@@ -165,7 +165,7 @@ func (e *variableEdit) isLive() bool {
 // nothing else that waits for a deployment takes effect.
 func (e *variableEdit) rollOut(ctx context.Context) (model.Rollout, error) {
 	p := e.place
-	var live model.Revision // Unlike that of p.Live, it has its files.
+	var live model.Revision // The revision in p.Live lacks its list of files, so read the complete one.
 	err := e.api.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Row(b, &live, `SELECT `+record.RevisionSQL+` - 'addresses' FROM forge.rollouts r WHERE id = $1`, p.Live.ID)
 	})
@@ -214,7 +214,7 @@ func (e *variableEdit) refuseLoss(ctx context.Context, live model.Revision) erro
 	return nil
 }
 
-// commit stores the proposed secrets and whatever fill adds, unless the environment has changed since it was read.
+// commit stores the proposed secrets and the statements that the function fill queues, unless the environment has changed since it was read.
 func (e *variableEdit) commit(ctx context.Context, fill func(*pgx.Batch)) error {
 	err := e.api.Store.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(`SELECT forge.lock_variables($1, $2, $3)`, e.place.Name, e.place.LastOrdinal(), e.place.Variables)

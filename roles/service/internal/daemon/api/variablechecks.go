@@ -16,8 +16,8 @@ import (
 // maxSecretBytes is MaxValue of roles/secret/model, which this role may not import.
 const maxSecretBytes = 64 << 10
 
-// checkMayChangeVariables refuses a caller who may only choose among existing releases. A variable such as NODE_OPTIONS runs
-// code with the service's secrets, so the caller needs one of the permissions that allow that anyway.
+// checkMayChangeVariables refuses a caller who may only deploy existing releases.
+// A variable such as NODE_OPTIONS runs code with the service's secrets, so the caller needs one of the permissions that already allow running such code.
 func (p place) checkMayChangeVariables(who access.Caller) error {
 	project := p.Settings.Project()
 	if who.MayOn(access.ReleaseCreate, access.Project(project)) || who.MayOn(access.EnvManage, p.Name) || who.MayOn(access.EnvExec, p.Name) {
@@ -80,7 +80,7 @@ func (p place) checkVariables(in model.VariableRequest) (warnings []string, err 
 	return warnings, p.checkVariablesFit(in)
 }
 
-// checkVariablesFit applies the rules of the files to the variables that the service would have after a request.
+// checkVariablesFit applies the validation rules of service.yaml and of environment files to the variables that the service would have after a request.
 func (p place) checkVariablesFit(in model.VariableRequest) error {
 	files := model.Revision{Env: p.Settings.Env}
 	if p.Served != nil {
@@ -96,7 +96,7 @@ func (p place) checkVariablesFit(in model.VariableRequest) error {
 	for _, name := range in.SecretNames() {
 		settings.Env[name] = ""
 	}
-	if p.Deleted { // It has no settings yet, and valid ones need a label.
+	if p.Deleted { // The environment has no settings yet, and validation requires a host label.
 		settings.Hosts = []string{"any"}
 	}
 	if err := settings.Validate(); err != nil {
@@ -105,8 +105,8 @@ func (p place) checkVariablesFit(in model.VariableRequest) error {
 	return nil
 }
 
-// refuseBusy refuses a change on top of a rollout that may still fail. The change would end that rollout's watch, and its own
-// failure would then return to an unproven revision. A plain restart has introduced no revision, so its watch does not count.
+// refuseBusy refuses a change of variables while an earlier rollout may still fail. The change would end that rollout's watch period, and if the change then
+// failed, it would roll back to an unproven revision. The watch period of a plain restart does not count, because a restart introduces no revision.
 func (p place) refuseBusy(endWatch bool) error {
 	if open := p.Open(); len(open) > 0 {
 		return model.ErrBusy.Because("the %s by %s is in progress", strings.TrimSpace(string(open[0].Action)+" "+open[0].Revision.Version), open[0].RequestedBy)

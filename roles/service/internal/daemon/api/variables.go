@@ -121,7 +121,7 @@ func describeVariables(files model.Revision, own record.Variables) map[string]mo
 		add(model.Variable{Name: name, Value: v.Value, Secret: v.Secret, Source: model.FromCommand})
 	}
 	for name, value := range files.UsedVariables() {
-		if !all[name].Secret { // A host applies secrets last.
+		if !all[name].Secret { // On a host, a secret overrides a plain variable of the same name.
 			add(model.Variable{Name: name, Value: value, Source: model.FromSettings})
 		}
 	}

@@ -19,7 +19,7 @@ import (
 const (
 	// maxWaitMillis is less than the time after which a client skips a silent daemon.
 	maxWaitMillis = 2000
-	// waitRest is the pause between two reads for one request, because every report of the fleet wakes that request.
+	// waitRest is the minimum pause between two database reads for one waiting request. Without it, every host report in the fleet would cause a read.
 	waitRest = 5 * time.Millisecond
 )
 
@@ -32,7 +32,7 @@ func (a API) showRollout(_ http.ResponseWriter, r *http.Request) (int, model.Rol
 	return http.StatusOK, doc, err
 }
 
-// awaitRollout returns a rollout once it has ended and its hosts have switched, or else as it is after wait.
+// awaitRollout returns a rollout once it has ended and its hosts have switched, or in its current state when the duration wait has passed.
 func (a API) awaitRollout(ctx context.Context, id string, wait time.Duration) (model.Rollout, error) {
 	reported, unsubscribe := a.Reports.Subscribe()
 	defer unsubscribe()

@@ -27,13 +27,13 @@ const (
 	// newsAfter is how long a failure or a recovery must last before it is announced. Hosts reconnect sooner after a
 	// failover.
 	newsAfter = time.Minute
-	// crashNewsAfter is shorter, because a host reports a process that crashes or hangs itself, and restarts it within newsAfter.
+	// crashNewsAfter replaces newsAfter for a process that crashes or hangs. It is shorter, because the host restarts such a process within newsAfter.
 	crashNewsAfter = 30 * time.Second
-	// alarmPrefix begins the subjects in forge.conditions that this file keeps.
+	// alarmPrefix is the prefix of the subjects under which alarms are stored in forge.conditions.
 	alarmPrefix = "running/"
 )
 
-// alarm is one topic of one environment, or one disk of a host.
+// alarm tracks the problems of one topic of an environment, or of one disk of a host, and what has been announced about them.
 type alarm struct {
 	judge.Judgement
 	disk     judge.Disk // set only for judge.TopicDisks
@@ -65,8 +65,8 @@ func (a alarm) knows(p judge.Problem) bool {
 	return wasFull || slices.Contains(a.told, causeOf(p))
 }
 
-// alarmsOf returns the alarms that are open or have a problem, by the subjects of their conditions. It leaves out an open alarm
-// of something that was stopped or taken away.
+// alarmsOf returns the alarms that are open or have a problem, by the subjects of their conditions.
+// It leaves out an open alarm whose subject was stopped or removed.
 func alarmsOf(s record.Snapshot, counts []record.RequestCount, told map[string]string) map[string]alarm {
 	all := diskAlarms(s, told)
 	for _, j := range judge.Fleet(s, counts) {
@@ -108,7 +108,7 @@ func diskAlarms(s record.Snapshot, told map[string]string) map[string]alarm {
 	return all
 }
 
-// changes lists the differences from what has been announced. Without byCause an open alarm can only close.
+// changes lists the differences from what has been announced. If byCause is false, new causes are ignored, so an open alarm can only close.
 func (a alarm) changes(byCause bool) (changes []string) {
 	switch open := len(a.told) > 0; {
 	case a.topic == judge.TopicService && a.Changing:
@@ -125,7 +125,7 @@ func (a alarm) changes(byCause bool) (changes []string) {
 			changes = append(changes, causeOf(p))
 		}
 	}
-	// A service that keeps crashing is down between its starts, so only a host that returns is announced.
+	// Announce a partial recovery only for a host that returns. A service that keeps crashing would seem to recover at each start.
 	if a.topic == judge.TopicHosts && slices.Contains(a.told, causeDown) && !a.problems[0].Down {
 		changes = append(changes, servesAgain)
 	}
@@ -143,7 +143,7 @@ func (a alarm) patience(change string) time.Duration {
 	return newsAfter
 }
 
-// trouble returns the condition's value once the message has been stored.
+// trouble returns the value to store in forge.conditions after m has been sent.
 func (a alarm) trouble(m message, byCause bool) string {
 	if len(a.problems) == 0 {
 		return ""
@@ -208,7 +208,7 @@ func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Sna
 	byCause := r.View().Feature >= fsm.Feature8
 	all := alarmsOf(s, counts, told)
 	news := r.alarms.news(all, byCause, s.Now)
-	// What was stopped or taken away has not recovered, so it ends without a message.
+	// The alarm of something that was stopped or removed closes without a message, because nothing has recovered.
 	gone := slices.DeleteFunc(slices.Collect(maps.Keys(told)), func(subject string) bool {
 		environment, _, _ := strings.Cut(strings.TrimPrefix(subject, alarmPrefix), " ")
 		return all[subject].topic != "" || s.Unreadable[environment] != nil

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// watched is an environment on two hosts, with the notifications sent about it.
+// watched is a test environment on two hosts, together with the notifications sent about it.
 type watched struct {
 	record.Snapshot
 	alarms  alarms

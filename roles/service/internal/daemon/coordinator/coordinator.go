@@ -40,9 +40,10 @@ type Config struct {
 	View      func() cluster.View
 	Bus       *events.Bus
 	Releases  record.Releases
-	Retention time.Duration                               // how long finished rollouts are kept; 0 means for ever
-	Before    func(environment string, phase model.Phase) // Before is called before a phase is stored, and with "" before a receipt is. It may block.
-	Logger    *slog.Logger
+	Retention time.Duration // how long finished rollouts are kept; 0 means forever
+	// Before, if set, is called before a phase is stored, and with the phase "" before a receipt is stored. It may block.
+	Before func(environment string, phase model.Phase)
+	Logger *slog.Logger
 
 	// ConsoleName is the console's public name in this daemon's settings, or "".
 	ConsoleName string
@@ -55,7 +56,7 @@ type Coordinator struct {
 	rollouts                *prometheus.CounterVec
 }
 
-// New makes the coordinator. It works only under a guard.
+// New returns a coordinator. Its loops run only with the guard of the coordinator's role.
 func New(cfg Config) *Coordinator {
 	c := &Coordinator{Config: cfg, rolloutsWake: loop.NewWake(), tasksWake: loop.NewWake(), rollouts: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "forgeyard_service_rollouts_total", Help: "Rollouts of services that this daemon ended, by final state.",
@@ -91,7 +92,7 @@ SELECT format('rollouts: %s running, %s waiting; open tasks and commands: %s', c
               count(*) FILTER (WHERE state = 'waiting'), (SELECT count(*) FROM forge.commands WHERE finished_at IS NULL))
   FROM forge.rollouts WHERE finished_at IS NULL`
 
-// Reconcile reports what the predecessor has left unfinished. The loops resume all of it from the rows.
+// Reconcile reports what the previous coordinator has left unfinished. The loops resume all of it from the rows.
 func (c *Coordinator) Reconcile(ctx context.Context, g cluster.RoleGuard) (found string, err error) {
 	if c.View().Feature < fsm.Feature3 {
 		return "rollouts need feature version 3", nil

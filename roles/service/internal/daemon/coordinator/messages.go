@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// newsKind is a News of roles/release/model, which this role may not import.
+// newsKind duplicates the type News of roles/release/model, which this role may not import.
 type newsKind string
 
 const (
@@ -53,7 +53,8 @@ func messageAbout(environment string) message {
 	return message{Project: path.Dir(environment), Subject: environment, Link: "/console/environments/" + environment}
 }
 
-// messageAboutDisk has one of the disk's environments as its subject, as the receivers and the daemons of 0.9.0 expect.
+// messageAboutDisk builds the notification about a disk.
+// Its subject is one of the environments on that disk, because receivers and daemons of 0.9.0 expect an environment.
 func messageAboutDisk(d judge.Disk) message {
 	m := message{Subject: d.Host}
 	if len(d.Users) > 0 {
@@ -63,7 +64,7 @@ func messageAboutDisk(d judge.Disk) message {
 	return m
 }
 
-// queue stores the message with the facts of its version's commit.
+// queue adds a statement that stores the message, together with details of the commit from which its version was built.
 func (m message) queue(b *pgx.Batch) {
 	b.Queue(`INSERT INTO forge.notifications (id, message)
 		VALUES (gen_random_uuid(), jsonb_strip_nulls(forge.commit_facts(forge.release_build($1, $2))) || $3)`, m.Project, m.Version, m)
@@ -124,7 +125,7 @@ func (a alarm) cause() string {
 	return strings.Join(details, "; ")
 }
 
-// leftBehind names the hosts without which the environment has recovered; "" if all of them are back.
+// leftBehind names the hosts that are still missing although the environment has recovered. It returns "" if all hosts are back.
 func (a alarm) leftBehind(s record.Snapshot) string {
 	_, gone := s.Select(a.Environment.Live.Selector)
 	for _, cause := range a.told {

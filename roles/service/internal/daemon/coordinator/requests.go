@@ -1,4 +1,5 @@
-// This file builds the rollouts that the coordinator requests itself: the watch's rollback, and those of `follow`.
+// This file builds the rollouts that the coordinator requests itself: the rollback after a failed
+// watch period, and the deployments of a channel under `follow`.
 
 package coordinator
 

@@ -17,8 +17,7 @@ import (
 const (
 	pruneEvery = time.Minute
 	pruneBatch = 500
-	// An environment always keeps its newest rollouts. It also keeps its newest decisions, because rollbacks and `follow` read
-	// them.
+	// An environment always keeps its newest rollouts. It also keeps its newest rollouts that went live (decisions), because rollbacks and `follow` read them.
 	keptRollouts, keptDecisions = 50, 20
 )
 
@@ -43,7 +42,7 @@ WITH old AS (
 gone AS (DELETE FROM forge.rollouts WHERE id IN (TABLE old) RETURNING 1)
 SELECT count(*) FROM gone`
 
-// prune deletes one batch, if it is time to.
+// prune deletes one batch of old rollouts if pruning is due.
 func (r *run) prune(ctx context.Context, g cluster.RoleGuard, s record.Snapshot) error {
 	if time.Since(r.prunedAt) < pruneEvery {
 		return nil

@@ -20,15 +20,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// run is one run of the loop.
+// run holds the state of the rollout loop from its start until it stops.
 type run struct {
 	*Coordinator
 	workers *workers
 	clock   loop.Clock
 	focus   focus
-	used    bool // there has been an environment, or a public name of the console
+	used    bool // the loop has seen an environment, or a public name of the console
 
-	// While their workers run, only those may use the following fields.
+	// While a worker runs, only that worker may use its fields below.
 	prunedAt time.Time
 	alarms   alarms
 }
@@ -118,7 +118,7 @@ INSERT INTO forge.host_orders (environment, host, wanted) SELECT $1, o.host, o.w
 ON CONFLICT (host, environment) DO UPDATE
    SET (wanted, generation, epoch, seq, stamped_at) = (excluded.wanted, excluded.generation, excluded.epoch, excluded.seq, excluded.stamped_at)`
 
-// requestBackupSQL does nothing if another run of the task has begun meanwhile. A later step then asks again.
+// requestBackupSQL requests a run of a backup task. It does nothing if another run has begun meanwhile; a later step then asks again.
 const requestBackupSQL = `
 INSERT INTO forge.commands (id, environment, task, request, requested_by) VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING`
 

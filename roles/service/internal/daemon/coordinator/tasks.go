@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 )
 
-// taskRun is one run of the loop.
+// taskRun holds the state of the task loop from its start until it stops.
 type taskRun struct {
 	*Coordinator
 	workers  *workers
@@ -42,7 +42,7 @@ SELECT name, CASE WHEN deleted THEN '' ELSE coalesce(live, '') || coalesce(setti
   FROM forge.environments WHERE NOT deleted OR name IN (
        SELECT environment FROM forge.task_schedules UNION ALL SELECT environment FROM forge.commands WHERE finished_at IS NULL)`
 
-// seenInFutureSQL corrects the hosts that were last seen while the clock was ahead. They would never count as absent.
+// seenInFutureSQL resets last-seen times that lie in the future because the clock ran ahead. Otherwise those hosts would never count as absent.
 const seenInFutureSQL = `
 UPDATE forge.hosts SET last_seen = coordination.clock()
  WHERE name IN (SELECT name FROM forge.hosts WHERE last_seen > coordination.clock() FOR NO KEY UPDATE SKIP LOCKED)`

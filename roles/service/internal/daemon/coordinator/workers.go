@@ -18,16 +18,16 @@ import (
 )
 
 const (
-	// maxPause is the longest pause after a failure. It is shorter than renewEvery, so that a rollout whose writes work again still
-	// has its hosts.
+	// maxPause is the longest pause after a failure.
+	// It is shorter than renewEvery, so that a rollout whose writes recover can renew its token before its hosts revert.
 	maxPause = 4 * time.Second
-	// stalledAfter is far longer than the few transactions of a worker can take.
+	// stalledAfter is how long a worker may run before it counts as stalled. Its few transactions need far less.
 	stalledAfter = time.Minute
 	// maxFailure limits the stored text of an error, in bytes.
 	maxFailure = 500
 )
 
-// key names a worker: that of an environment, of a side job of an environment, or of a job for all environments.
+// key identifies a worker. A worker handles one environment, a side job of one environment, or a job for all environments.
 type key struct{ environment, job string }
 
 func (k key) String() string { return strings.Trim(k.environment+":"+k.job, ":") }

@@ -61,7 +61,7 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 			return nil, err
 		}
 		claimed.Repository.Extra = o.Request.Extra
-		if o.Request.Extra || claimed.Repository.Problem(environment) != "" { // a keeper before 0.7.0 ignores both, and would delete snapshots
+		if o.Request.Extra || claimed.Repository.Problem(environment) != "" { // a keeper before 0.7.0 ignores both conditions, and would delete snapshots
 			claimed.Repository.Keep = model.Keep{}
 		}
 		claimed.Timeout = o.Backup.Tasks()[o.Task].Timeout

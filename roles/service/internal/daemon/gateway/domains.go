@@ -30,7 +30,7 @@ func (g *Gateway) openDomains(ctx context.Context, host, environment string) (io
 	} else if !assigned {
 		return nil, errNotAssigned
 	}
-	// The keys are read after the digest, so they are never older than it says.
+	// The keys are read after the digest is computed, so they are at least as new as the digest.
 	doc := wire.Domains{Digest: record.DigestOf(domains)}
 	for _, d := range domains {
 		var stored map[string]string

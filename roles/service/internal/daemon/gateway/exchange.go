@@ -26,7 +26,7 @@ const (
 	// outage is how long a daemon keeps its hosts' links while it cannot reach PostgreSQL. The hosts then try another daemon,
 	// which may reach it.
 	outage = 5 * time.Second
-	// stalledAfter is how long one pass of Run may take before its row counts as stalled.
+	// stalledAfter is how long one pass of Run may take before the actor's status shows it as stalled.
 	stalledAfter = 2 * time.Minute
 )
 
@@ -38,7 +38,7 @@ type exchanger struct {
 	savedAt  time.Time                        // when the request counts were last saved
 	rollouts map[string]record.OrderedRollout // the rollouts that the last orders named
 	suspects suspects
-	// The last errors of the parts that do not hold up the exchange.
+	// These are the last errors of side tasks, whose failure does not block the main transaction.
 	refused, withheld, unsavedCounts, staleCounts error
 }
 
@@ -123,7 +123,7 @@ type reportRow struct {
 	Idle   bool        `json:"idle"`
 }
 
-// A new link takes the row over. An older one, which a paused daemon may still hold, changes nothing.
+// hostsSQL records each host's link. A newer link replaces the stored one. An older link, which a paused daemon may still hold, changes nothing.
 const hostsSQL = `
 WITH given AS (SELECT * FROM jsonb_to_recordset($1)
   AS g(name text, link text, build text, keeper_error text, new boolean, capabilities text[], disks jsonb, expires timestamptz, readiness jsonb,
@@ -151,7 +151,7 @@ SELECT r.report->>'environment', r.host, r.report FROM jsonb_to_recordset($1) AS
  ORDER BY 2, 1
 ON CONFLICT (host, environment) DO UPDATE SET report = excluded.report, reported_at = excluded.reported_at`
 
-// batch is what one exchange has taken from the links.
+// batch holds the reports and link changes that one transaction stores.
 type batch struct {
 	links   map[string]*link
 	hosts   []hostRow
@@ -159,8 +159,8 @@ type batch struct {
 	ended   []string
 	news    bool // the batch has changes that concern the coordinator
 
-	needsPeers   bool // a host has a copy that does not serve
-	newReadiness bool // such a host waits to see its new readiness in a snapshot
+	needsPeers   bool // a host reports a service that is not serving there
+	newReadiness bool // a host's readiness has changed, and the host waits to see that in a snapshot of its peers
 }
 
 func (x *exchanger) take() batch {
@@ -197,7 +197,7 @@ func (x *exchanger) giveBack(b batch) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.ended, x.seenAt = append(x.ended, b.ended...), time.Time{}
-	x.ended = x.ended[max(0, len(x.ended)-4096):] // the others expire by themselves
+	x.ended = x.ended[max(0, len(x.ended)-4096):] // older links that are dropped here expire in the database by themselves
 	for _, r := range b.reports {
 		if _, newer := b.links[r.Host].unsaved[r.Report.Environment]; !newer {
 			b.links[r.Host].unsaved[r.Report.Environment] = r.Report
@@ -227,7 +227,8 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	err = x.Store.Batch(ctx, func(q *pgx.Batch) {
 		query.PlanOnce(q)
 		if b.needsPeers {
-			// This must precede the writes. Two daemons that each read their own uncommitted claim would both let their hosts leave.
+			// This read must precede the writes.
+			// Otherwise two daemons could each see only their own uncommitted write, and both let their hosts leave the load balancer.
 			query.Structs(q, &peers, peersSQL)
 		}
 		if b.hosts != nil {
@@ -319,7 +320,7 @@ func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order, unr
 	return nil
 }
 
-// deliver queues the orders that their hosts have not been sent. The caller holds the mutex.
+// deliver queues the orders that have not been sent to their hosts yet. The caller holds the mutex.
 //
 // It sends nothing about an unreadable environment, which then keeps running unchanged. An order without its rollout would stop the service.
 func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unreadable map[string]error) {
@@ -352,8 +353,8 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unrea
 	}
 }
 
-// understands reports whether the link's keeper has every capability that an order needs. The claim has not checked a host
-// that was absent during the rollout, or that got its labels later.
+// understands reports whether the link's keeper has every capability that an order needs.
+// The check at the start of the rollout did not cover a host that was absent during the rollout, or that got its labels later.
 func (l *link) understands(o *wire.Order) bool {
 	if o.Rules != "" && wire.Missing(l.capabilities, wire.CanRules) != nil {
 		return true // the order makes such a keeper stop the service, which it would otherwise keep serving unprotected

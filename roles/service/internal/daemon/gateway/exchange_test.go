@@ -1,4 +1,4 @@
-// This file tests that an exchange that hangs is reported.
+// This file tests that the gateway's loop is reported as stalled when it hangs.
 
 package gateway
 

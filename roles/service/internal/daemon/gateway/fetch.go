@@ -92,7 +92,8 @@ func (g *Gateway) open(ctx context.Context, host string, f wire.Fetch) (io.ReadC
 	if err != nil {
 		return nil, err
 	}
-	if _, err := io.CopyN(io.Discard, body, f.Offset); err != nil { // the store verifies a blob only as a whole
+	// Read and discard the prefix instead of seeking, because the store verifies only whole blobs.
+	if _, err := io.CopyN(io.Discard, body, f.Offset); err != nil {
 		return nil, errors.Join(err, body.Close())
 	}
 	return body, nil

@@ -58,7 +58,7 @@ type Gateway struct {
 
 	mu    sync.Mutex
 	links map[string]*link // by host
-	ended []string         // ids of links that PostgreSQL still has
+	ended []string         // ids of closed links that are still recorded in PostgreSQL
 }
 
 // New makes a gateway. Run must be running for its links to work.
@@ -83,7 +83,7 @@ type link struct {
 	registered   bool
 	keeperError  string
 	keeperNews   bool
-	introduced   bool // the keeper's present session has begun with its capabilities
+	introduced   bool // the keeper has sent its capabilities in its current session
 	capabilities []string
 	disks        []model.Disk
 	usage        *model.Usage           // nil once it has been taken to be stored
@@ -211,7 +211,7 @@ func (g *Gateway) receiveInMemory(l *link, frame wire.FromHost) error {
 	return l.receive(frame)
 }
 
-// update changes the links, and has Run bring PostgreSQL up to date.
+// update calls the function change to modify the links, and wakes Run to store the result in PostgreSQL.
 func (g *Gateway) update(change func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// The limits of one wire.Peers keep it within a frame. A host that learns of fewer peers stays in the balancer.
+// These limits keep a wire.Peers message within one frame. Truncation is safe: a host that learns of fewer peers stays in the load balancer.
 const maxPeers, maxPeerCopies = 64, 16 * maxEnvironments
 
 // linkReadiness is the part of a link that concerns readiness.
@@ -33,7 +33,7 @@ func (r *linkReadiness) receive(frame wire.FromHost) {
 	}
 }
 
-// take returns what is to be stored, and whether it is new.
+// take returns the readiness to store in PostgreSQL, and whether it has changed.
 func (r *linkReadiness) take(feature fsm.FeatureVersion) (reported *wire.Readiness, isNew bool) {
 	if feature < fsm.Feature9 || r.reported == nil {
 		return nil, false

@@ -17,7 +17,7 @@ import (
 // suspects are the environments whose reports were in a refused transaction, and have not been stored since.
 type suspects map[string]bool
 
-// add suspects the environments of a failed transaction's reports, if the server has refused the transaction.
+// add marks the environments of a failed transaction's reports as suspects, if PostgreSQL rejected that transaction.
 func (s suspects) add(reports []reportRow, err error) {
 	if query.State(err) != "" {
 		for _, r := range reports {

@@ -57,10 +57,10 @@ func (g *Gateway) repository(ctx context.Context, environment string, backup mod
 	return r, err
 }
 
-// historySQL draws a snapshot's number from the sequence of the orders' stamps, which only rises within a generation.
+// historySQL numbers the next snapshot. It uses the sequence that also stamps orders, because that sequence never goes back within a generation.
 const historySQL = `SELECT coalesce((SELECT last_backup FROM forge.environments WHERE name = $1), '{}'), nextval('forge.order_stamps')`
 
-// addHistory adds what the fleet knows about its snapshots, and the place of the next one.
+// addHistory adds what the fleet knows about its snapshots, and the position of the next snapshot in their history.
 func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	var last record.LastBackup
 	view := g.View()
@@ -75,7 +75,7 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	}
 	r.Histories = view.Feature >= fsm.Feature8
 	r.Recorded = last.Origin
-	r.Overrule = last.Overrule && !r.Restored // a copy of the fleet does not inherit the decision
+	r.Overrule = last.Overrule && !r.Restored // a restored copy of the fleet does not inherit the operator's acceptance
 	return nil
 }
 

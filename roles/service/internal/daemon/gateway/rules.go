@@ -45,7 +45,7 @@ func (g *Gateway) openRules(ctx context.Context, host, environment string) (io.R
 		rules.Access = &wire.Access{Addresses: access.Addresses, User: access.User, Origins: access.Origins}
 	}
 	if access != nil && access.PasswordSecret != "" {
-		verifier, err := g.verifierOf(ctx, environment, access.PasswordSecret) // it is read after the digest, so it is never older
+		verifier, err := g.verifierOf(ctx, environment, access.PasswordSecret) // the password is read after the digest, so it is at least as new
 		if err != nil {
 			return nil, err
 		}
@@ -55,7 +55,7 @@ func (g *Gateway) openRules(ctx context.Context, host, environment string) (io.R
 	return io.NopCloser(bytes.NewReader(text)), err
 }
 
-// verifierOf returns a verifier that matches no password if the secret is not stored.
+// verifierOf returns the hash against which a host checks the password. If the secret is not stored, the result matches no password.
 func (g *Gateway) verifierOf(ctx context.Context, environment, secret string) (wire.Verifier, error) {
 	if g.Vault == nil {
 		return wire.Verifier{}, vault.ErrNoKey
@@ -64,5 +64,5 @@ func (g *Gateway) verifierOf(ctx context.Context, environment, secret string) (w
 	if err != nil {
 		return wire.Verifier{}, err
 	}
-	return wire.NewVerifier(strings.TrimRight(values[secret], "\r\n")) // a browser cannot send the line end of a file
+	return wire.NewVerifier(strings.TrimRight(values[secret], "\r\n")) // drop the trailing newline of a password file, which a browser cannot send
 }

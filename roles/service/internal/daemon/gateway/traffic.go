@@ -33,7 +33,7 @@ type Traffic struct {
 	unsaved map[string]wire.Traffic // the part of sum that PostgreSQL lacks
 }
 
-// add ignores an environment for which the host has no order. The caller holds the gateway's mutex.
+// add adds a host's request counts, except for environments for which the host has no order. The caller holds the gateway's mutex.
 func (t *Traffic) add(l *link, counts map[string]wire.Traffic) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

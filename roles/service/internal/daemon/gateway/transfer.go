@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// transferOpening is how long a link may take to open a transfer. The link of a release before 0.5.0 never does.
+	// transferOpening is the timeout for a host's link to open a transfer. A link before release 0.5.0 never opens one.
 	transferOpening = 2 * time.Second
 	// transferPriority is the lowest priority, so that a transfer delays no other stream of the connection.
 	transferPriority = 6
@@ -34,7 +34,7 @@ type awaitedTransfer struct {
 	done   <-chan struct{} // closed when the stream is no longer used
 }
 
-// Transfer calls use with a connection to the keeper, which has been sent t. The connection ends with ctx.
+// Transfer sends t to the host's keeper, and calls the function use with that connection. The connection closes when ctx is cancelled.
 func (g *Gateway) Transfer(ctx context.Context, host model.Host, t wire.Transfer, use func(keeper io.ReadWriter) error) error {
 	node, err := fsm.ParseNodeID(host.Node)
 	if err != nil {

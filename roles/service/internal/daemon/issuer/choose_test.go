@@ -1,4 +1,4 @@
-// This file tests which work a name needs, and how long the issuer pauses after a failure.
+// This file tests which certificate work a domain needs, and how long the issuer pauses after a failure.
 
 package issuer
 

@@ -1,7 +1,7 @@
-// Package issuer gets and renews the certificates of domains with `tls: auto`. It works only under the
-// DeploymentCoordinator's fence, and stores each step that a successor must know of before it takes the next.
+// Package issuer gets and renews the certificates of domains with `tls: auto`.
+// It works only under the DeploymentCoordinator's fence, and stores its progress after each step, so that the next coordinator can resume.
 //
-// This file decides what work a name needs, and stores its progress.
+// This file decides what work a domain name needs, and stores its progress.
 package issuer
 
 import (
@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Config is what an issuer uses. Without a Directory it signs only the names below localhost.
+// Config configures an Issuer. Without an ACME Directory, the issuer signs only the names below localhost.
 type Config struct {
 	Store     *store.Store
 	Vault     *vault.Vault
@@ -62,15 +62,15 @@ func New(cfg Config) *Issuer {
 }
 
 const (
-	// atOnce is how many names are worked on at a time.
+	// atOnce is how many domain names the issuer works on concurrently.
 	atOnce = 16
 	// attemptLimit ends an attempt if the authority does not finish. The next attempt resumes the same order.
 	attemptLimit = 2 * time.Minute
-	// localDirectory stands for the fleet's own authority.
+	// localDirectory replaces the ACME directory URL for certificates that the fleet's own authority signs.
 	localDirectory = "localhost"
 )
 
-// attempt is one piece of work on one name.
+// attempt is one attempt to issue or renew the certificate of one domain name.
 type attempt struct {
 	*Issuer
 	record.Domain
@@ -87,7 +87,7 @@ func (i *Issuer) attemptOn(g cluster.RoleGuard, d record.Domain, now time.Time) 
 	if model.IsLocal(d.Name) {
 		directory = localDirectory
 	}
-	if a.Issuance.Directory != directory { // another authority knows neither the order nor the failures
+	if a.Issuance.Directory != directory { // the stored order and failures do not apply to a different certificate authority
 		a.clear()
 		a.Issuance.Directory = directory
 	}
@@ -140,7 +140,7 @@ func refusalPause(refusals int) time.Duration {
 	return 6 * time.Hour
 }
 
-// quietFailures is how many failures other than refusals are retried without a notification. They take about ten minutes.
+// quietFailures is how many failures other than refusals are retried without a notification. These retries take about ten minutes.
 const quietFailures = 9
 
 func (a *attempt) run(ctx, calls context.Context) error {
@@ -172,7 +172,7 @@ func (a *attempt) noteFailure(err error) {
 	pause = max(pause, time.Until(a.notBefore))
 	s.Error, s.RetryAt = store.Text(reason, 1000), a.now().Add(pause)
 	quietRefusals := 0
-	if a.Certificate != nil && a.now().Before(a.Certificate.NotAfter) { // a renewal has weeks left, and its next order comes in two minutes
+	if a.Certificate != nil && a.now().Before(a.Certificate.NotAfter) { // the current certificate is valid for weeks, and the renewal is retried in two minutes
 		quietRefusals = 1
 	}
 	s.Alarm = s.Alarm || s.Refusals > quietRefusals || s.Failures > quietFailures || pause > time.Hour
@@ -180,7 +180,7 @@ func (a *attempt) noteFailure(err error) {
 
 const saveSQL = `INSERT INTO forge.issuances VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET state = $2`
 
-// save stores the next state with secrets of the name, in one fenced transaction.
+// save stores the next state together with the domain's secrets, in one fenced transaction.
 func (a *attempt) save(ctx context.Context, next record.Issuance, secrets map[string]string) error {
 	write := func(*pgx.Batch) {}
 	if secrets != nil {

@@ -75,6 +75,6 @@ func TestACMEChallengeIsPostedOnce(t *testing.T) {
 	}
 	pollThrice()
 	require.EqualValues(t, 1, posts.Load())
-	pollThrice() // a successor, whose predecessor died before it had stored the request
+	pollThrice() // act as a new coordinator, whose predecessor died before it recorded that it had posted the challenge
 	require.EqualValues(t, 2, posts.Load())
 }

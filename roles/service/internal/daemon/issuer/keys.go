@@ -25,7 +25,7 @@ import (
 )
 
 func newKey() (*ecdsa.PrivateKey, string) {
-	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader) // it fails only for another curve
+	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader) // GenerateKey cannot fail for P-256
 	der, _ := x509.MarshalECPrivateKey(key)
 	return key, string(pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der}))
 }
@@ -59,7 +59,7 @@ func (a *attempt) keep(ctx context.Context, chain, key string, info *acme.Renewa
 	if info != nil {
 		a.applyRenewalInfo(&next, *info)
 	}
-	// A wrong clock or window must not use up the five certificates that a name may have in a week.
+	// Pause before the next order. Otherwise a wrong clock or renewal window could use up the limit of five certificates per domain and week.
 	next.RetryAt = a.now().Add(leaf.NotAfter.Sub(leaf.NotBefore) / 100)
 	if err := a.save(ctx, next, map[string]string{string(model.TLSAuto): chain + "\n" + key}); err != nil {
 		return err

@@ -77,7 +77,7 @@ func (i *Issuer) start(ctx context.Context, g cluster.RoleGuard, s record.Snapsh
 		for _, d := range e.Domains {
 			a := i.attemptOn(g, d, s.Now)
 			a.absent = s.AbsentHosts(e)
-			// One host that is stuck must not let a certificate run out on all the others.
+			// A certificate that is about to expire is renewed even if one host is stuck. Otherwise it would expire on all the other hosts too.
 			answered := len(serving) > 0 && (len(behind) == 0 || d.Certificate != nil)
 			if a.work = a.choose(answered); a.work != nil && (busy < atOnce || pool.Busy(a.Name)) && pool.Start(ctx, a.Name, a.run) {
 				busy++

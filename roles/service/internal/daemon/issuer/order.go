@@ -24,10 +24,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// orderKey is the stored secret with the key of the order in flight.
+// orderKey names the stored secret that holds the private key of the ACME order in progress.
 const orderKey = "order"
 
-// RoundTrip refuses to send a request once the fence is lost, or while the authority has asked for a pause.
+// RoundTrip refuses to send a request once this daemon has lost the coordinator's role, or while the authority has asked for a pause.
 func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err := a.guard.Check(); err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (a *attempt) account(ctx, calls context.Context, c *acme.Client) (acme.Acco
 	return account, err
 }
 
-// session is an attempt with an account.
+// session is an attempt together with its ACME account.
 type session struct {
 	*attempt
 	client  *acme.Client
@@ -173,7 +173,7 @@ func (s session) begin(ctx, calls context.Context) (key string, err error) {
 		wanted.Replaces = s.Issuance.Replaces
 	}
 	o, err := s.client.NewOrder(calls, s.account, wanted)
-	if wanted.Replaces != "" && err != nil && calls.Err() == nil && s.notBefore.IsZero() { // an order that was lost may have replaced it
+	if wanted.Replaces != "" && err != nil && calls.Err() == nil && s.notBefore.IsZero() { // a lost earlier order may already have replaced that certificate
 		wanted.Replaces = ""
 		o, err = s.client.NewOrder(calls, s.account, wanted)
 	}
@@ -186,8 +186,8 @@ func (s session) begin(ctx, calls context.Context) (key string, err error) {
 	return key, s.save(ctx, next, map[string]string{orderKey: key})
 }
 
-// validate asks the authority to fetch the answer, unless it has been asked already, and returns the challenge's URL.
-// The challenge's status does not tell: Let's Encrypt leaves it pending while it validates.
+// validate asks the authority to validate the challenge, unless it has been asked already, and returns the challenge's URL.
+// The challenge's status does not show whether it was asked: Let's Encrypt leaves it pending while it validates.
 func (s session) validate(ctx context.Context, o acme.Order) (posted string, err error) {
 	posted = s.Issuance.Posted
 	for _, url := range o.Authorizations { // an order has one name
@@ -237,7 +237,7 @@ func (s session) finalize(ctx context.Context, o acme.Order, text string) (acme.
 		return o, err
 	}
 	o, err = s.client.FinalizeOrder(ctx, s.account, o, request)
-	if isFinal(err) { // a predecessor's request may have come first, and then the order must not be given up
+	if isFinal(err) { // the previous coordinator may have sent the same request first, and then the order must be kept
 		if now, unread := s.client.GetOrder(ctx, s.account, acme.Order{Location: s.Issuance.Order}); unread != nil || now.Status != acme.StatusReady {
 			return o, fmt.Errorf("the order was not finalized: %s", reasonOf(err))
 		}
@@ -273,7 +273,7 @@ func (a *attempt) applyRenewalInfo(s *record.Issuance, info acme.RenewalInfo) {
 	}
 }
 
-// askForRenewal asks the authority when to renew. An authority moves that time forward before it revokes certificates.
+// askForRenewal asks the authority when to renew. An authority moves that time earlier before it revokes certificates.
 func (a *attempt) askForRenewal(ctx, calls context.Context) error {
 	stored, err := a.Vault.Newest(ctx, record.CertificateScope(a.Name), []string{string(model.TLSAuto)})
 	var pair tls.Certificate

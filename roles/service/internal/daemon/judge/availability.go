@@ -83,7 +83,8 @@ func (p Place) hasStopped(r wire.Report) bool {
 	return p.settled() || p.quiet() && isUnhealthy(r)
 }
 
-// mainProcessRuns reads a report's "web 1/1, worker 0/2". Without a web process any healthy copy counts.
+// mainProcessRuns reports whether the web process has a healthy copy, given a summary such as "web 1/1, worker 0/2".
+// Without a web process, any healthy copy counts.
 func mainProcessRuns(processes string) (runs bool) {
 	for part := range strings.SplitSeq(processes, ", ") {
 		name, copies, ok := strings.Cut(part, " ")
@@ -111,7 +112,7 @@ func (p Place) whyNoHost(absent []model.Host) string {
 	return "all its hosts are absent: " + record.Names(namesOf(absent)) + mayServe
 }
 
-// lacksKeeper reports whether an absent host is connected, so that only its keeper is at fault.
+// lacksKeeper reports whether a host counts as absent although its link is connected, which means that only its keeper is down.
 func lacksKeeper(h model.Host) bool {
 	return h.Node != "" && h.KeeperError != "" && !strings.HasPrefix(h.KeeperError, record.CertificateExpired)
 }
@@ -123,7 +124,7 @@ func namesOf(hosts []model.Host) (names []string) {
 	return names
 }
 
-// regainHost returns the advice for an environment without a present host. Its commands name only hosts that are present.
+// regainHost returns the advice for an environment whose hosts are all absent. The advised commands name only hosts that are present.
 func (p Place) regainHost(absent []model.Host) string {
 	label := func(host string) string {
 		return "forgeyard host label " + host + " " + strings.Join(p.Live.Selector, " ")
@@ -131,7 +132,7 @@ func (p Place) regainHost(absent []model.Host) string {
 	if p.Host(p.Home.Host).Present {
 		return "give the labels back: " + label(p.Home.Host)
 	}
-	// A host without the labels is not named, because the new labels could take it away from another environment.
+	// The advice says HOST instead of naming an unlabelled host, because relabelling that host could take it away from another environment.
 	target, prepare := "HOST", label("HOST")+", then "
 	if waiting, _ := p.Select(p.Live.Selector); len(waiting) > 0 {
 		target, prepare = waiting[0], ""
@@ -158,9 +159,9 @@ func (p Place) regainHost(absent []model.Host) string {
 func (p Place) judgeRequests(j *Judgement, counts []record.RequestCount) {
 	since := *p.Live.FinishedAt
 	if n := p.Newest; n != nil && (n.State == model.Reverted || n.State == model.Failed) && n.FinishedAt.After(since) {
-		since = *n.FinishedAt // its canary may have answered with errors
+		since = *n.FinishedAt // ignore errors until that rollout ended, because its canary may have caused them
 	}
-	if since.Sub(p.Now) > time.Minute { // the clock was wrong then
+	if since.Sub(p.Now) > time.Minute { // a time in the future means that the clock was wrong
 		since = time.Time{}
 	}
 	switch requests, errors := latestRequests(counts, since, p.Now); {

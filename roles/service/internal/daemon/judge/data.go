@@ -39,7 +39,7 @@ func (p Place) WaitingNote(h model.Host) string {
 		return fmt.Sprintf("%s is absent, and will wait when it returns, because the volumes of %s are on its home %s", h.Name, p.Name, p.Home.Host)
 	}
 	advice := p.ChangeHome(h.Name)
-	if p.Settings.Backup != nil && !p.Host(p.Home.Host).Present { // a move needs the home
+	if p.Settings.Backup != nil && !p.Host(p.Home.Host).Present { // a move needs the home host to be present
 		advice = fmt.Sprintf("the home is absent, so if it is lost, use the last backup: forgeyard env restore %s --to %s", p.Name, h.Name)
 	}
 	note := fmt.Sprintf("%s waits, because the volumes of %s are on its home %s; %s", h.Name, p.Name, p.Home.Host, advice)
@@ -103,7 +103,7 @@ func (p Place) LiveBackupProblems() (problems []string) {
 	return problems
 }
 
-// HomeGaveUp reports whether the home serves another version than the live one, because it has given up on a rollback.
+// HomeGaveUp reports whether the home host serves a version other than the live one, because it gave up on a failed rollback.
 func (p Place) HomeGaveUp() bool {
 	r := p.Reports[p.Home.Host]
 	return r.GaveUp && r.Version != "" && p.Serves()
@@ -126,8 +126,8 @@ func (p Place) judgeData(j *Judgement) {
 	}
 }
 
-// judgeBackups raises an alarm for what no failed task announces: a backup that never starts, a forked history, and a
-// warning about the repository.
+// judgeBackups raises an alarm for backup problems that cause no failed task, and so no other notification: a
+// backup that never starts, a forked history, and a warning about the repository.
 func (p Place) judgeBackups(j *Judgement) {
 	if p.Settings.Backup == nil {
 		return

@@ -21,7 +21,8 @@ const (
 	mostSteps    = 2
 	// notableShare is the share of a disk below which files are neither mentioned nor worth deleting.
 	notableShare = 0.01
-	// journalSize is what the advice leaves of the system's journal. Files that are in use stay too, hence minJournalSize.
+	// journalSize is the size to which the advice shrinks the systemd journal.
+	// Journal files in use are never deleted, so the advice needs at least minJournalSize.
 	journalSize    = "100M"
 	minJournalSize = 256 << 20
 )
@@ -89,13 +90,13 @@ var contentNames = map[model.ContentKind]string{
 	model.ContentOther:     "files outside Forgeyard's folders",
 }
 
-// notable returns the contents that matter, the largest first.
+// notable returns the disk's contents that are large enough to mention, the largest first.
 func notable(d model.Disk) []model.DiskContent {
 	return slices.DeleteFunc(slices.Clone(d.Contents), func(c model.DiskContent) bool { return d.Share(c) < notableShare })
 }
 
-// describeContents returns a clause that lists the largest contents, and always what is not Forgeyard's. It returns "" if the host has
-// not measured them.
+// describeContents returns a clause that lists the largest contents, and always includes the space that other programs use.
+// It returns "" if the host has not measured them.
 func describeContents(d model.Disk) string {
 	var list []string
 	for i, c := range notable(d) {
@@ -149,7 +150,7 @@ func (d Disk) advice(s record.Snapshot) string {
 // plainPath matches an absolute path that needs no quotes in a shell. The paths come from a host's report.
 var plainPath = regexp.MustCompile(`^(/[\w.@+-]+)+$`)
 
-// stepFor returns what a person can do about a content, or "" if the fleet limits it by itself.
+// stepFor returns how an operator can free the space that c uses, or "" if the fleet limits that space by itself.
 func (d Disk) stepFor(c model.DiskContent, s record.Snapshot) string {
 	if c.Kind == model.ContentVolumes && strings.HasPrefix(d.Path, c.Path+"/") { // The volume is a disk of its own.
 		c.Path = d.Path

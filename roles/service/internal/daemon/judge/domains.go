@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// domainPatience is how long a new name may wait for its hosts before that is a finding.
+	// domainPatience is how long a new domain may wait for its hosts to serve it before doctor reports it.
 	domainPatience = 2 * time.Minute
 	timeLayout     = "2006-01-02 15:04 UTC"
 )
@@ -85,7 +85,7 @@ func (p Place) keepNewer(name string, hosts []string) []string {
 	})
 }
 
-// certificateTopic returns the topic of a domain's certificate of tls: own, or "". The domains of one wildcard share it.
+// certificateTopic returns the alarm topic for a domain with `tls: own`, and "" for other domains. Domains that share a wildcard certificate share the topic.
 func certificateTopic(d record.Domain) Topic {
 	if d.TLS != model.TLSOwn || d.Certificate == nil {
 		return ""
@@ -93,7 +93,7 @@ func certificateTopic(d record.Domain) Topic {
 	return TopicCertificate + Topic(d.Certificate.Name)
 }
 
-// domainCodes has the states that are findings.
+// domainCodes maps each domain state that doctor reports to the code of its finding.
 var domainCodes = map[model.DomainState]string{model.DomainFailing: CodeDomainFailing, model.DomainWarning: CodeDomainWarning}
 
 func (p Place) judgeDomains(j *Judgement) {
@@ -106,7 +106,7 @@ func (p Place) judgeDomains(j *Judgement) {
 		case !p.live():
 		case topic != "" && d.ExpiresSoon(p.Now):
 			problem.Topic = topic
-		case d.Issuance.Alarm && d.Certificate == nil: // the issuer has announced it
+		case d.Issuance.Alarm && d.Certificate == nil: // the issuer has already sent a notification
 		case state == model.DomainFailing:
 			problem.Topic = TopicService
 		}

@@ -37,7 +37,7 @@ const (
 	warning = health.SeverityWarning
 )
 
-// kinds lists the kinds of problem, the most urgent first. The environment's name completes each Fix.
+// kinds lists the kinds of problem, the most urgent first. The environment's name is appended to each Fix.
 var kinds = []health.Finding{
 	{Code: CodeRequests, Severity: failure, Summary: "environments whose requests fail or hang", Fix: "forgeyard env logs"},
 	{Code: CodeDown, Severity: failure, Summary: "environments with a process that no host runs", Fix: "forgeyard env status"},
@@ -66,7 +66,7 @@ func rank(code string) int {
 // Summary has the fleet's problems, the most urgent first. Each Detail begins with the environment, or with the host of a disk.
 type Summary []Problem
 
-// Summarize lists the problems that have lasted. It lists each disk once, whether many environments use it or none.
+// Summarize lists the fleet's problems, except those that are too recent to report. It lists each disk once, whether many environments use it or none.
 func Summarize(s record.Snapshot, counts []record.RequestCount) (all Summary) {
 	for _, j := range Fleet(s, counts) {
 		for _, p := range j.Problems {
@@ -83,7 +83,7 @@ func Summarize(s record.Snapshot, counts []record.RequestCount) (all Summary) {
 	return all
 }
 
-// Counts returns the number of cases of every code.
+// Counts returns how many problems there are for each code.
 func (s Summary) Counts() map[string]int {
 	counts := map[string]int{}
 	for _, f := range kinds {
@@ -104,7 +104,7 @@ func (s Summary) down() (environments int) {
 	return environments
 }
 
-// Findings returns one finding for each code that has a case. Its evidence and its fix are those of the most urgent case.
+// Findings returns one finding for each code that has a problem. The finding takes its evidence and its fix from the most urgent of those problems.
 func (s Summary) Findings() (found []health.Finding) {
 	unreported := s.Counts()
 	for _, p := range s {

@@ -26,7 +26,8 @@ func (p Place) judgeHosts(j *Judgement) {
 			continue
 		}
 		absent := Problem{Code: CodeAbsent, About: h.Name, Detail: describeAbsent(h), Recent: p.justLeft(h)}
-		// A host can get its labels before it is installed. One of the first rollout can be lost before it has reported that it serves.
+		// An absence raises an alarm only if the host has run the environment, because a host can be labelled before it is installed.
+		// A host of the rollout counts even without a report, because it can be lost before it reports that it serves.
 		leftOut := slices.Contains(p.Live.Progress.Absent, h.Name) && h.LastSeen != nil && h.LastSeen.After(p.Live.RequestedAt)
 		if ranHere := p.Reports[h.Name].Serving != "" || slices.Contains(p.Live.Progress.Hosts, h.Name) || leftOut; ranHere {
 			absent.Topic = TopicHosts
@@ -52,7 +53,7 @@ func (p Place) quiet() bool {
 	return p.Running == nil || p.Live != nil && p.Running.Ordinal < p.Live.Ordinal
 }
 
-// settled reports whether the hosts have had the time to serve what is live.
+// settled reports whether the hosts have had enough time to start serving the live revision.
 func (p Place) settled() bool {
 	return p.Live != nil && p.quiet() && p.Now.Sub(*p.Live.FinishedAt).Abs() > patience
 }
@@ -66,7 +67,7 @@ func (p Place) hostProblem(h model.Host) Problem {
 		return serviceFailure(CodeHolds, "%s runs %s, by a decision that the database lacks", h.Name, cmp.Or(r.Version, "nothing"))
 	case !h.Present:
 	case p.Deleted || !p.Member(h):
-		if !ordered && r.Serving != "" { // no rollout reaches it
+		if !ordered && r.Serving != "" { // the host serves without an order, so no rollout reaches it
 			return serviceFailure(CodeNotSwitched, "%s serves %s without the environment's labels, as after host remove or a restore", h.Name, r.Version)
 		}
 	case r.Serving != p.Live.Instance && p.isCatchingUp(h.Name):
@@ -110,14 +111,14 @@ func (p Place) processProblem(host string, r wire.Report) Problem {
 	return Problem{}
 }
 
-// isUnhealthy is false for a process that is starting for the first time.
+// isUnhealthy reports whether a process has failed. A process that is starting for the first time does not count.
 func isUnhealthy(r wire.Report) bool { return !r.Healthy && (r.Restarts > 0 || r.Problem != "") }
 
 func serviceFailure(code, format string, args ...any) Problem {
 	return Problem{Code: code, Topic: TopicService, Detail: strings.TrimSuffix(fmt.Sprintf(format, args...), ": ")}
 }
 
-// members returns the hosts that are to run what is live.
+// members returns the hosts that should run the live revision.
 func (p Place) members() (hosts []model.Host) {
 	for _, h := range p.Hosts {
 		if p.Member(h) {

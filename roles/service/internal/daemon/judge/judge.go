@@ -34,28 +34,28 @@ const (
 	TopicCertificate Topic = "certificate "
 )
 
-// Problem is one case of a finding.
+// Problem is one occurrence of a finding, such as one absent host.
 type Problem struct {
 	Code      string
 	About     string // the host, domain or task; with the code it identifies the cause
 	Detail    string
-	Fix       string // "": the usual advice for the code
-	Topic     Topic  // "": it raises no alarm
+	Fix       string // if empty, the usual advice for the code applies
+	Topic     Topic  // if empty, the problem raises no alarm
 	Down      bool   // no host is known to serve the environment
 	Recent    bool   // a host may only be reconnecting or catching up, so doctor and the metrics do not show it yet
-	Recovered bool   // it is over, and only a warning
+	Recovered bool   // the problem has passed, and is shown only as a warning
 }
 
 // Judgement is the health of one environment.
 type Judgement struct {
 	Name        string
 	Environment *record.Environment // nil if only a host knows the environment
-	State       model.HealthState   // "" if it is not meant to run anything
+	State       model.HealthState   // empty if the environment is not meant to run anything
 	Problems    []Problem           // the most urgent first
-	// Unsettled has the topics that are not certainly healthy, even without a problem. Their alarms stay open, so that
-	// a service near a limit sends no stream of messages.
+	// Unsettled has the topics that are not certainly healthy, even without a problem.
+	// Their alarms stay open, so that a service which hovers around a threshold does not cause repeated notifications.
 	Unsettled map[Topic]bool
-	// Changing says that a rollout or its watch is judging the service, and has notifications of its own.
+	// Changing is set while a rollout or its watch period monitors the service. Those send their own notifications.
 	Changing bool
 }
 
@@ -108,7 +108,7 @@ func (p Place) Judge(counts []record.RequestCount) Judgement {
 
 func (p Place) live() bool { return !p.Deleted && p.Serves() }
 
-// urgency is lower for what people should read first.
+// urgency returns the sort key of a problem. A lower value is more urgent.
 func (p Problem) urgency() int {
 	switch {
 	case p.Down:
@@ -119,14 +119,16 @@ func (p Problem) urgency() int {
 	return rank(p.Code)
 }
 
-// judgeCopies finds the hosts that lack a copy of a used environment. A plan refuses that, but labels can change afterwards.
+// judgeCopies finds the hosts that do not run an environment on which this one depends locally through `uses`.
+// A plan refuses that, but labels can change afterwards.
 func (p Place) judgeCopies(j *Judgement) {
 	for _, missing := range p.MissingCopies(p.Live, namesOf(p.members())) {
 		j.add(Problem{Code: CodeMissingCopy, Detail: missing, Topic: TopicService})
 	}
 }
 
-// judgeWork finds the rollouts and the tasks that do not happen. A task's own transaction announces its failure.
+// judgeWork finds rollouts and tasks that are stuck or do not run.
+// It raises no alarm for a failed task, because the transaction that records the failure already sends a notification.
 func (p Place) judgeWork(j *Judgement) {
 	for _, r := range p.Waiting {
 		if r.Progress.Reason != "" && p.Now.Sub(r.RequestedAt) > patience {
@@ -163,7 +165,7 @@ func (j Judgement) Document() *model.EnvironmentHealth {
 	return doc
 }
 
-// Topics lists what can recover. An environment that was stopped has nothing that could.
+// Topics lists the topics for which a recovery can be announced. A stopped environment has none.
 func (j Judgement) Topics() []Topic {
 	if j.State == "" {
 		return nil

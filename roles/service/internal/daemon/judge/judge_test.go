@@ -37,7 +37,7 @@ type fault = func(*Place)
 
 func absent(i int) fault { return func(p *Place) { p.Hosts[i].Present = false } }
 
-// reports makes both hosts report the same.
+// reports returns a fault that makes both hosts send the report r.
 func reports(r wire.Report) fault {
 	r.Decision, r.Serving = "r", cmp.Or(r.Serving, "i")
 	return func(p *Place) { p.Reports["web1"], p.Reports["web2"] = r, r }

@@ -76,8 +76,8 @@ func (p Place) effectOfLosing(gone []string) (effect diagnosis.EnvironmentEffect
 	return effect
 }
 
-// lacksWorkingCopy says why none of the present hosts has working copies of the environments that its processes reach on their
-// own host. It returns "" if one host has them all.
+// lacksWorkingCopy checks the dependencies that the environment's processes reach on their own host.
+// It returns "" if some present host runs all of them, and otherwise the reason.
 func (p Place) lacksWorkingCopy() string {
 	present, _ := p.Place(p.Environment, p.Live.Selector)
 	candidates := slices.Clone(present)

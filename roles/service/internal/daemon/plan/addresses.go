@@ -1,7 +1,7 @@
-// This file gives an environment the new address of one that it uses.
+// This file gives an environment the new address of an environment that it depends on through `uses`.
 //
-// A restart does that without an outage, but would end the watch of the live rollout. So during a watch the orders
-// carry the new address, the hosts start the watched processes again in place, and the restart follows the watch.
+// A restart does that without an outage, but would end the live rollout's post-deployment watch period.
+// So during a watch the orders carry the new address, the hosts start the watched processes again in place, and the restart follows the watch.
 
 package plan
 
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// readdressPause is how long after a failed restart the next one is requested.
+// readdressPause is the delay before a failed restart for new addresses is requested again.
 const readdressPause = 2 * time.Minute
 
 // presentAddresses returns the addresses that the hosts of a rollout would get now.
@@ -47,7 +47,7 @@ func (p *Planner) addresses(r *record.Rollout) (addresses map[string]string, pro
 	return known, problem
 }
 
-// newAddresses returns the present addresses if the live rollout has others, and otherwise nil.
+// newAddresses returns the current addresses of the used environments if they differ from those of the live rollout, and otherwise nil.
 func (p *Planner) newAddresses() map[string]string {
 	if !p.Serves() || len(p.Live.Revision.Uses) == 0 {
 		return nil
@@ -58,8 +58,8 @@ func (p *Planner) newAddresses() map[string]string {
 	return nil
 }
 
-// watched reports whether the watch of the live rollout is still running. Before feature version 7 a daemon might drop the
-// addresses from an order, so no watch counts.
+// watched reports whether the watch of the live rollout is still running.
+// Before feature version 7 a daemon might drop the addresses from an order, so watched always returns false then.
 func (p *Planner) watched() bool {
 	length := p.Live.Policy.WatchTime()
 	if p.term.Feature < fsm.Feature7 || length == 0 {
@@ -87,8 +87,8 @@ func (p *Planner) addressesInPlace(host string) string {
 	return sent
 }
 
-// AddressRestart returns the restart that gives the live processes new addresses, if one is due. The restart leaves out absent
-// hosts, and has no canary and no watch: the old processes cannot reach what they use, so there is nothing to go back to.
+// AddressRestart returns the restart that gives the live processes new addresses, if one is due. The restart leaves out absent hosts, and has no
+// canary and no watch: the old processes cannot reach their dependencies, so a rollback to them would be useless.
 func (p *Planner) AddressRestart() (_ record.Request, due bool) {
 	if p.newAddresses() == nil || p.term.Gated || p.Deleted {
 		return record.Request{}, false

@@ -1,7 +1,7 @@
 // This file implements the phase in which a rollout backs up data before its migration.
 //
-// The rollout stores the ids of the runs when it begins. In this phase it requests each one as soon as no other run of its
-// task is open. A new coordinator therefore continues with the same runs, and a run that began before the phase never counts.
+// The rollout stores the ids of the backup runs when it begins. In this phase it requests each one as soon as no other run of its task is open.
+// A new coordinator therefore continues with the same runs, and a run that began before the phase never counts.
 
 package plan
 
@@ -52,7 +52,7 @@ func (p *Planner) whyNoBackup(b model.MigrationBackup) string {
 	present, absent := p.snapshot.Place(e, e.Live.Selector)
 	switch {
 	case run != nil && run.State == model.CommandSucceeded:
-		// A later backup may have taken the place of this one. That is as good, because the migration has not begun.
+		// A later backup may have replaced this one as the newest. It serves equally well, because the migration has not begun.
 		if b.Task == model.BackupTask && (e.NewestBackup() == nil || e.LastBackup.At.Before(run.RequestedAt)) {
 			return "its present repository has no new snapshot"
 		}

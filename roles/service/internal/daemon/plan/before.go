@@ -1,5 +1,5 @@
-// This file manages the lease of `before`. A rollout does not end while that command may be running, so the next one
-// cannot start a second.
+// This file manages the lease of the `before` command, such as a migration.
+// A rollout does not finish while that command may be running, so the next rollout cannot start a second copy.
 
 package plan
 
@@ -44,7 +44,7 @@ func (p *rolloutPlanner) awaitBefore(r *record.Rollout) bool {
 	if until.IsZero() {
 		return false
 	}
-	if longest := p.now().Add(lease(r)); until.After(longest) { // the clock was ahead
+	if longest := p.now().Add(lease(r)); until.After(longest) { // the stored deadline is too late, because the clock ran ahead
 		until = longest
 	}
 	host := r.Progress.Hosts[0]

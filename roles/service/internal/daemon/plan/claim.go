@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// admission lets waiting requests begin.
+// admission decides which waiting rollout request begins next.
 type admission struct{ *rolloutPlanner }
 
 // begin starts or refuses waiting requests, and reports whether it has changed one.
@@ -36,7 +36,7 @@ func (p admission) begin() bool {
 				p.overrule(r)
 				return true
 			}
-		case r.Restore != nil && !slices.ContainsFunc(newer, (*record.Rollout).Wins): // a newer deployment waits for it
+		case r.Restore != nil && !slices.ContainsFunc(newer, (*record.Rollout).Wins): // a newer deployment waits for the restore instead of superseding it
 			return p.start(r)
 		case len(newer) > 0:
 			p.drop(r, model.Superseded, "a newer request came")
@@ -47,7 +47,7 @@ func (p admission) begin() bool {
 	return false
 }
 
-// start begins a request that is not decided at once, if it may begin now.
+// start begins a request other than a rollback or a stop, if nothing prevents it.
 func (p admission) start(r *record.Rollout) bool {
 	if p.Running != nil || !p.admit(r) {
 		return false
@@ -58,7 +58,7 @@ func (p admission) start(r *record.Rollout) bool {
 	return true
 }
 
-// obstacle says why a request that is not decided at once cannot begin; "" if it can. absent says that a host may be the reason.
+// obstacle returns why a request other than a rollback or a stop cannot begin, or "" if it can. absent is true if an absent host may be the reason.
 func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 	_, unknownAddress := p.addresses(r)
 	if t := r.Restore; t != nil {
@@ -87,7 +87,7 @@ func (p admission) admit(r *record.Rollout) bool {
 	case p.exposedSecret(r) != nil:
 		p.drop(r, model.Refused, fmt.Sprintf("version %s: %v", r.Revision.Version, p.exposedSecret(r)))
 		return false
-	case p.hasStaleVariables(r): // `follow` repeats a superseded request.
+	case p.hasStaleVariables(r): // Superseding is safe, because `follow` requests the deployment again.
 		p.drop(r, model.Superseded, "the variables have changed since the request; repeat it")
 		return false
 	case p.outdated(r):
@@ -98,7 +98,7 @@ func (p admission) admit(r *record.Rollout) bool {
 		return false
 	case obstacle == "" && p.Home.Pending && !r.Wins():
 		obstacle = "it waits for the old home to stop: " + record.Names(p.Home.Former)
-	case obstacle != "" && !patient && r.RequestedBy != record.ByFollow: // nobody would repeat the request of a promotion
+	case obstacle != "" && !patient && r.RequestedBy != record.ByFollow: // a request from `follow` is not refused here, because no person would repeat it
 		p.drop(r, model.Refused, obstacle)
 		return false
 	}
@@ -108,7 +108,8 @@ func (p admission) admit(r *record.Rollout) bool {
 	return obstacle == ""
 }
 
-// exposedSecret fails for a revision that would get a secret of the backup. Such a revision is older than the backup's settings.
+// exposedSecret returns an error if the revision would pass one of the backup's secrets to the service.
+// That can happen if the revision is older than the backup's settings.
 func (p admission) exposedSecret(r *record.Rollout) error {
 	if p.Settings.Backup == nil {
 		return nil
@@ -116,7 +117,7 @@ func (p admission) exposedSecret(r *record.Rollout) error {
 	return r.Revision.Service.CheckSecretsApart(p.Settings)
 }
 
-// outdated reports whether the environment has changed since the request in a way that its author could not have meant.
+// outdated reports whether the environment has changed since the request so that the request no longer does what its author intended.
 func (p admission) outdated(r *record.Rollout) bool {
 	switch t := r.Restore; {
 	case t != nil:
@@ -163,7 +164,7 @@ func (p admission) claim(r *record.Rollout) {
 	}
 }
 
-// overrule decides a rollback or a stop at once. A running rollout then reverts to that new decision, and ends afterwards.
+// overrule makes a rollback or a stop live at once. A running rollout then reverts its hosts to that new state, and finishes afterwards.
 func (p admission) overrule(r *record.Rollout) {
 	p.claim(r)
 	if running := p.Running; running == nil {
@@ -181,7 +182,7 @@ func (p admission) overrule(r *record.Rollout) {
 	p.decide(r)
 }
 
-// WantsRollback reports whether the watch's rollback must be requested now.
+// WantsRollback reports whether an automatic rollback must be requested now, because the live revision failed during its watch period.
 func (p *Planner) WantsRollback() bool {
 	if reason, _ := p.rejection(); reason == "" || p.term.Gated || p.Deleted {
 		return false

@@ -30,7 +30,7 @@ const (
 	execOfferTime = 3 * time.Second
 	// dueAtOnce limits how many due times of one task a single step records.
 	dueAtOnce = 200
-	// maxCatchUp limits the record of missed starts: the due times before it are recorded as one.
+	// maxCatchUp is how far back missed starts of a task are recorded one by one. All older ones are recorded as a single missed start.
 	maxCatchUp = 24 * time.Hour
 )
 
@@ -39,13 +39,15 @@ type CommandChanges struct {
 	Updated   []CommandUpdate
 	Added     []record.Command
 	Schedules []record.Schedule
-	Rewound   []record.Schedule // the entries of Schedules whose due times from NextAt on only seemed missed, because the clock was ahead
-	Removed   []string          // the names of removed tasks
+	// The entries of Schedules that were moved back after the clock ran ahead; their due times from NextAt on were not really missed.
+	Rewound   []record.Schedule
+	Removed   []string // the names of removed tasks
 	Backup    *record.LastBackup
 	Snapshots []model.Snapshot // replace the stored list, unless they are nil
 }
 
-// CommandUpdate applies only if the row is still as the planner has seen it. A claim may have come since.
+// CommandUpdate is a change of a command's row.
+// It applies only if the row is unchanged since the planner read it, because a host may have claimed the command meanwhile.
 type CommandUpdate struct {
 	record.Command
 	Was   model.CommandState
@@ -93,7 +95,7 @@ func (p *commandPlanner) plan() {
 		}
 	}
 	tasks := p.Tasks()
-	if !p.Serves() { // its tasks run only on request
+	if !p.Serves() { // the tasks of a stopped environment run only on request
 		tasks = nil
 	}
 	for _, s := range p.Schedules {
@@ -106,14 +108,14 @@ func (p *commandPlanner) plan() {
 	}
 }
 
-// restored reports whether the database has been restored since the task's schedule was stored. Starts may be missing then.
+// restored reports whether the database has been restored since the task's schedule was stored. If so, the database may lack the records of some runs.
 func (p *commandPlanner) restored(task string) bool {
 	return slices.ContainsFunc(p.Schedules, func(s record.Schedule) bool { return s.Task == task && s.Generation != p.term.Generation })
 }
 
 const mayHaveRun = "the database was restored, so it may have run already"
 
-// judgeCommand reports whether it has changed the command.
+// judgeCommand advances the state of one command, and reports whether it changed.
 func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 	var report wire.CommandReport
 	if i := slices.IndexFunc(p.Reports[c.Host].Commands, func(r wire.CommandReport) bool { return r.ID == c.ID }); i >= 0 {
@@ -127,7 +129,8 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 		if report.Backup != nil && model.IsBackupTask(c.Task) {
 			p.recordBackup(*report.Backup, c.RequestedAt)
 		}
-	case running && model.IsBackupTask(c.Task) && p.Waits(c.Host) && !p.hosts[c.Host].Present: // the new home must not wait for the lease
+	// A backup on a former home host must not block the new home until its lease expires.
+	case running && model.IsBackupTask(c.Task) && p.Waits(c.Host) && !p.hosts[c.Host].Present:
 		c.State, c.Reason = model.CommandLost, c.Host+" is absent, and is no longer the home"
 	case running && p.removed(c.Host):
 		c.State, c.Reason = model.CommandLost, c.Host+" was removed from the fleet while it ran"
@@ -145,7 +148,7 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 		c.State, c.Reason = model.CommandMissed, "the environment was stopped"
 	case p.restored(c.Task):
 		c.State, c.Reason = model.CommandMissed, mayHaveRun
-	case c.Task == model.BackupAcceptTask: // it needs no host
+	case c.Task == model.BackupAcceptTask: // accepting a backup changes only the database, so it needs no host
 		c.State, p.LastBackup = model.CommandSucceeded, p.LastBackup.Accepted()
 		p.commands.Backup = &p.LastBackup
 	case waited > taskPatience && p.mayRunUnrecorded(c.Task, task) != "":
@@ -198,8 +201,8 @@ func (p *commandPlanner) reofferExec(c *record.Command) bool {
 	return true
 }
 
-// mayRunUnrecorded returns a host that may be running a task although no row says so, or "". For one lease after a
-// change of generation, that is every host which has not reported the opposite in the new generation.
+// mayRunUnrecorded returns a host that may be running a task whose row was lost in a database restore, or "".
+// For one lease period after the restore, every host is suspected until it reports that it does not run the task.
 func (p *commandPlanner) mayRunUnrecorded(name string, task model.Task) string {
 	unsure := slices.ContainsFunc(p.Schedules, func(s record.Schedule) bool {
 		return s.Task == name && s.UnsureUntil != nil && p.now().Before(*s.UnsureUntil)

@@ -28,7 +28,7 @@ import (
 
 var exploredHosts = [2]string{"a", "b"}
 
-// rows is the database.
+// rows models the contents of the database.
 type rows struct {
 	Home                   home.Choice
 	Request                record.HomeRequest
@@ -37,7 +37,7 @@ type rows struct {
 	Reports                [2]wire.Report
 }
 
-// world is one state. Its copies share only values that are never changed in place.
+// world is one state of the model: the database, the hosts and the messages. Its copies share only values that are never changed in place.
 type world struct {
 	DB         rows
 	Dump       *rows // a backup of the database, which is yet to be restored
@@ -64,7 +64,7 @@ func (e *event) String() string {
 	return e.before.String() + "\n" + e.host + " " + e.what
 }
 
-// key identifies the state. Only the order of stamps matters, so it numbers them anew.
+// key returns a hash that identifies the state. It renumbers the stamps first, because only their order matters.
 func (w world) key() [sha256.Size]byte {
 	for i := range w.Hosts {
 		h := &w.Hosts[i]
@@ -136,7 +136,7 @@ func (db rows) confirmsOff() bool {
 	return db.Request.ID != "" || db.live.Restore != nil && db.live.Restore.OldHomeIsOff
 }
 
-// serve lets each host whose port is open take a write, and checks the two promises.
+// serve lets each host whose port is open take a write, and checks the two safety invariants.
 func (w *world) serve() {
 	for i := range w.Hosts {
 		h, other := &w.Hosts[i], &w.Hosts[1-i]
@@ -157,7 +157,7 @@ func (w *world) serve() {
 	}
 }
 
-// bounds keep the number of states within reach.
+// bounds limit the faults of an exploration, so that the number of states stays manageable.
 type bounds struct {
 	faults         int
 	dumpsAtAnyStep bool // otherwise the database is restored to the first state only, though at any step
@@ -197,7 +197,7 @@ func (x *exploration) add(w world) {
 	}
 }
 
-// pass lets a host take its quick steps, and lets it crash after each that has lasting effects.
+// pass lets host i take its quick steps. It also explores a crash after each step that changes the disk or starts a process.
 func (x *exploration) pass(w world, i int) {
 	for taken, lasting := w.Hosts[i].quickStep(); taken; taken, lasting = w.Hosts[i].quickStep() {
 		if w.serve(); lasting && w.Faults > 0 {
@@ -251,7 +251,7 @@ func (x *exploration) strike(w world) {
 	for i, name := range exploredHosts {
 		x.reboot(x.afterFault(w, "reboots", name), i)
 		next := x.afterFault(w, "loses its disk", name)
-		if w.DB.Request.Host != name { // `env home` has asked for whatever that host has
+		if w.DB.Request.Host != name { // `env home` accepts whatever data that host has
 			next.Hosts[i].Disk = disk{}
 			x.reboot(next, i)
 		}
@@ -281,7 +281,7 @@ func (x *exploration) strike(w world) {
 	if w.Dump == nil && w.Generation == 1 && (x.dumpsAtAnyStep || w.trail == nil) {
 		next := x.afterFault(w, "is dumped", "the database")
 		next.Dump = new(w.DB)
-		for i := range next.Dump.Orders { // the next generation compares none of these stamps
+		for i := range next.Dump.Orders { // after a restore, the new generation never compares these stamps
 			next.Dump.Orders[i].Seq, next.Dump.Reports[i].Stamp.Seq = 0, 0
 		}
 		x.add(next)
@@ -305,7 +305,8 @@ func (x *exploration) run(start world) {
 	}
 }
 
-// judgeRest judges a state in which both hosts are connected, and all messages have arrived. An abandoned host counts here too.
+// judgeRest checks the invariants of a quiescent state: both hosts are connected, and all messages have arrived.
+// It also checks a host that the operator has abandoned.
 func (x *exploration) judgeRest(w world) {
 	if w.Hosts[0].Running == home.Service && w.Hosts[1].Running == home.Service {
 		x.t.Fatalf("two hosts serve for good after:%s", w.trail)
@@ -315,7 +316,7 @@ func (x *exploration) judgeRest(w world) {
 	}
 }
 
-// servedByA returns a world in which a is the home, and b has outdated volumes.
+// servedByA returns a world in which host a is the home, and host b has outdated volumes.
 func servedByA() world {
 	w := world{Generation: 1}
 	w.DB.Home = home.Choice{Host: "a", Number: 1, Generation: 1, Stored: true}
@@ -355,7 +356,7 @@ func exploreRequests(t *testing.T, b bounds) {
 				restore.Live, restore.Home, restore.Generation, w.Hosts[0].Absent = "first", 1, 1, restore.OldHomeIsOff
 				w.DB.waiting = &record.Rollout{ID: "next", Instance: "next", Action: restore.Action, State: model.Waiting, Selector: []string{"db"}, Restore: restore}
 			}
-			if w.Hosts[0].Absent { // that is the first of two faults
+			if w.Hosts[0].Absent { // the host's absence counts as the first of the two faults
 				w.Faults = 1
 			}
 			x := exploration{t: t, bounds: b, seen: map[[sha256.Size]byte]bool{}, happened: map[string]bool{}, rollouts: map[string]record.OrderedRollout{

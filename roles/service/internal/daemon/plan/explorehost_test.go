@@ -23,7 +23,7 @@ const (
 	requested // a person has asked to serve from it, whatever it holds
 )
 
-// keeperState is what state.json has besides the stop.
+// keeperState models the contents of state.json, except for home.Stop.
 type keeperState struct {
 	Stamp          wire.Stamp
 	Decision, Base string
@@ -46,7 +46,7 @@ type disk struct {
 type modelHost struct {
 	Disk disk
 
-	// A crash loses the following.
+	// A crash loses the following fields.
 	keeperState
 	Rules     home.Host
 	Order     record.Order // zero until one has come
@@ -114,7 +114,7 @@ func (h *modelHost) permit() home.Permit {
 
 func (h *modelHost) adopts() bool { return h.order != nil && h.order.Live.Number > h.Number }
 
-// wanted returns what is to run.
+// wanted returns which processes the host should run.
 func (h *modelHost) wanted() home.Runs {
 	if runs := h.permit().Runs; runs != home.Service || h.Base != "" {
 		return runs

@@ -13,7 +13,7 @@ import (
 // homePlanner changes the home of its planner's environment in place.
 type homePlanner struct{ *Planner }
 
-// update follows the hosts' reports and the operator's request.
+// update changes the home host according to the hosts' reports and the operator's request.
 func (p homePlanner) update() {
 	if p.term.Feature < fsm.Feature6 {
 		return
@@ -34,7 +34,7 @@ func (p homePlanner) update() {
 		p.chooseFirst()
 	}
 	p.Home = p.Home.Confirm(fleet, p.hasYielded, p.connected)
-	if p.Deleted { // its operator may now delete its files
+	if p.Deleted { // the operator may now delete the files of the deleted environment
 		p.Home.Stored, p.Home.Restored = false, false
 	}
 }
@@ -67,7 +67,7 @@ func (p homePlanner) chooseFirst() {
 	}
 }
 
-// hasYielded reports whether a host has stopped the service on an order that names the present home.
+// hasYielded reports whether a former home host has stopped the service, in response to an order that names the current home.
 func (p homePlanner) hasYielded(host string) bool {
 	order, report := p.Orders[host], p.Reports[host]
 	return order.Wanted.Leave && order.Wanted.Home.Number == p.Home.Number && report.Left && report.Stamp.Compare(order.Stamp) >= 0

@@ -15,9 +15,10 @@ import (
 const (
 	// silentAfter is twice the interval at which a daemon records that it still sees a host.
 	silentAfter = 6 * time.Second
-	// watchPatience is how long after the watch time an absent host is still awaited. It may only be moving to another daemon.
+	// watchPatience is how long the coordinator waits for an absent host after the watch period ends. The host may only be reconnecting to another daemon.
 	watchPatience = 10 * time.Second
-	// healthPatience is how long after the watch time a host that has reported its end must also be healthy to pass.
+	// healthPatience is how long after the watch period the coordinator waits for a host that has finished its watch to be healthy too.
+	// After that, finishing the watch is enough to pass.
 	healthPatience = 2 * time.Minute
 )
 
@@ -33,14 +34,14 @@ func (p *Planner) isSilentCanary(r *record.Rollout, i int) bool {
 	return r.Restore == nil && i < min(r.Progress.Applying, max(1, r.Policy.Canary)) && p.isSilent(r.Progress.Hosts[i])
 }
 
-// mayHarmNextCanary reports whether a rollout that has lost a canary must not be repeated automatically, because that would
-// start the candidate on another host. If no host is intact, the fault is more likely that of the daemons or the database.
+// mayHarmNextCanary reports whether a rollout that lost a canary host must not be retried automatically, because the candidate might take
+// down the next host too. If all hosts are affected, the daemons or the database are the more likely cause.
 func (p *Planner) mayHarmNextCanary(r *record.Rollout) bool {
 	intact := func(host string) bool { return !p.isSilent(host) && p.Reports[host].Failure == "" }
 	return r.Policy.Absent > 0 && slices.ContainsFunc(r.Progress.Hosts, intact)
 }
 
-// stoppingBeforeStart returns a stopping host of a rollout that has not run anything yet, or "".
+// stoppingBeforeStart returns a host of the rollout that is shutting down, provided that the rollout has not run any command yet. Otherwise it returns "".
 func (p *Planner) stoppingBeforeStart(r *record.Rollout) string {
 	i := slices.IndexFunc(r.Progress.Hosts, func(host string) bool { return p.hosts[host].Stopping })
 	if i < 0 || !hasRunNothing(r) {
@@ -85,7 +86,7 @@ func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	r.Progress.Hosts, r.Progress.Absent = staying, absent
 	r.Progress.Applying -= lostApplying
 	if phase := r.Progress.Phase; lostApplying > 0 && (phase == model.Canary || phase == model.Soak) {
-		startCanaries(p.Planner, r) // The next host replaces a stopping canary, and gets the whole soak.
+		startCanaries(p.Planner, r) // The next host replaces a canary that is shutting down, and the soak time starts again.
 		p.enter(r, model.Canary)
 	} else {
 		p.store(r)
@@ -113,7 +114,7 @@ func (p *Planner) leaveOutOfWatch() *record.Rollout {
 		switch h := p.hosts[host]; {
 		case r.Decision == live.ID && (r.Rejected != "" || r.WatchFailure != ""):
 			return nil
-		case !p.Member(h): // It was removed, or has lost the labels.
+		case !p.Member(h): // The host was removed, or has lost the environment's labels.
 		case finished && (healthy || overdue > healthPatience):
 			anyPassed = true
 		case h.Present || !p.isSilent(host):

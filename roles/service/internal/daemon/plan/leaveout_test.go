@@ -1,4 +1,4 @@
-// This file tests which silent hosts a running rollout leaves out, and which its watch does.
+// This file tests which unresponsive hosts are skipped by a running rollout, and by its watch period.
 
 package plan
 

@@ -38,8 +38,8 @@ func (o oldHome) takesSnapshot() bool {
 	return o.r.Action == model.Move && o.r.Progress.Phase == model.Handover
 }
 
-// behind reports whether the old home has not taken its step. Once it has stopped, it may be lost, because the stop outlasts a
-// reboot. One that was confirmed to be off counts only while it is connected after all.
+// behind reports whether the rollout must still wait for the old home host to take its step. Once that host has stopped the service, it may go absent,
+// because the stop survives a reboot. A host that the operator has declared off is awaited only while it is in fact connected.
 func (o oldHome) behind() bool {
 	progress, report := o.r.Progress, o.said()
 	switch present, _ := phasesOf(o.r); {
@@ -67,7 +67,7 @@ func (o oldHome) failure() string {
 	return ""
 }
 
-// lackOfSpace ends a move before the service is stopped, if the volumes fit on no disk of the new home.
+// lackOfSpace returns an error text if the volumes fit on no disk of the new home host. That fails the move before the service is stopped.
 func (o oldHome) lackOfSpace() string {
 	if o.r.Progress.Phase != model.Copy {
 		return ""

@@ -114,17 +114,18 @@ func (p orderPlanner) mustYield(host string) bool {
 	return slices.Contains(p.Home.Former, host) || p.Waits(host) && p.Reports[host].Serving != ""
 }
 
-// mustNotStart reports whether a home that does not run the service yet has to wait.
+// mustNotStart reports whether a new home host must wait before it starts the service.
 func (p orderPlanner) mustNotStart(host string) bool {
 	return p.HasHome() && p.Reports[host].Number == 0 && (p.Home.Pending || p.Doubt(p.term.Generation) != "")
 }
 
-// keepsOrder reports whether a host that has left stays in view, so that `env status` can name the data that it still has.
+// keepsOrder reports whether a host that has left the environment keeps its order.
+// It then continues to report, so `env status` can list the data that it still has.
 func (p orderPlanner) keepsOrder(host string) bool {
 	return !p.Deleted && len(p.Reports[host].SetAside) > 0 || slices.Contains(p.Home.Former, host)
 }
 
-// commandsOf returns the ids that a host's order names.
+// commandsOf returns the ids of the commands to list in a host's order.
 func (p orderPlanner) commandsOf(host string) string {
 	var ids []string
 	for _, c := range p.Commands {

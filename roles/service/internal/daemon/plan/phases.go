@@ -1,7 +1,7 @@
 // This file defines the phases of a deployment, a restore and a move.
 //
-// The only host of a restore or a move is the new home. The old home, if it is another host, takes part as oldhome.go
-// says. The home changes in the transaction that makes the rollout live, and only that opens the new home's port.
+// The only host of a restore or a move is the new home. The old home, if it is another host, takes part as described in oldhome.go.
+// The home changes in the transaction that makes the rollout live, and only that opens the new home's port.
 
 package plan
 
@@ -17,7 +17,7 @@ import (
 
 const (
 	stageTimeout = 15 * time.Minute
-	stepTimeout  = time.Minute // beyond what the service's own settings allow
+	stepTimeout  = time.Minute // added to the timeouts in the service's own settings
 )
 
 // phase is one row of a table of phases.
@@ -129,7 +129,8 @@ func nextPhase(r *record.Rollout) (phase, bool) {
 // stepOf is the step that the rollout's i-th host is to reach in the present phase.
 func stepOf(r *record.Rollout, i int) model.Step {
 	switch present, _ := phasesOf(r); {
-	case present.name == model.Stage && i > 0 && r.Revision.Unresolved(): // a tag may move, so the others pull the first host's digest
+	// An image tag may move, so the other hosts wait and pull the digest that the first host resolved.
+	case present.name == model.Stage && i > 0 && r.Revision.Unresolved():
 		return model.NoStep
 	case present.hosts != nil && i >= present.hosts(r):
 		return model.Prepared
@@ -146,8 +147,8 @@ func restoreTime(r *record.Rollout) time.Duration {
 	return r.Restore.Backup.TimeLimit() + time.Duration(2*r.Revision.Service.Drain)
 }
 
-// orderedStep is stepOf, or one step more where a rollout's only host would wait for no other. That saves two round trips.
-// Both of these steps only check: the host starts the candidate, and commits to it, only after that phase is stored.
+// orderedStep is like stepOf, but orders one further step if the rollout has a single host, which has no other host to wait for. That saves two round trips.
+// It is safe because the steps ordered early only check. The host starts the candidate, and commits to it, only after that phase is stored.
 func orderedStep(r *record.Rollout, i int) model.Step {
 	switch phase := r.Progress.Phase; {
 	case !goesAhead(r):

@@ -26,7 +26,7 @@ type Term struct {
 	Generation, Epoch uint64
 	Since             time.Time // when this coordinator first read the database, or last saw its clock go back
 	Feature           fsm.FeatureVersion
-	Gated             bool // maintenance forbids a new rollout
+	Gated             bool // cluster maintenance forbids new rollouts
 }
 
 // Planner plans one step of one environment.
@@ -62,7 +62,7 @@ type Step struct {
 	Receipt     *model.Receipt
 	HomeChanged bool
 	Variables   *record.VariableUpdate // set only together with the receipt of a live rollout
-	// Narrowed is the live rollout if hosts have been left out of its watch. Only its progress changes.
+	// Narrowed is the updated live rollout, if hosts have just been left out of its watch period. Only its Progress changes.
 	Narrowed *record.Rollout
 	Orders   []Order  // the orders that need a new stamp
 	Done     []string // the hosts whose order is no longer needed
@@ -116,8 +116,8 @@ func (p *Planner) leases() bool { return p.term.Feature >= fsm.Feature4 }
 
 func (p *Planner) now() time.Time { return p.snapshot.Now }
 
-// notInFuture returns a stored time. If a wrong clock has left it in the future, it returns the time since which the clock
-// has been right, so that a wait continues from there.
+// notInFuture returns t, unless a clock that ran ahead has left t in the future.
+// Then it returns the time at which the clock was corrected, so that timeouts count from there.
 func (p *Planner) notInFuture(t time.Time) time.Time {
 	if t.After(p.now()) {
 		return p.term.Since
@@ -153,7 +153,7 @@ func (p *Planner) answered(host string) bool {
 	return order.Epoch == p.term.Epoch && order.Generation == p.term.Generation && p.Reports[host].Stamp.Compare(order.Stamp) >= 0
 }
 
-// connected also counts a host that may only be moving to another daemon.
+// connected reports whether a host is present, or has left so recently that it may only be reconnecting to another daemon.
 func (p *Planner) connected(host string) bool {
 	h := p.hosts[host]
 	return h.Present || h.LastSeen != nil && p.now().Sub(*h.LastSeen) < reconnectTime

@@ -38,7 +38,7 @@ func (p *rolloutPlanner) advance() {
 	case r == nil:
 	case r.Progress.Phase == model.Revert:
 		p.awaitRevert(r)
-	case r.Wins() && r.AbortedBy == "" && r.Progress.Generation == p.term.Generation: // a coordinator of 0.3.0 began it
+	case r.Wins() && r.AbortedBy == "" && r.Progress.Generation == p.term.Generation: // only a coordinator of 0.3.0 leaves a rollback or a stop in this state
 		p.decide(r)
 	default:
 		p.forward(r)
@@ -63,7 +63,7 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 	for i, h := range r.Progress.Hosts {
 		if report, fresh := p.report(r, h); !fresh || !report.Step.Reaches(stepOf(r, i)) || p.isSilentCanary(r, i) {
 			behind = append(behind, h)
-		} else if r.Progress.Phase == model.Prepare && runsBefore(r) && report.Before != "" { // a restored database knows of no lease
+		} else if r.Progress.Phase == model.Prepare && runsBefore(r) && report.Before != "" { // a restored database may lack this lease
 			behind = append(behind, h)
 		}
 	}
@@ -80,7 +80,7 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 	case p.leaveOut(r):
 		return
 	case p.stoppingBeforeStart(r) != "":
-		if p.age(p.term.Since) < reconnectTime { // A new coordinator leaves no host out yet.
+		if p.age(p.term.Since) < reconnectTime { // A new coordinator waits for the hosts to reconnect before it leaves any out.
 			return
 		}
 		f = failure{reason: p.stoppingBeforeStart(r) + " is stopping, and cannot be left out; repeat the command when it is back", blameless: true}
@@ -109,7 +109,7 @@ type failure struct {
 
 func (p *rolloutPlanner) revert(r *record.Rollout, f failure) {
 	if advice := r.Overlay.RemovedSecretsAdvice(r.Environment, r.Revision.Stored); advice != "" && r.Progress.Phase == model.Stage {
-		f.reason += "; " + advice // The hosts check secrets in that phase, and do not know who has named them.
+		f.reason += "; " + advice // Hosts check secrets in this phase, but cannot tell that `env var` named them, so the advice is added here.
 	}
 	r.Progress.Reason, r.Progress.Log, r.Progress.Blameless = f.reason, f.log, f.blameless || r.Restore != nil
 	p.enter(r, model.Revert)
@@ -175,7 +175,7 @@ func (p *rolloutPlanner) downgrades(r *record.Rollout, host string) bool {
 // next ends the present phase.
 func (p *rolloutPlanner) next(r *record.Rollout) {
 	progress := &r.Progress
-	progress.BeforeUntil = time.Time{} // if it ran, its host has reported its success
+	progress.BeforeUntil = time.Time{} // if `before` ran, its host has reported success, so the lease ends
 	switch next, found := nextPhase(r); {
 	case progress.Phase == model.Stage && r.Revision.Unresolved():
 		progress.ImageDigest = p.Reports[progress.Hosts[0]].Image
@@ -200,8 +200,8 @@ func (p *rolloutPlanner) passedAhead(r *record.Rollout) bool {
 	return goesAhead(r) && (phase == model.Prepare || phase == model.Verify) && p.Reports[r.Progress.Hosts[0]].Step.Reaches(stepOf(r, 0))
 }
 
-// decide makes the rollout live. The decision's number is higher than any that the hosts have seen, so a host that holds a
-// lost revision adopts it too.
+// decide makes the rollout live.
+// The decision's number is higher than any that the hosts have seen, so even a host that runs a revision which a restored database has lost adopts it.
 func (p *rolloutPlanner) decide(r *record.Rollout) {
 	if p.Live != nil {
 		r.Number = p.Live.Number
@@ -282,7 +282,7 @@ func (p *rolloutPlanner) finish(r *record.Rollout, state model.State, outcomeOf 
 	p.receipt.Image, p.receipt.Snapshot = r.Revision.PinnedImage(), r.Progress.Snapshot
 	if prior := r.Progress.Replaces; prior != nil {
 		p.receipt.PriorVersion, p.receipt.PriorRevision = prior.Version, prior.Revision
-	} else if p.Live != nil { // a coordinator of 0.3.0 claimed it
+	} else if p.Live != nil { // only a coordinator of 0.3.0 starts a rollout without recording what it replaces
 		p.receipt.PriorVersion, p.receipt.PriorRevision = p.Live.Revision.Version, p.Live.Revision.ID
 	}
 	for _, h := range r.Progress.Hosts {

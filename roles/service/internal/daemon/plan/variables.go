@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// variableUpdate returns what must be stored when r goes live, or nil. A rollback within one version takes a change of
-// variables back. A rollback to another version blames the version, so the variables stay stored for the next deployment.
+// variableUpdate returns what must be stored when r goes live, or nil. A rollback within one version undoes the change of variables.
+// A rollback to another version assumes that the version was at fault, so the variables stay stored for the next deployment.
 func (p *Planner) variableUpdate(r *record.Rollout) *record.VariableUpdate {
 	if change := r.VariableChange; change != nil {
 		return &record.VariableUpdate{Variables: change.After, Accept: change.Proposals, By: r.RequestedBy}
@@ -29,8 +29,8 @@ func (p *Planner) variableUpdate(r *record.Rollout) *record.VariableUpdate {
 	return &record.VariableUpdate{Variables: p.Variables.Patched(undone.Overlay.Variables, r.Overlay.Variables)}
 }
 
-// yieldsToDeployment reports whether r changes variables while a deployment waits. That deployment was made with the
-// previous variables, and would silently take the change out of service again.
+// yieldsToDeployment reports whether r changes variables while a deployment waits.
+// That deployment was made with the previous variables, so it would silently undo the change.
 func (p *Planner) yieldsToDeployment(r *record.Rollout) bool {
 	deploys := func(w record.Rollout) bool { return w.Action == model.Deploy && w.State == model.Waiting }
 	return r.VariableChange != nil && slices.ContainsFunc(p.Waiting, deploys)

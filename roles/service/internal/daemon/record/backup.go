@@ -30,7 +30,7 @@ type LastBackup struct {
 	Overrule bool          `json:"overrule,omitempty"` // see wire.Repository
 }
 
-// In returns what is known about one repository.
+// In returns what the record says about the given backup repository.
 func (b LastBackup) In(repository string) LastBackup {
 	if b.Repository != repository {
 		return LastBackup{Repository: repository}

@@ -17,7 +17,7 @@ type BackupSource struct {
 	Run         *Command     // nil until the run has been requested
 }
 
-// readBackupSources costs nothing unless a rollout is in the phase of its backups.
+// readBackupSources loads the state of the backups that rollouts wait for. It runs no query unless a rollout is in its backup phase.
 func (s *Snapshot) readBackupSources(batch func(func(*pgx.Batch)) error) error {
 	s.BackupSources = map[string]BackupSource{}
 	for _, e := range s.Environments {
@@ -64,7 +64,8 @@ func BackupObstacle(e *Environment, backup model.MigrationBackup) string {
 	return ""
 }
 
-// BackupsFirst lists the backups that a policy asks for. An environment has no volumes to back up before its first deployment.
+// BackupsFirst lists the backups that a rollout policy requires before a migration.
+// An environment's own volumes are left out before its first deployment, because they do not exist yet.
 func (e *Environment) BackupsFirst(policy model.Policy) (backups []model.MigrationBackup) {
 	for _, b := range policy.Backups() {
 		if b.Environment != e.Name || b.Task != model.BackupTask || e.Served != nil {

@@ -101,7 +101,7 @@ func (e *Environment) Tasks() map[string]model.Task {
 // Restoring reports whether a restore or a move is running. No command starts meanwhile.
 func (e *Environment) Restoring() bool { return e.Running != nil && e.Running.Restore != nil }
 
-// CommandNeeds lists what a keeper must be able to do to run a task, or with "" a command of `env exec`.
+// CommandNeeds lists the capabilities that a keeper needs to run a task. If task is "", it lists those for a command of `env exec`.
 func (e *Environment) CommandNeeds(task string) []wire.Capability {
 	needs := []wire.Capability{wire.CanCommands}
 	if !e.Serves() {
@@ -121,7 +121,7 @@ func (e *Environment) OpenStart(task string) *Command {
 	return nil
 }
 
-// Adopted lists the hosts that have adopted the live decision, and are neither absent nor stopping.
+// Adopted lists the hosts that have switched to the live rollout, and are neither absent nor shutting down.
 func (s Snapshot) Adopted(e *Environment) []model.Host {
 	return slices.DeleteFunc(slices.Clone(s.Hosts), func(h model.Host) bool {
 		r := e.Reports[h.Name]
@@ -129,14 +129,14 @@ func (s Snapshot) Adopted(e *Environment) []model.Host {
 	})
 }
 
-// Runners lists the hosts that could start a task now, or with "" a command of `env exec`.
+// Runners lists the hosts that could start a task now. If task is "", it lists those that could start a command of `env exec`.
 func (s Snapshot) Runners(e *Environment, task string) (names []string) {
 	if e.Restoring() || model.IsBackupTask(task) && !e.HasHome() {
 		return nil
 	}
 	t := e.Tasks()[task]
 	hosts := s.Adopted(e)
-	// A home whose revision a restored database has lost keeps serving, so its data must be backed up too.
+	// A home host keeps serving even if a restored database has lost its revision, so its data must still be backed up.
 	if home := s.Host(e.Home.Host); model.IsBackupTask(task) && TakesWork(home) && e.Holder() == home.Name {
 		hosts = []model.Host{home}
 	}
@@ -148,7 +148,7 @@ func (s Snapshot) Runners(e *Environment, task string) (names []string) {
 	return names
 }
 
-// Unplaced says which process or task none of the hosts would run; "" if each has one.
+// Unplaced names a process or task that none of the hosts would run. It returns "" if each has a host.
 func (s Snapshot) Unplaced(hosts []string, service model.Service) string {
 	labels := map[string][]string{}
 	for name, p := range service.Processes {

@@ -45,7 +45,8 @@ func (s Snapshot) OwnerOf(domain string) string {
 const consoleDaemonsSQL = `CASE WHEN d.environment = '` + wire.ConsoleSite + `'
          THEN (SELECT jsonb_agg(c.daemon ORDER BY c.node) FROM forge.console_daemons c WHERE c.name = d.name) END`
 
-// RegisterDaemonSQL stores the daemon $3 of the node $1 under the name $2. It writes nothing if the row is current.
+// RegisterDaemonSQL registers the daemon of node $1 as a target of the console's public name $2. $3 describes the daemon.
+// It writes nothing if the row is current.
 const RegisterDaemonSQL = `
 INSERT INTO forge.console_daemons SELECT $1::text, $2::text, $3::jsonb
  WHERE NOT EXISTS (SELECT FROM forge.console_daemons WHERE (node, name, daemon) = ($1, $2, $3))

@@ -22,7 +22,7 @@ type reader struct {
 // queueRows queues a query that has a column named environment, and that selects the environment $1, or all. It leaves out
 // the rows that cannot be decoded, and records their errors. what names such a row in the error.
 func queueRows[T any](r reader, what string, list *[]T, scan pgx.RowToFunc[T], sql string) {
-	if r.environment != "" { // a statement of its own, whose cached plan can look the name up in an index
+	if r.environment != "" { // use a separate statement for one environment, so that its cached plan can use the index on the name
 		sql = strings.ReplaceAll(sql, "$1 IN ('', ", "$1 IN (")
 	}
 	r.batch.Queue(sql, r.environment).Query(decodeRows(r.unreadable, what, list, scan))

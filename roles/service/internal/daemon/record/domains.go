@@ -16,10 +16,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// CertificateScope holds a name's chain and key in PEM, under the names of model.TLSAuto and model.TLSOwn.
+// CertificateScope returns the vault scope that stores a domain's certificate chain and key in PEM, as the secrets named by model.TLSAuto and model.TLSOwn.
 func CertificateScope(name string) vault.Scope { return vault.Scope{Kind: "certificate", Name: name} }
 
-// IssuerScope holds the keys whose public halves are in forge.issuer_keys.
+// IssuerScope returns the vault scope that stores the private keys whose public keys are in forge.issuer_keys.
 func IssuerScope() vault.Scope { return vault.Scope{Kind: "issuer", Name: "fleet"} }
 
 // The names of the issuer's keys.
@@ -31,7 +31,7 @@ const (
 // Issuance is what the coordinator stores about getting one name's certificate.
 type Issuance struct {
 	Certificate model.Certificate `json:"certificate,omitzero"`
-	IssuedBy    string            `json:"issued_by,omitempty"` // the directory of Certificate's authority
+	IssuedBy    string            `json:"issued_by,omitempty"` // the ACME directory of the authority that issued the certificate
 	RenewAt     time.Time         `json:"renew_at,omitzero"`
 	AskAt       time.Time         `json:"ask_at,omitzero"`    // when to request renewal information; zero if the authority offers none
 	Window      time.Time         `json:"window,omitzero"`    // the start of the renewal window in which RenewAt was chosen
@@ -48,7 +48,7 @@ type Issuance struct {
 	Alarm     bool      `json:"alarm,omitempty"` // the failure is serious enough for a notification
 }
 
-// Domain is a name with all that is stored about it.
+// Domain is a domain name together with its certificate and the state of its issuance.
 type Domain struct {
 	Name, Environment string
 	TLS               model.TLS
@@ -95,8 +95,8 @@ UPDATE forge.secrets s SET removed = true WHERE s.kind = 'certificate' AND NOT s
   ELSE coalesce((SELECT (i.state->'certificate'->>'not_after')::timestamptz FROM forge.issuances i WHERE i.name = s.scope), s.set_at + interval '7 days')
        < coordination.clock() END`
 
-// QueueSecretExpiry deletes the keys of names that no environment has once their certificates have expired, and the
-// earlier values of all secrets that no stored rollout has.
+// QueueSecretExpiry deletes the keys of unused domains whose certificates have expired.
+// It also deletes old versions of secrets that no stored rollout refers to.
 func QueueSecretExpiry(b *pgx.Batch) {
 	b.Queue(`SELECT forge.lock_secrets()`)
 	b.Queue(expiredKeysSQL)
@@ -121,7 +121,7 @@ func DigestOf(domains []Domain) string {
 	return fmt.Sprintf("%x", sum.Sum(nil)[:16])
 }
 
-// Describe returns the facts of a chain that is stored under a name. The leaf comes first.
+// Describe summarizes the certificate chain that is stored for a domain name. The chain begins with the leaf.
 func Describe(name string, leaf *x509.Certificate, chain [][]byte) model.Certificate {
 	return model.Certificate{
 		Name: name, Issuer: leaf.Issuer.String(), Serial: leaf.SerialNumber.Text(16), NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
@@ -139,7 +139,8 @@ func (s Snapshot) DomainHosts(e *Environment) (serving, behind []string) {
 		case e.Reports[h.Name].Domains == digest:
 			serving = append(serving, h.Name)
 		case e.IsConsole() && e.Reports[h.Name].DomainProblem != "" && s.servedByAny(e, digest):
-			// Every host is asked to serve the console, also one whose ports belong to another program. DNS does not lead there.
+			// Every host is asked to serve the console, even if another program has its ports.
+			// Such a host does not count as behind, because DNS does not point to it.
 		default:
 			behind = append(behind, h.Name)
 		}
@@ -151,7 +152,7 @@ func (s Snapshot) servedByAny(e *Environment, digest string) bool {
 	return slices.ContainsFunc(s.Hosts, func(h model.Host) bool { return h.Present && e.Reports[h.Name].Domains == digest })
 }
 
-// AbsentHosts lists the absent hosts that have an order for the environment. DNS may still send an authority to them.
+// AbsentHosts lists the absent hosts that have an order for the environment. DNS may still direct the certificate authority's validation requests to them.
 func (s Snapshot) AbsentHosts(e *Environment) (absent []string) {
 	for _, h := range s.Hosts {
 		if o, ordered := e.Orders[h.Name]; ordered && !o.Wanted.Leave && !h.Present {

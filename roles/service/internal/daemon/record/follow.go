@@ -12,13 +12,13 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Publication is what has happened in an environment since its channel last published.
+// Publication records what has happened in an environment since the channel that it follows last published a release.
 type Publication struct {
 	At       time.Time `json:"at"`
 	Rollback bool      `json:"rollback"` // the channel was rolled back
 	// RolledBack says that the published release was rolled back here, or in a deleted environment of this name.
 	RolledBack bool `json:"rolled_back"`
-	// ByHand is the action of a deployment or rollback that somebody has requested since, unless that has failed.
+	// ByHand is the action of a manual deployment or rollback that was requested after the publication and has not failed.
 	ByHand model.Action `json:"by_hand"`
 	Last   Attempt      `json:"last"`
 }
@@ -53,7 +53,7 @@ const (
 	firstRetry, lastRetry = 5 * time.Second, 30 * time.Minute
 	// quietAttempts is how many rollouts may fail through a fault of the fleet before the environment is reported as behind.
 	quietAttempts = 2
-	// requestTime is how long the coordinator may take to request what has been published.
+	// requestTime is how long the coordinator may take to request the rollout of a newly published release.
 	requestTime = 30 * time.Second
 )
 
@@ -87,7 +87,7 @@ func (e *Environment) Course(now time.Time) (due bool, behind string) {
 	return due, behind
 }
 
-// AfterRollback says what to do while the environment's channel has a release that was rolled back.
+// AfterRollback returns the advice to show while the environment's channel still points to a release that was rolled back.
 func (e *Environment) AfterRollback() string {
 	return "promote a fixed version, or: forgeyard release rollback " + e.Settings.Follow
 }

@@ -40,7 +40,7 @@ type Restore struct {
 // HasHome reports whether only one host may run the service.
 func (e *Environment) HasHome() bool { return e.Home.Host != "" }
 
-// Waits reports whether a host must not run the service, whatever its labels are.
+// Waits reports whether a host must not run the service, whatever its labels are, because another host is the home.
 func (e *Environment) Waits(host string) bool { return e.HasHome() && host != e.Home.Host }
 
 // Member reports whether a host should run the live revision.
@@ -99,7 +99,7 @@ func (s Snapshot) MarkStopping(hosts []string) []string {
 	return marked
 }
 
-// ChangeHome names the commands that make another host the home.
+// ChangeHome returns advice with the commands that make another host the home.
 func (e *Environment) ChangeHome(host string) string {
 	empty := fmt.Sprintf("without copying: forgeyard env home %s %s", e.Name, host)
 	if e.Settings.Backup == nil {
@@ -109,7 +109,7 @@ func (e *Environment) ChangeHome(host string) string {
 		e.Name, host, empty)
 }
 
-// HomeObstacle says why the home keeps a rollout with these labels from beginning; "" if it does not.
+// HomeObstacle returns why the state of the home host prevents a rollout to hosts with these labels, or "" if it does not.
 func (s Snapshot) HomeObstacle(e *Environment, labels []string) string {
 	present, absent := s.Select(labels)
 	target := "HOST" // the host that the advice names, which is never an absent one
@@ -122,7 +122,7 @@ func (s Snapshot) HomeObstacle(e *Environment, labels []string) string {
 	case s.Host(e.Home.Host).Present && !slices.Contains(hosts, e.Home.Host):
 		return fmt.Sprintf("%s holds the data, and lacks the labels; give them back with: forgeyard host label %[1]s %s; afterwards you can %s",
 			e.Home.Host, strings.Join(labels, " "), e.ChangeHome(target))
-	case e.HasHome() && !slices.Contains(hosts, e.Home.Host) && e.Settings.Backup != nil: // a move would need the home
+	case e.HasHome() && !slices.Contains(hosts, e.Home.Host) && e.Settings.Backup != nil: // a move cannot be advised, because it needs the home host
 		return fmt.Sprintf("%s holds the data, and is gone or lacks the labels %s; if it is lost, use the last backup: forgeyard env restore %s --to %s",
 			e.Home.Host, strings.Join(labels, ", "), e.Name, target)
 	case e.HasHome() && !slices.Contains(hosts, e.Home.Host):

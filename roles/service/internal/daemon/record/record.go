@@ -38,9 +38,9 @@ type Rollout struct {
 	Progress     Progress
 	Number       uint64
 	FinishedAt   *time.Time
-	Undoes       string   // for a rollback, the rollout that had been served last when it was requested
-	Undone       bool     // a rollback of it is live, or on its way
-	Irreversible bool     // the watch's rollback of it was refused or aborted, and is not requested again
+	Undoes       string   // for a rollback, the rollout that was serving when the rollback was requested
+	Undone       bool     // a rollback of this rollout is live or in progress
+	Irreversible bool     // its automatic rollback was refused or aborted, and is not requested again
 	Skipped      []string // the skipped secrets; see model.Rollout.SkippedSecrets
 	Restore      *Restore // set for a restore or a move
 	Commit       string
@@ -55,13 +55,13 @@ const (
 	ByWatch  = "watch"
 )
 
-// Wins reports whether the rollout is decided at once, regardless of other rollouts and of the hosts' reports.
+// Wins reports whether the rollout is a rollback or a stop. Those go live at once, regardless of other rollouts and of the hosts' reports.
 func (r Rollout) Wins() bool { return r.Action == model.Rollback || r.Action == model.Stop }
 
 // Needs lists what the keepers of its hosts must be able to do.
 func (r Rollout) Needs() []wire.Capability { return wire.Needs(r.Revision) }
 
-// Progress is what the coordinator stores of a rollout as it goes.
+// Progress is the state that the coordinator stores while a rollout runs.
 type Progress struct {
 	Phase      model.Phase        `json:"phase,omitempty"`
 	Phases     []model.PhaseStart `json:"phases,omitempty"`
@@ -80,11 +80,11 @@ type Progress struct {
 	BeforeUntil time.Time `json:"before_until,omitzero"`
 	// Replaces is what was live when the rollout began. A rollback may replace that before this rollout ends.
 	Replaces *Replaced `json:"replaces,omitempty"`
-	// ImageDigest is what the first host has resolved a registry's name to. RevisionSQL adds it to the revision.
+	// ImageDigest is the digest to which the first host resolved the image's name in its registry. RevisionSQL adds it to the revision.
 	ImageDigest string `json:"image_digest,omitempty"`
 	// Addresses are those of the used environments when the rollout began. RevisionSQL adds them to the revision.
 	Addresses map[string]string `json:"addresses,omitempty"`
-	// OtherPorts are those that the variables and secrets must not name; from feature version 7.
+	// OtherPorts lists the ports of other environments, which the variables and secrets must not contain. It is set from feature version 7 on.
 	OtherPorts []wire.OtherPort `json:"other_ports,omitempty"`
 	// Backups are those that precede the migration; from feature version 10.
 	Backups []model.MigrationBackup `json:"backups,omitempty"`
@@ -103,13 +103,13 @@ func (p Progress) BackupsTaken() []model.MigrationBackup {
 	return p.Backups
 }
 
-// Replaced names the prior revision of a receipt.
+// Replaced identifies the revision that a rollout replaces, for the rollout's receipt.
 type Replaced struct {
 	Version  string `json:"version,omitempty"`
 	Revision string `json:"revision,omitempty"`
 }
 
-// SameReleaseSQL says that the version of a row r of forge.rollouts has not been created again with other files.
+// SameReleaseSQL is a condition on a row r of forge.rollouts. It is false if r's release was deleted and created again with the same version but other files.
 const SameReleaseSQL = `forge.same_release(r.project, r.version, r.release_ordinal, r.revision)`
 
 // RevisionSQL is the revision of a row r of forge.rollouts.
@@ -151,9 +151,9 @@ func (r Rollout) Document() model.Rollout {
 
 // Wanted is a host's order as it is stored: it has the ids of rollouts in place of their revisions.
 type Wanted struct {
-	Live    string     `json:"live,omitempty"` // the decided rollout
+	Live    string     `json:"live,omitempty"` // the id of the rollout that went live last
 	Number  uint64     `json:"number,omitempty"`
-	Runs    bool       `json:"runs,omitempty"` // the host is to run that decision's instance
+	Runs    bool       `json:"runs,omitempty"` // the host should run the instance of that rollout
 	Leave   bool       `json:"leave,omitempty"`
 	Rollout string     `json:"rollout,omitempty"` // the rollout in progress
 	Step    model.Step `json:"step,omitempty"`
@@ -165,7 +165,7 @@ type Wanted struct {
 	Commands string `json:"commands,omitempty"`
 	Labels   string `json:"labels,omitempty"` // the host's labels, if they decide which processes it runs
 
-	Dormant  string        `json:"dormant,omitempty"` // the rollout with whose instance the commands of a stopped environment run
+	Dormant  string        `json:"dormant,omitempty"` // in a stopped environment, the rollout whose instance is used to run commands
 	Home     wire.Home     `json:"home,omitzero"`
 	Handover wire.Handover `json:"handover,omitzero"`
 	Snapshot string        `json:"snapshot,omitempty"` // the snapshot that the old home took for a move
@@ -203,7 +203,7 @@ type Environment struct {
 	Deleted  bool
 	LiveID   string
 	Followed string
-	// Channel is the followed channel's name and seq, and Published its release; "" if it has none.
+	// Channel identifies the followed channel by its name and sequence number. Published is that channel's release, or "" if it has none.
 	Channel, Published string
 	Since              int64 // the rollouts up to this ordinal belonged to a deleted environment of this name
 	Publication        Publication
@@ -216,7 +216,7 @@ type Environment struct {
 	Variables          Variables     // the variables set by `env var`; never nil in a row that was read
 
 	Live      *Rollout               `db:"-"`
-	Served    *Rollout               `db:"-"` // Live, or the decision before the stop; never one of a deleted environment of this name
+	Served    *Rollout               `db:"-"` // Live, or if that is a stop the rollout before it; never a rollout of a deleted environment of this name
 	Running   *Rollout               `db:"-"`
 	Waiting   []Rollout              `db:"-"` // oldest first
 	Newest    *Rollout               `db:"-"`
@@ -238,10 +238,10 @@ func (e *Environment) NoteSelected(hosts []model.Host) {
 	}
 }
 
-// Selects reports whether a host's report may influence the environment. Any host can report about any name.
+// Selects reports whether a host's report may influence the environment. The check is needed because any host can send a report about any environment.
 func (e *Environment) Selects(host string) bool { return e.selected[host] }
 
-// Serves reports whether the last decision has left a service running.
+// Serves reports whether the environment should be running: a rollout has gone live, and the latest one is not a stop.
 func (e *Environment) Serves() bool { return e.Live != nil && e.Live.Action != model.Stop }
 
 // Open returns the rollouts that have not ended, the newest first.
@@ -262,12 +262,12 @@ func (e *Environment) LastOrdinal() int64 {
 	return e.Newest.Ordinal
 }
 
-// Holds reports whether a host runs a decision that the database does not have.
+// Holds reports whether a host runs a rollout that the database does not know, as after a restore of the database.
 func (e *Environment) Holds(r wire.Report) bool {
 	return r.Holds || !r.Left && (e.Live == nil && r.Number > 0 || e.Live != nil && r.Number > e.Live.Number)
 }
 
-// Holder returns a selected host that runs a decision which the database does not have; "" if there is none.
+// Holder returns a selected host that runs a rollout which the database does not know, or "" if there is none.
 func (e *Environment) Holder() string {
 	for _, host := range slices.Sorted(maps.Keys(e.Reports)) {
 		if e.Selects(host) && e.Holds(e.Reports[host]) {
@@ -287,7 +287,7 @@ type Report struct {
 type Snapshot struct {
 	Now          time.Time // by the database's clock
 	Hosts        []model.Host
-	Environments []*Environment // by name, with the deleted ones that some host still has
+	Environments []*Environment // sorted by name; includes deleted environments that some host still has
 	Strays       []Report       // reports about environments that the database does not have
 	// Console stands for the console's public name, and has only Domains, Orders and Reports. It is nil if there are none.
 	Console *Environment
@@ -301,7 +301,7 @@ type Snapshot struct {
 	BackupSources map[string]BackupSource // by the id of the backup's run
 }
 
-// CertificateExpired begins the KeeperError of a host that is absent and cannot return, because its certificate has expired.
+// CertificateExpired is the prefix of the KeeperError of an absent host that cannot reconnect because its certificate has expired.
 const CertificateExpired = "its certificate expired on "
 
 const hostsSQL = `
@@ -314,7 +314,7 @@ SELECT name, labels, forge.host_present(h),
        (readiness_link = link AND readiness ? 'stopping' AND forge.host_present(h)) IS TRUE
   FROM forge.hosts h ORDER BY name`
 
-// environmentsSQL leaves out, from a list of all, the deleted environments that have left nothing on any host.
+// environmentsSQL selects environments. When it lists all of them, it omits deleted ones that have left nothing on any host.
 const environmentsSQL = `
 SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), e.followed,
        coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, ''),
@@ -329,9 +329,9 @@ SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesc
          UNION SELECT environment FROM forge.commands WHERE finished_at IS NULL))
  ORDER BY e.name`
 
-// currentRolloutsSQL runs each second. With a join in place of the array, the planner would merge it with a scan of all rollouts.
-// BETWEEN makes it use the environment's own index, and not search all newer rollouts for that of a quiet environment.
-// Adding 0 keeps it from reading the whole table in the order of the result.
+// currentRolloutsSQL runs every second, so it is written to avoid three slow query plans. The array replaces a join, which PostgreSQL would
+// merge with a scan of all rollouts. BETWEEN makes PostgreSQL use the index by environment, instead of searching all newer rollouts for the
+// last one of a quiet environment. Adding 0 prevents a scan of the whole table in result order.
 const currentRolloutsSQL = RolloutsSQL + `WHERE r.id = ANY (ARRAY(
   SELECT id FROM forge.rollouts WHERE finished_at IS NULL AND $1 IN ('', environment)
   UNION ALL
@@ -340,8 +340,8 @@ const currentRolloutsSQL = RolloutsSQL + `WHERE r.id = ANY (ARRAY(
     FROM forge.environments e WHERE $1 IN ('', e.name)))
  ORDER BY r.ordinal + 0`
 
-// Read reads one environment, or all if name is "", in the transaction that batch runs. Each statement has its own
-// snapshot, so only the loop of rollouts, which writes the rollouts and orders itself, sees them all at one moment.
+// Read reads one environment, or all if name is "", in the transaction that the function batch runs. Each statement has its own database snapshot, so
+// the rows may be inconsistent. Only the rollout loop sees consistent rollouts and orders, because it is their writer.
 func Read(batch func(func(*pgx.Batch)) error, name string) (Snapshot, error) {
 	s, err := readEnvironments(batch, name)
 	if err == nil {
@@ -423,8 +423,7 @@ func readEnvironments(batch func(func(*pgx.Batch)) error, name string) (s Snapsh
 	return s, err
 }
 
-// EnvironmentsPerRead compares costs: reading one environment by name costs about as much as this many environments in a read
-// of all.
+// EnvironmentsPerRead is a cost ratio. Reading one environment by name costs about as much as reading this many environments in a bulk read.
 const EnvironmentsPerRead = 50
 
 // ReadEach reads a snapshot of each of the named environments.
@@ -439,7 +438,7 @@ func ReadEach(batch func(func(*pgx.Batch)) error, names []string) (snapshots []S
 	return snapshots, nil
 }
 
-// ReadAtLeast reads the named environments out of total, or all environments where that costs less.
+// ReadAtLeast reads the named environments, or all environments if that is cheaper. total is the number of all environments.
 func ReadAtLeast(batch func(func(*pgx.Batch)) error, names []string, total int) ([]Snapshot, error) {
 	if len(names) <= total/EnvironmentsPerRead {
 		return ReadEach(batch, names)
@@ -451,7 +450,7 @@ func ReadAtLeast(batch func(func(*pgx.Batch)) error, names []string, total int) 
 func (e *Environment) add(r Rollout) {
 	switch e.Newest = &r; r.State {
 	case model.Live:
-		e.Live = &r // the last one in the order of requests was also decided last
+		e.Live = &r // rollouts go live in the order of their requests, so the last one is the live one
 		if r.Ordinal <= e.Since {
 			r.Selector = e.Settings.Hosts // the hosts of the deleted environment may belong to others now
 		} else if r.Action != model.Stop {

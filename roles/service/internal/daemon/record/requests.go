@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// ReadService reads a service.yaml and validates it with check. Its errors name the line.
+// ReadService reads a service.yaml and validates it with the function check. Its errors name the line.
 type ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 
 // Releases builds revisions from releases.
@@ -40,7 +40,7 @@ const filesSQL = `
 SELECT f->>'name', (f->>'size')::bigint, f->>'digest', f->>'mode' = '0755' FROM forge.releases r, jsonb_array_elements(r.files) WITH ORDINALITY AS x(f, n)
  WHERE (r.project, r.version) = ($1, $2) AND r.deleted_at IS NULL ORDER BY n`
 
-// Revision joins a release with an environment's settings.
+// Revision builds a revision from a release and an environment's settings.
 func (r Releases) Revision(ctx context.Context, settings model.Settings, version string) (model.Revision, error) {
 	var files []model.File
 	project, name := settings.Project(), cmp.Or(settings.Service, model.DefaultServiceFile)
@@ -88,7 +88,7 @@ func (r Releases) read(ctx context.Context, f model.File) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(body, ron.MaxSize+1))
 }
 
-// Request is a rollout to be stored. Its revision is its own, or that of the rollout From; a stop has none.
+// Request is a rollout request to be stored. It either carries a revision or reuses that of the rollout From. A stop has no revision.
 type Request struct {
 	ID, Environment  string
 	Action           model.Action
@@ -96,7 +96,7 @@ type Request struct {
 	Overlay          Overlay // the variables of Revision that come from `env var`
 	VariableChange   *VariableChange
 	From             string
-	Instance         string // "": a new one
+	Instance         string // if empty, the rollout starts a new instance
 	Selector         []string
 	Policy           model.Policy
 	Undoes           string
@@ -105,11 +105,11 @@ type Request struct {
 	Refusal          string // why it is stored as refused; only the coordinator may set it
 	Version          string // set for a refused request that has no revision
 	// The coordinator sets these for the requests that it makes itself.
-	Channel string // the publication that it is for; "": the channel's latest
-	Unless  *int64 // it is dropped if the environment has a rollout above this ordinal, which the coordinator has not seen
+	Channel string // the channel publication that the request is for; if empty, the latest one
+	Unless  *int64 // drop the request if the environment has a rollout above this ordinal, which the coordinator has not seen
 }
 
-// storedRevision has the digest of its files beside them, so that the coordinator need not read those.
+// storedRevision is a revision together with a digest of its files, so that the coordinator need not read the list of files.
 type storedRevision struct {
 	model.Revision
 	FilesDigest string  `json:"files_digest"`
@@ -125,8 +125,8 @@ SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE 
   FROM forge.environments e, (SELECT coalesce($4, (SELECT ` + RevisionSQL + ` - 'addresses' FROM forge.rollouts r WHERE id = $5)) AS revision) x
  WHERE e.name = $2 AND NOT e.deleted AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = $2 AND ordinal > $15::bigint)`
 
-// Queue inserts the request, unless its environment is deleted. Requests of one environment commit in the order of
-// their ordinals, because each locks its row.
+// Queue inserts the request, unless its environment is deleted.
+// Requests of one environment commit in the order of their ordinals, because each locks the environment's row.
 func (r Request) Queue(b *pgx.Batch) {
 	var revision *storedRevision
 	if r.Revision != nil {
@@ -139,7 +139,8 @@ func (r Request) Queue(b *pgx.Batch) {
 		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless, r.Restore, r.VariableChange)
 }
 
-// Complete adds to a revision that was made of the files alone what the environment itself contributes.
+// Complete takes a revision that was built only from service.yaml and the environment's file.
+// It adds what the environment stores itself, such as the variables of `env var`.
 func (e *Environment) Complete(revision model.Revision) (model.Revision, Overlay) {
 	if e.dropsHealthCheck(revision) {
 		revision.Service.Health.FrontPage = new(true)
@@ -148,9 +149,8 @@ func (e *Environment) Complete(revision model.Revision) (model.Revision, Overlay
 	return e.Variables.Over(revision)
 }
 
-// dropsHealthCheck reports whether a generated service.yaml would replace a checked site by one that counts any answer as
-// healthy. The CLI of 0.9.0 generates such a file. The live command may not exist in the new image, so only the check of the
-// front page can take its place.
+// dropsHealthCheck reports whether a generated service.yaml, such as the CLI of 0.9.0 writes, would drop the live revision's health check, so that any response
+// would count as healthy. The live check's command may not exist in the new image, so only a check of the front page can replace it.
 func (e *Environment) dropsHealthCheck(next model.Revision) bool {
 	generated := slices.ContainsFunc(next.Files, func(f model.File) bool { return f.Name == model.GeneratedMarker })
 	health := next.Service.Health
@@ -161,8 +161,8 @@ func (e *Environment) dropsHealthCheck(next model.Revision) bool {
 	return live.ChecksFrontPage() || live.Command != nil && len(e.Settings.Domains) > 0
 }
 
-// DeployRequest returns the request that deploys a revision with the environment's settings and variables. If it is live
-// already, its processes stay. If it was live until a stop, it keeps its image, although the image's tag may have moved.
+// DeployRequest returns the request that deploys a revision with the environment's settings and variables.
+// If that revision is already live, its processes keep running. If it was live until a stop, it keeps its image digest, even if the image's tag may have moved.
 func (e *Environment) DeployRequest(revision model.Revision) Request {
 	revision, overlay := e.Complete(revision)
 	r := Request{Environment: e.Name, Action: model.Deploy, Revision: &revision, Overlay: overlay, Selector: e.Settings.Hosts, Policy: e.Settings.Rollout}

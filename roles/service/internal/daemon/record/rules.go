@@ -23,7 +23,7 @@ func DigestOfRules(access *model.Access, passwordVersion int64, maintenance *mod
 	}
 	sum := sha256.New()
 	out := json.NewEncoder(sum)
-	_, _, _ = out.Encode(access), out.Encode(passwordVersion), out.Encode(maintenance) // they were decoded from JSON
+	_, _, _ = out.Encode(access), out.Encode(passwordVersion), out.Encode(maintenance) // encoding cannot fail, because the values were decoded from JSON
 	return fmt.Sprintf("%x", sum.Sum(nil)[:16])
 }
 
@@ -32,7 +32,7 @@ func (e *Environment) RulesDigest() string {
 	return DigestOfRules(e.Settings.Access, e.PasswordVersion, e.Maintenance)
 }
 
-// NeedsWith adds to a revision's needs what a keeper must be able to do for the environment's rules.
+// NeedsWith returns needs plus the keeper capabilities that the environment's access rule and maintenance require.
 func (e *Environment) NeedsWith(needs []wire.Capability) []wire.Capability {
 	if e.Settings.Access == nil && e.Maintenance == nil {
 		return needs
@@ -40,7 +40,7 @@ func (e *Environment) NeedsWith(needs []wire.Capability) []wire.Capability {
 	return append(slices.Clip(needs), wire.CanRules)
 }
 
-// RuleEditions returns the editions of the environment's rules.
+// RuleEditions returns the editions (version numbers) of the environment's access rule and maintenance.
 func (e *Environment) RuleEditions() wire.Editions {
 	return e.StoredEditions.Including(e.Settings.Access != nil, e.Maintenance != nil)
 }
@@ -53,7 +53,7 @@ func (e *Environment) AwaitsRules(h model.Host, generation uint64) bool {
 	switch {
 	case h.LastSeen == nil:
 		return false
-	case !ordered || order.Wanted.Leave: // It gets no rules, but may not have stopped yet.
+	case !ordered || order.Wanted.Leave: // A host that is leaving gets no rules, but it may not have stopped serving yet.
 		return (ordered || e.Selects(h.Name)) && r.Serving != "" && r.Rules != e.RulesDigest()
 	case r.Editions != nil && (r.Editions.Access.Before(editions.Access) || r.Editions.Maintenance.Before(editions.Maintenance)):
 		return true

@@ -25,10 +25,10 @@ const RequestCountsSQL = `
 SELECT environment, minute, requests, errors, seconds, within FROM forge.request_counts
  WHERE minute > (SELECT coordination.clock()) - interval '1 hour' AND minute <= (SELECT coordination.clock()) `
 
-// ErringCountsSQL leaves out the environments without an error, whose counts change no judgement of health.
+// ErringCountsSQL selects the request counts of only those environments that had errors. The counts of the others cannot affect their health.
 const ErringCountsSQL = RequestCountsSQL + `AND environment IN (SELECT environment FROM forge.request_counts WHERE errors > 0) ORDER BY minute`
 
-// addCountsSQL takes the rows in one order on all daemons, so that they cannot deadlock.
+// addCountsSQL locks the rows in the same order on all daemons, so that the daemons cannot deadlock.
 const addCountsSQL = `
 INSERT INTO forge.request_counts AS c (environment, slot, minute, requests, errors, seconds, within)
 SELECT e.name, extract(minute FROM now.minute AT TIME ZONE 'UTC'), now.minute, n.requests, coalesce(n.errors, 0), n.seconds, n.within
@@ -43,7 +43,7 @@ ON CONFLICT (environment, slot) DO UPDATE SET minute = excluded.minute,
    within = CASE WHEN c.minute <> excluded.minute THEN excluded.within
                  ELSE ARRAY(SELECT u.old + u.new FROM unnest(c.within, excluded.within) WITH ORDINALITY u (old, new, place) ORDER BY u.place) END`
 
-// QueueRequestCounts adds counts, by environment, to the present minute. It waits only briefly for another daemon.
+// QueueRequestCounts adds counts, by environment, to the present minute. It waits only briefly for row locks that another daemon holds.
 func QueueRequestCounts(b *pgx.Batch, counts map[string]wire.Traffic) {
 	b.Queue(`SELECT set_config('lock_timeout', '200ms', true)`)
 	b.Queue(addCountsSQL, counts)

@@ -23,7 +23,8 @@ func (e *Environment) failing() *Rollout {
 	return nil
 }
 
-// readUsedStates costs nothing unless a rollout with `uses` is being reverted or has failed its watch.
+// readUsedStates loads the state of the environments that a failing rollout depends on.
+// It runs no query unless a rollout with `uses` is being reverted or has failed its watch period.
 func (s *Snapshot) readUsedStates(batch func(func(*pgx.Batch)) error) error {
 	s.UsedStates = map[string]*Environment{}
 	for _, e := range s.Environments {

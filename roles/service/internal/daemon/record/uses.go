@@ -31,8 +31,9 @@ type UsedEnvironment struct {
 	TCP, IsCopy        bool
 }
 
-// usedSQL takes the settings of an environment that runs nothing, so that its users can be deployed first. A rollback is live
-// at once, and its listen may be one that the home cannot open, so until the home has adopted a rollback its last decision counts.
+// usedSQL selects the facts that determine the addresses of used environments. For an environment that runs nothing it takes them from the
+// settings, so that its clients can be deployed first. A rollback goes live at once, but the home host may be unable to open its `listen` port. So
+// until the home has adopted the rollback, the rollout that it adopted last determines the address.
 const usedSQL = `
 SELECT e.name, coalesce(e.home->>'host', ''),
        coalesce(CASE WHEN r.id IS NULL THEN e.settings WHEN r.action = 'rollback' THEN coalesce((
@@ -78,8 +79,8 @@ func (s Snapshot) Addresses(uses map[string]string) (addresses map[string]string
 	return addresses, problem
 }
 
-// AddressesOn is like Addresses, for the processes on the given hosts. It also counts an environment on several hosts as missing
-// if one of the given hosts could not reach a copy of its own.
+// AddressesOn is like Addresses, for the processes on the given hosts.
+// If a used environment runs on several hosts, each given host must be able to reach it locally, or its address counts as missing.
 func (s Snapshot) AddressesOn(uses map[string]string, hosts []string, feature fsm.FeatureVersion) (addresses map[string]string, problem string) {
 	addresses, problem = s.Addresses(uses)
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {
@@ -155,7 +156,7 @@ func (s Snapshot) addressOf(environment string) (string, error) {
 	return s.address(used)
 }
 
-// shareAnAddress reports whether a name that leads to a also leads to b.
+// shareAnAddress reports whether a host name that resolves to environment a also reaches the ports of environment b.
 func (s Snapshot) shareAnAddress(a, b UsedEnvironment) bool {
 	addressA, errA := s.address(a)
 	addressB, errB := s.address(b)
@@ -174,9 +175,9 @@ func (s Snapshot) shareAnAddress(a, b UsedEnvironment) bool {
 	})
 }
 
-// OtherPorts lists the ports of other environments to which the names under an environment's `uses` also lead. likely has those
-// that are easily mixed up: the ports of the used environment's project, and those of tcp services. It omits those of
-// copies, so that adding a copy causes no warning in production.
+// OtherPorts lists the ports of other environments that can also be reached through the host names under an environment's `uses`. likely
+// has the ports that are easily confused: those of the used environment's project, and those of tcp services. likely omits environments
+// that are copies of another, so that adding a copy causes no warning in production.
 func (s Snapshot) OtherPorts(environment string, uses map[string]string) (all, likely []wire.OtherPort) {
 	addresses, _ := s.Addresses(uses) // a name without an address leads nowhere
 	intended := append(slices.Collect(maps.Values(uses)), environment)
@@ -232,7 +233,7 @@ func (s Snapshot) hostsOf(used UsedEnvironment) []string {
 	return slices.Concat(s.Select(used.Selector))
 }
 
-// Unreachable says that one of the hosts could not reach a used environment, whose address is local to another host; "" if all can.
+// Unreachable returns a message if one of the hosts cannot reach a used environment, because its address is local to another host. Otherwise it returns "".
 func (s Snapshot) Unreachable(uses map[string]string, hosts []string) string {
 	names := slices.Collect(maps.Values(uses))
 	for _, used := range s.Used {

@@ -1,4 +1,4 @@
-// This file defines the variables of `env var`, and how they are laid over those of the two files.
+// This file defines the variables of `env var`, and how they override those of service.yaml and the environment's file.
 
 package record
 
@@ -64,7 +64,7 @@ type Overlay struct {
 	FileSecrets []string          `json:"file_secrets,omitempty"`
 }
 
-// Over lays the variables over a revision that was made of the files alone.
+// Over applies the variables on top of a revision that was built only from service.yaml and the environment's file.
 func (v Variables) Over(r model.Revision) (model.Revision, Overlay) {
 	if len(v) == 0 {
 		return r, Overlay{}
@@ -128,7 +128,7 @@ type VariableChange struct {
 	Proposals []vault.Proposal `json:"proposals,omitempty"`
 }
 
-// VariableUpdate replaces the stored variables of an environment, and settles the proposed values of its secrets.
+// VariableUpdate replaces the stored variables of an environment, and accepts or discards the secret values that were proposed with the change.
 type VariableUpdate struct {
 	Variables        Variables
 	Accept, Withdraw []vault.Proposal

@@ -1,6 +1,5 @@
-// Package confine runs a program of the host as the root of a user namespace, in a file system that has only the
-// folders that it is given. The keeper runs restic this way, so that restic sees the owners of files as a container
-// does, and so that a link in a volume leads to nothing of the host.
+// Package confine runs a program of the host as the root of a user namespace, in a file system that has only the folders that it is given. The keeper runs
+// restic this way, so that restic sees the owners of files as a container does, and so that a symlink in a volume cannot reach the host's files.
 //
 // This file defines Spec, which the keeper passes to a copy of its own binary.
 package confine
@@ -41,7 +40,7 @@ type Range struct {
 
 // Command returns the arguments of a process that runs the program, and exits with its status. It must be started as root.
 func (s Spec) Command() []string {
-	text, _ := json.Marshal(s) // strings and numbers
+	text, _ := json.Marshal(s) // Marshal cannot fail for strings and numbers
 	return []string{"/proc/self/exe", childmode.ConfineArgument, string(text)}
 }
 

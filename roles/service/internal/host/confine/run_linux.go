@@ -41,11 +41,11 @@ func (s Spec) run() (status int, err error) {
 	if err := cmd.Start(); err != nil {
 		return 1, err
 	}
-	// Start has written the mappings through /proc, where a link could reach the whole host.
+	// Start needed /proc to write the id mappings. Unmount it now, because its symlinks could reach the whole host.
 	if err := unix.Unmount("/proc", unix.MNT_DETACH); err != nil {
 		return 1, errors.Join(err, cmd.Process.Kill())
 	}
-	go func() { // ends with the process
+	go func() { // this goroutine runs until the process exits
 		for range signals {
 			_ = cmd.Process.Signal(syscall.SIGINT) // restic 0.14 removes its lock only on this signal
 		}
@@ -121,7 +121,7 @@ func (s Spec) bind(m Mount) error {
 	return nil
 }
 
-// remountReadOnly repeats the flags that the mount has, because a user namespace may not clear them.
+// remountReadOnly makes a mount read-only. It repeats the mount's current flags, because a user namespace is not allowed to clear them.
 func remountReadOnly(target string) error {
 	var stat unix.Statfs_t
 	if err := unix.Statfs(target, &stat); err != nil {

@@ -25,7 +25,7 @@ const (
 	// rereadEvery is how often a backup reads every file, because a write through mmap need not change a file's times. It is
 	// less than a day, so that a daily backup always does.
 	rereadEvery = 23 * time.Hour
-	// maxStops is how often one backup stops the service only to find that another restic has just locked the repository.
+	// maxStops limits how often one backup retries after it has stopped the service and found the repository locked by another restic.
 	maxStops = 3
 )
 
@@ -34,7 +34,7 @@ type Backups struct {
 	*repositories
 	pause *pause // belongs to the loop
 
-	// The repositories' lock protects the following.
+	// The lock of repositories protects the following fields.
 	rereadAt  time.Time
 	damage    string // the damage that the last check found
 	checkedAt time.Time
@@ -63,7 +63,7 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 		switch job.Task {
 		case model.BackupInitTask:
 			return repository.Init(ctx)
-		case model.BackupCheckTask: // a sample could miss what the last check has found
+		case model.BackupCheckTask: // after a failed check, read all data, because a sample could miss the damage
 			return repository.Check(ctx, job.Repository.Damage != "")
 		}
 		result, err = b.backUp(ctx, repository, job)
@@ -82,13 +82,13 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 	return result, err
 }
 
-// backUp returns a result if the repository has the new snapshot, and an error unless all is well.
+// backUp takes a snapshot. It returns a result whenever the repository has the new snapshot, and may return an error as well.
 func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job tasks.BackupJob) (*wire.BackupResult, error) {
 	settings, began := job.Repository, time.Now()
 	reread := time.Since(b.rereadAt) >= rereadEvery || settings.Damage != ""
 	c, err := b.take(ctx, repository, job, reread)
 	if err != nil {
-		b.rereadAt = time.Time{} // the next backup may be compared with a partial snapshot
+		b.rereadAt = time.Time{} // reread all files next time, because restic may use a partial snapshot as the parent
 		return nil, err
 	}
 	if reread {
@@ -101,7 +101,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	policy := restic.Retention{Keep: restic.Keep(settings.Keep), Wait: settings.Problem(settings.Of) != "" || c.killed != ""}
 	if settings.Sound.ID != "" {
 		policy.Baseline = &settings.Sound.Bytes
-	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump { // a release before 0.7.0 has recorded it
+	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump { // a release before 0.7.0 recorded the last snapshot
 		policy.Baseline = &settings.Last.Bytes
 	}
 	outcome, err := restic.Conclude(ctx, repository, c.snapshot, policy)
@@ -151,7 +151,7 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 		contents.Paths, contents.Dump = volumePaths(s.Backup.Volumes), len(s.Backup.Load) > 0
 	}
 	switch {
-	case job.Stopped: // no server is running that could produce a dump, but no file is changing
+	case job.Stopped: // the stopped service cannot produce a dump, but its files do not change and can be copied as they are
 		contents.Paths, contents.Dump, contents.Reread = allPaths(b.Folder), false, true
 		if killed := b.Runner.KilledSince(time.Time{}); killed != "" {
 			_, _ = fmt.Fprintf(job.Log, "== warning: the files may lack the last writes: %s\n", killed)
@@ -174,7 +174,8 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 	return t, err
 }
 
-// copyWithStop waits for locks and uploads what it can while the service runs, and stops the service only for the rest.
+// copyWithStop copies the volumes in two passes.
+// It waits for locks and uploads most data while the service runs, and stops the service only for the second pass.
 func (b *Backups) copyWithStop(ctx context.Context, repository restic.Repository, job tasks.BackupJob, contents restic.Contents) (taken, error) {
 	contents.Partial = true
 	for stops := 1; ; stops++ {

@@ -137,7 +137,7 @@ func TestWarningAboutAShrunkBackupPersistsEvenIfTheFleetCannotStoreIt(t *testing
 
 func TestBackupAcceptResolvesAForkedHistoryThatWasNotYetReported(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
-		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 2, Number: 1} // a rehearsal
+		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 2, Number: 1} // a restored test copy of the fleet takes a snapshot
 		f.backUp()
 		f.settings.Histories = true
 		for number, accepted := range []bool{false, true} {

@@ -13,8 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// writebackTime is longer than Linux keeps a changed page before it writes the page. Only the first write to such a page
-// changes a file's times.
+// writebackTime is longer than Linux keeps a dirty page in memory. That matters for mmap, where only the first write to such a page updates the file's times.
 const writebackTime = 2 * time.Minute
 
 // volumePaths returns the folders of volumes, relative to the environment's folder.

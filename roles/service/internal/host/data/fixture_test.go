@@ -47,7 +47,7 @@ type fixture struct {
 	copies   []string // what each run of restic's backup was asked for, and what ran meanwhile
 }
 
-// withHome runs a test on a home that serves, with one file in its volume rows.
+// withHome runs a test on a home host that is serving. Its volume, named "rows", has one file.
 func withHome(t *testing.T, steps model.BackupSteps, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fixture{t: t, dir: folder.Folder(filepath.Join(t.TempDir(), "db/production")), loop: eventloop.New(t.Context()), free: 1 << 40}
@@ -83,7 +83,7 @@ func (f *fixture) table() string {
 	return string(text)
 }
 
-// pass obeys the permit at once, and returns the report.
+// pass runs one pass of the guard, applies the resulting permit at once, and returns the report.
 func (f *fixture) pass() (r wire.Report) {
 	f.loop.Settle(func() {
 		permit, effects := f.Advance(f.facts)

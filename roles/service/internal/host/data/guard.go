@@ -65,8 +65,8 @@ type Runner interface {
 // Facts are what the other parts of the keeper are doing.
 type Facts struct {
 	home.Activity
-	Base     *wire.Instance // the last finalized instance, or nil
-	Next     *wire.Instance // without a base: the instance that is about to use the volumes, or nil
+	Base     *wire.Instance // the instance that the host last adopted as live, or nil
+	Next     *wire.Instance // if Base is nil, the instance that is about to use the volumes, or nil
 	Stopped  bool           // no process of the service is left, apart from commands
 	Changing bool           // a rollout or its watch needs the service
 	Writing  bool           // a task, a command or `before` may be writing to the volumes
@@ -75,7 +75,7 @@ type Facts struct {
 // Effects are what the keeper must do besides obeying the permit.
 type Effects struct {
 	FailRestore string // why the running restore has failed
-	DropBase    bool   // the base belongs to volumes that have been replaced
+	DropBase    bool   // forget the live instance, because its volumes have been replaced
 }
 
 // Guard holds the state of an environment's data. Only the environment's loop calls its methods.
@@ -94,7 +94,7 @@ type Guard struct {
 	tracks      bool // see wire.Order.TrackVolumes
 	used        bool // a process has run since the last survey of the volumes
 	swapProblem string
-	swept       string // the rollouts after which fetched files were last deleted
+	swept       string // identifies the rollouts after which Sweep last deleted downloaded files
 }
 
 // New returns a guard that permits nothing until its first Advance.
@@ -135,14 +135,14 @@ func (g *Guard) Host() home.Host { return g.host }
 // Permit returns the permit of the last Advance.
 func (g *Guard) Permit() home.Permit { return g.permit }
 
-// Follow takes over an order; see home.Host.Follow.
+// Follow applies an order; see home.Host.Follow.
 func (g *Guard) Follow(o *wire.Order, cluster string) (barred bool) {
 	g.tracks = o.TrackVolumes
 	g.handover.follow(o.Handover)
 	return g.host.Follow(o, cluster)
 }
 
-// LeaveFleet ends a hand-over that an earlier fleet has ordered.
+// LeaveFleet cancels a transfer of the data to another host, if the host's previous fleet ordered one.
 func (g *Guard) LeaveFleet() {
 	g.host.Stop = home.Stop{}
 	g.handover.follow(nil)

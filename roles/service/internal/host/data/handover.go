@@ -29,7 +29,7 @@ type handover struct {
 	stopping time.Time       // when the order to stop came
 }
 
-// copied is the result of a step.
+// copied is the result of one copy pass of a hand-over.
 type copied struct {
 	step     wire.HandoverStep
 	snapshot restic.Snapshot

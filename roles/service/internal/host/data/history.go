@@ -21,7 +21,7 @@ import (
 type history struct {
 	Taken    restic.Origin `json:"taken,omitzero"`
 	Restored restic.Origin `json:"restored,omitzero"`
-	Rollout  string        `json:"rollout,omitempty"` // the rollout that fetched Restored, which counts only if that rollout went live
+	Rollout  string        `json:"rollout,omitempty"` // the rollout that downloaded Restored; Restored is valid only if that rollout went live
 }
 
 // historyFile serializes changes to history.json. It is safe for concurrent use.
@@ -37,7 +37,7 @@ func (f *historyFile) update(dir folder.Folder, change func(*history)) error {
 		h = history{}
 	}
 	change(&h)
-	text, _ := json.Marshal(h) // strings and numbers
+	text, _ := json.Marshal(h) // Marshal cannot fail for strings and numbers
 	return atomicfile.WriteOwned(dir.History(), text)
 }
 
@@ -88,6 +88,6 @@ func (r *repositories) recordRestore(ctx context.Context, repository restic.Repo
 	if err != nil {
 		return err
 	}
-	s, _ := listing.Find(snapshot) // the download reports a missing one
+	s, _ := listing.Find(snapshot) // if the snapshot is missing, the download reports that
 	return r.history.update(r.Folder, func(h *history) { h.Restored, h.Rollout = s.Origin, rollout })
 }

@@ -21,18 +21,18 @@ const longPause = 5 * time.Minute
 // pause is a backup's request to stop the service. It is not stored, so the service starts again even if the keeper dies.
 type pause struct {
 	revision string                  // the revision that the backup expects to be running, or "" if the environment is stopped
-	cancel   context.CancelCauseFunc // ends the copy
+	cancel   context.CancelCauseFunc // cancels the backup's copy
 	granted  chan struct{}           // closed once no process of the service is left
 	began    time.Time               // when the service was told to stop
 	atRest   bool
 }
 
-// otherRevision says that a rollout has gone live while the backup waited, so the backup must begin again.
+// otherRevision is the error for a backup that must start again, because a rollout went live while it waited.
 type otherRevision struct{ model.Revision }
 
 func (r otherRevision) Error() string { return r.Version + " has gone live during the backup" }
 
-// whilePaused calls backUp once nothing uses the volumes. The context of backUp ends if a rollout needs the service.
+// whilePaused stops the service, and calls the function backUp once nothing uses the volumes. backUp's context is cancelled if a rollout needs the service.
 func (b *Backups) whilePaused(ctx context.Context, job tasks.BackupJob, backUp func(context.Context) (restic.Snapshot, error)) (t taken, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -55,8 +55,8 @@ func (b *Backups) whilePaused(ctx context.Context, job tasks.BackupJob, backUp f
 	return t, err
 }
 
-// advance grants a pause, and reports whether nothing may run. That lasts until restic has ended, so a snapshot never has files
-// of a running service.
+// advance grants a backup's request to stop the service, and reports whether the service must stay stopped.
+// It stays stopped until restic exits, so a snapshot never contains files of a running service.
 func (b *Backups) advance(f Facts) (paused bool) {
 	switch p := b.pause; {
 	case p == nil:

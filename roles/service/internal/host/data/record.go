@@ -47,7 +47,7 @@ func (f *recordFile) save(r home.Record) error {
 	if reflect.DeepEqual(r, f.stored) {
 		return nil
 	}
-	text, _ := json.Marshal(r) // strings, numbers and a time
+	text, _ := json.Marshal(r) // Marshal cannot fail for strings, numbers and a time
 	if err := errors.Join(f.folder.Create(), atomicfile.WriteOwned(f.folder.Home(), text)); err != nil {
 		return fmt.Errorf("the host cannot store which host is the home: %w", err)
 	}
@@ -55,7 +55,7 @@ func (f *recordFile) save(r home.Record) error {
 	return nil
 }
 
-// setAside measures the folders that no longer serve, whenever their list changes.
+// setAside measures the old volume folders that restores have replaced, whenever their list changes.
 type setAside struct {
 	paths []string
 	job   *eventloop.Job[[]model.SetAside]

@@ -26,12 +26,12 @@ type repositories struct {
 	history historyFile
 }
 
-// lock must be held by whoever writes to a repository. restic.Client relies on that when it removes the environment's locks.
+// lock takes the lock that every writer to a repository must hold. restic.Client relies on that when it removes the environment's stale restic locks.
 func (r *repositories) lock(ctx context.Context) (unlock func(), err error) {
 	return r.locks.Lock(ctx, "")
 }
 
-// use calls f with a repository. restic's output goes, masked, to the environment's log under a name, and to log.
+// use opens a repository and calls f with it. restic's output is written, with secrets masked, to log and to the environment's log under the given name.
 func (r *repositories) use(settings wire.Repository, rev model.Revision, name string, log io.Writer, f func(restic.Repository) error) error {
 	variables := map[string]string{}
 	for _, secret := range settings.Secrets {

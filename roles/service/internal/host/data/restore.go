@@ -30,8 +30,7 @@ const (
 // Restores prepares and downloads the snapshots of restores and moves. It is safe for concurrent use.
 type Restores struct{ *repositories }
 
-// Prepare checks all that can be checked while the old volumes still serve. It returns the snapshot of a restore; that of a move
-// does not exist yet.
+// Prepare checks all that can be checked while the old volumes still serve. For a restore it returns the chosen snapshot. A move has no snapshot yet.
 func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, error) {
 	if err := volumes.CheckSwap(r.Folder); err != nil {
 		return model.Snapshot{}, err
@@ -48,7 +47,7 @@ func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, 
 		if err := checkFits(describe(chosen), o.Candidate.Revision, o.Restore.Snapshot != ""); err != nil {
 			return err
 		}
-		if chosen.Is(settings.Last.ID) { // restic 0.14 lists no sizes, and this saves asking for one
+		if chosen.Is(settings.Last.ID) { // restic 0.14 lists no sizes, so use the recorded size instead of running restic again
 			chosen.Bytes = cmp.Or(chosen.Bytes, settings.Last.Bytes)
 		}
 		if o.Restore.Snapshot == "" {
@@ -61,7 +60,7 @@ func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, 
 	return describe(chosen), err
 }
 
-// chooseSnapshot returns the snapshot that an id names, or with "" the newest one.
+// chooseSnapshot returns the snapshot with the given id, or the newest snapshot if id is "".
 func chooseSnapshot(listing restic.Listing, id string, settings wire.Repository) (restic.Snapshot, error) {
 	if s, found := listing.Find(id); found {
 		return s, nil
@@ -86,8 +85,8 @@ func howToList(settings wire.Repository) string {
 	return fmt.Sprintf("list them with: forgeyard env backup %s --list", settings.Of)
 }
 
-// checkNotShrunk fails if the newest snapshot is suspiciously small. A fleet whose database was restored has forgotten its verdict
-// on later snapshots, so such a snapshot is measured here.
+// checkNotShrunk fails if the newest snapshot is suspiciously small.
+// A restored database has no size warnings for snapshots taken after its own backup, so such a snapshot is measured here.
 func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *restic.Snapshot, settings wire.Repository) (err error) {
 	shrunk := settings.Shrunk
 	if forgotten := settings.Restored && !newest.Is(settings.Last.ID); forgotten && settings.Sound.ID != "" && newest.Dump == settings.Sound.Dump {
@@ -164,7 +163,7 @@ func (r Restores) Fetch(ctx context.Context, o wire.Rollout, chosen model.Snapsh
 	return chosen, err
 }
 
-// watchSpace ends a download before it fills the disk under the running services. checkSpace knows only a lower bound.
+// watchSpace cancels a download before it fills the disk that running services use. It is needed because checkSpace knows only a lower bound of the size.
 func (r Restores) watchSpace(ctx context.Context, cancel context.CancelCauseFunc) {
 	for backoff.Sleep(ctx, watchSpaceEvery) == nil {
 		if free, err := r.Machine.DiskFree(string(r.Folder)); err == nil && free < spareSpace {

@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Daemon supplies domains.
+// Daemon fetches an environment's domains and certificates from a daemon.
 type Daemon interface {
 	Domains(ctx context.Context, environment string) (wire.Domains, error)
 }
@@ -56,7 +56,7 @@ type fetchState struct {
 // Order is what the last order says about the domains.
 type Order struct {
 	Digest  string // "": the environment has no domains
-	Holds   bool   // the database has lost what the host runs
+	Holds   bool   // a restored database has lost the revision that the host runs
 	Leaving bool
 }
 
@@ -131,7 +131,7 @@ func (s *Set) Has() bool { return s.served.Digest != "" }
 // Reachable reports whether the host has domains of the environment, and their ports are open.
 func (s *Set) Reachable() bool { return s.Has() && s.portError == "" && !s.delayed }
 
-// Report returns the digest of the served domains, or else what keeps the host from serving them.
+// Report returns the digest of the served domains, or else the problem that prevents the host from serving them.
 func (s *Set) Report() (digest, problem string) {
 	if problem = cmp.Or(s.portError, s.fetch.problem); problem != "" || s.delayed { // a certificate authority could not reach a closed port
 		return "", problem
@@ -139,7 +139,7 @@ func (s *Set) Report() (digest, problem string) {
 	return s.served.Digest, ""
 }
 
-// Newer lists, with spaces, the names whose certificates are newer than those of the database.
+// Newer returns the space-separated domains whose certificates on this host are newer than those in the database.
 func (s *Set) Newer() string {
 	var names []string
 	for _, d := range s.served.List {
@@ -193,13 +193,13 @@ func (s *Set) startFetch() {
 // store saves and serves the domains. They are served even if saving fails.
 func (s *Set) store(next wire.Domains) {
 	s.served = next
-	s.announce(next) // first, or another environment could open the ports for the new names
+	s.announce(next) // announce first, or another environment could open the shared ports too early for the new domains
 	s.Listeners.Proxy.SetDomains(s.Environment, next.List)
 	var err error
 	if file := s.Folder.Domains(); next.Digest == "" {
 		err = os.RemoveAll(file)
 	} else {
-		text, _ := json.Marshal(next) // it was decoded from JSON
+		text, _ := json.Marshal(next) // Marshal cannot fail for a value that was decoded from JSON
 		err = errors.Join(s.Folder.Create(), atomicfile.Write(file, text, 0o600))
 	}
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// merge returns next, in which a name keeps the certificate that is served if next has none, or one from a restored
-// database. A name has none after a change of tls, or after the loss of the fleet's key. An expired one is never kept.
+// merge returns the domains of next. A domain keeps its currently served certificate if next has none for it, or only an older one from a restored database.
+// A certificate is missing after a change of `tls`, or after the loss of the fleet's key. An expired certificate is never kept.
 func merge(served, next wire.Domains, now time.Time) wire.Domains {
 	next.List = slices.Clone(next.List)
 	for i, n := range next.List {
@@ -44,7 +44,7 @@ func isNewer(served, offered wire.Domain, now time.Time) bool {
 		return true
 	case offered.StoredAt.IsZero() || served.TLS != offered.TLS || served.StoredAs != "" && served.StoredAs != offered.StoredAs:
 		return false
-	case served.StoredAt.IsZero(): // a keeper before 0.5.0 fetched it and recorded no time, but it cannot have been stored before it became valid
+	case served.StoredAt.IsZero(): // a keeper before 0.5.0 recorded no time, so use the start of the certificate's validity as a lower bound
 		return offered.StoredAt.Before(own.NotBefore)
 	}
 	return offered.StoredAt.Before(served.StoredAt)

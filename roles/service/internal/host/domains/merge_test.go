@@ -19,7 +19,7 @@ import (
 func TestHostKeepsANewerCertificate(t *testing.T) {
 	now := time.Now()
 	day := func(n int) time.Time { return now.AddDate(0, 0, n) }
-	// stored is a certificate of 90 days that was issued and stored on a day.
+	// stored returns a domain with a 90-day certificate that was issued and stored on the given day.
 	stored := func(on int) wire.Domain {
 		public, private, err := ed25519.GenerateKey(rand.Reader)
 		require.NoError(t, err)

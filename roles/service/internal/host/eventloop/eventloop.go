@@ -58,7 +58,7 @@ func (l *Loop) Next() bool {
 	return l.ctx.Err() == nil
 }
 
-// Post has the loop apply a change. It reports false if the loop has ended.
+// Post runs the function change on the loop's goroutine. It returns false if the loop has stopped.
 func (l *Loop) Post(change func()) bool {
 	select {
 	case l.events <- change:
@@ -68,7 +68,7 @@ func (l *Loop) Post(change func()) bool {
 	}
 }
 
-// Ask runs question on the loop, and returns its result. It returns true if the loop has ended.
+// Ask runs the function question on the loop's goroutine, and returns its result. It returns true if the loop has ended.
 func (l *Loop) Ask(question func() bool) bool {
 	answer := make(chan bool, 1)
 	return !l.Post(func() { answer <- question() }) || <-answer
@@ -88,7 +88,7 @@ func (l *Loop) Go(f func()) { l.work.Go(f) }
 // Wait returns when all goroutines and jobs of the loop have ended.
 func (l *Loop) Wait() { l.work.Wait() }
 
-// Settle repeats a pass until the pass no longer calls Again.
+// Settle calls the function pass repeatedly, until pass returns without having called Again.
 func (l *Loop) Settle(pass func()) {
 	for l.again = true; l.again; {
 		l.again = false
@@ -96,10 +96,10 @@ func (l *Loop) Settle(pass func()) {
 	}
 }
 
-// Again says that the present pass has changed something that an earlier part of the pass reads.
+// Again makes Settle repeat the current pass. Call it after changing state that an earlier part of the pass has already read.
 func (l *Loop) Again() { l.again = true }
 
-// Due reports whether a time has come. If it has not, the loop wakes at that time, whatever happens until then.
+// Due reports whether t has passed. If not, it schedules a wake-up at t, which no other event cancels.
 func (l *Loop) Due(t time.Time) bool {
 	if !time.Now().Before(t) {
 		return true

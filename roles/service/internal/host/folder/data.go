@@ -7,24 +7,24 @@ import "path/filepath"
 // DataName and VolumesName name the two folders that hold a service's files. A snapshot has the same two.
 const DataName, VolumesName = "data", "volumes"
 
-// Home records which host holds the environment's data. It stays for as long as the data does.
+// Home returns the path of the file that records which host holds the environment's data. The file is kept for as long as the data.
 func (f Folder) Home() string { return f.path("home.json") }
 
-// History records from which snapshots the volumes descend.
+// History returns the path of the file that records from which snapshots the volumes descend.
 func (f Folder) History() string { return f.path("history.json") }
 
-// InUse exists while processes use the volumes. After a crash, its time says roughly when they were last seen.
+// InUse returns the path of a marker file that exists while processes use the volumes. After a crash, its modification time shows roughly when they last ran.
 func (f Folder) InUse() string { return f.path("in-use") }
 
-// Swap exists while a restore has replaced the volumes and has not gone live.
+// Swap returns the path of the journal that exists while a restore has replaced the volumes but has not gone live.
 func (f Folder) Swap() string { return f.path("swap.json") }
 
-// Restoring holds, for each rollout, the files that it has fetched and that do not serve.
+// Restoring returns the folder that holds, for each rollout, the downloaded files that are not in use yet.
 func (f Folder) Restoring(rollout ...string) string {
 	return f.path("restoring", filepath.Join(rollout...))
 }
 
-// SetAside holds, for each restore, the volumes and the data folder that it has replaced. The keeper never deletes them.
+// SetAside returns the folder that holds, for each restore, the old volumes and the old data folder. The keeper never deletes them.
 func (f Folder) SetAside(rollout ...string) string {
 	return f.path("set-aside", filepath.Join(rollout...))
 }

@@ -1,5 +1,5 @@
-// This file records the volumes on which no process has become healthy yet. A database initializes its files at its
-// first start, and cannot tell later that this was cut short.
+// This file records the volumes on which no process has become healthy yet.
+// A database initializes its files at its first start, and cannot tell later that the initialization was interrupted.
 
 package folder
 
@@ -13,7 +13,7 @@ import (
 	"slices"
 )
 
-// firstStart has one file for each new volume. The file is empty until a process has started on the volume.
+// firstStart returns the folder that has one marker file for each new volume. The file is empty until a process has started on the volume.
 func (f Folder) firstStart(volume ...string) string {
 	return f.path("first-start", filepath.Join(volume...))
 }
@@ -35,7 +35,7 @@ func (f Folder) BeginFirstStart(volumes map[string]string) (first bool) {
 	for name := range volumes {
 		if _, err := os.Stat(f.firstStart(name)); err == nil {
 			first = true
-			_ = os.WriteFile(f.firstStart(name), []byte("started\n"), 0o600) // without it, only the advice after a failure is missing
+			_ = os.WriteFile(f.firstStart(name), []byte("started\n"), 0o600) // if the write fails, only the advice after a failed start is lost
 		}
 	}
 	return first
@@ -44,7 +44,7 @@ func (f Folder) BeginFirstStart(volumes map[string]string) (first bool) {
 // FinishFirstStart records that a process has become healthy on the volumes.
 func (f Folder) FinishFirstStart(volumes map[string]string) {
 	for name := range volumes {
-		_ = os.Remove(f.firstStart(name)) // a record that stays only gives the next start more time
+		_ = os.Remove(f.firstStart(name)) // a leftover record only gives the next start more time
 	}
 	_ = os.Remove(f.firstStart()) // fails while the folder still has records of other volumes
 }

@@ -22,7 +22,7 @@ func (f Folder) Environment() string {
 	return filepath.Base(filepath.Dir(string(f))) + "/" + filepath.Base(string(f))
 }
 
-// State is what the keeper must know after a reboot.
+// State returns the path of the file with the state that the keeper needs after a reboot.
 func (f Folder) State() string { return f.path(StateFile) }
 
 // Revisions holds one folder for each staged revision.
@@ -34,19 +34,19 @@ func (f Folder) Revision(id string) string { return f.path("revisions", id) }
 // Staging holds the revisions that are not complete yet.
 func (f Folder) Staging() string { return f.path("staging") }
 
-// Current is the link to the revision that a service of files serves.
+// Current returns the path of the symlink to the active revision of a service that consists only of files.
 func (f Folder) Current() string { return f.path("current") }
 
-// Data belongs to the service. The keeper never deletes it.
+// Data returns the service's data folder. The keeper never deletes it.
 func (f Folder) Data() string { return f.path("data") }
 
-// Volumes holds the volumes, or with a name is one of them. The keeper never deletes a volume.
+// Volumes returns the folder of all volumes, or that of the named volume. The keeper never deletes a volume.
 func (f Folder) Volumes(name ...string) string { return f.path("volumes", filepath.Join(name...)) }
 
-// VolumeSeed is where a revision without an image keeps what its release has at the path of a volume.
+// VolumeSeed returns the folder for the release's own files at a volume's path, which seed that volume. It applies only to revisions without an image.
 func VolumeSeed(name string) string { return ".volume-" + name }
 
-// User records who runs the environment's commands. It stays for as long as the data does.
+// User returns the path of the file that records which user runs the environment's commands. The file is kept for as long as the data.
 func (f Folder) User() string { return f.path("user.json") }
 
 // Output is the log of the processes.
@@ -61,13 +61,13 @@ func (f Folder) Rules() string { return f.path("rules.json") }
 // Domains holds the names, with their certificates and keys.
 func (f Folder) Domains() string { return f.path("domains.json") }
 
-// Images holds the records of the loaded images, or with an id those of one revision.
+// Images returns the folder with the records of loaded images, or the part of it for one revision.
 func (f Folder) Images(revision ...string) string {
 	return f.path("images", filepath.Join(revision...))
 }
 
-// Secrets holds the stored secrets, or with an id is the file of one instance. That file is not named after the
-// secrets' versions, because after a restore of the database a version's number may come to mean another value.
+// Secrets returns the folder of the stored secrets, or the file of the given instance.
+// That file is not named after the secrets' versions, because after a restore of the database a version's number may come to mean another value.
 func (f Folder) Secrets(instance ...string) string {
 	return f.path("secrets", filepath.Join(instance...))
 }
@@ -82,7 +82,7 @@ func (f Folder) Create() error {
 	return errors.Join(atomicfile.SyncDir(project), atomicfile.SyncDir(all), atomicfile.SyncDir(filepath.Dir(all)))
 }
 
-// Link points Current at a revision in one step.
+// Link atomically points the symlink Current at a revision.
 func (f Folder) Link(id string) error {
 	next := f.Current() + ".new"
 	_ = os.Remove(next) // left by a crash

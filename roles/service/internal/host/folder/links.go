@@ -13,8 +13,8 @@ import (
 // ErrLink says that a path is a symbolic link, or passes through one.
 var ErrLink = errors.New("it is a symbolic link, or passes through one")
 
-// OpenWithoutLinks opens a folder below dir, and fails with ErrLink instead of following a link on the way. The keeper
-// is root, so it changes a service's files only relative to a folder that it has opened like this.
+// OpenWithoutLinks opens a folder below dir, and fails with ErrLink instead of following a symlink in the path.
+// The keeper is root, so it changes a service's files only relative to a folder that it has opened like this.
 func OpenWithoutLinks(dir, name string) (*os.Root, error) {
 	root, err := os.OpenRoot(dir)
 	for part := range strings.SplitSeq(path.Clean(name), "/") {
@@ -23,7 +23,7 @@ func OpenWithoutLinks(dir, name string) (*os.Root, error) {
 		}
 		parent := root
 		root, err = openChild(parent, part)
-		_ = parent.Close() // nothing was written
+		_ = parent.Close() // the handle was only read, so its Close cannot lose data
 	}
 	return root, err
 }
@@ -39,7 +39,7 @@ func openChild(parent *os.Root, name string) (*os.Root, error) {
 	if err != nil {
 		return nil, err
 	}
-	if opened, err := child.Stat("."); err != nil || !os.SameFile(seen, opened) { // it was replaced in between
+	if opened, err := child.Stat("."); err != nil || !os.SameFile(seen, opened) { // the folder was replaced between the check and the open
 		return nil, errors.Join(ErrLink, err, child.Close())
 	}
 	return child, nil

@@ -38,7 +38,7 @@ func (b *Backend) add(o routes.Outcomes) {
 // Tally counts a backend's requests, and those of them that got a 5xx, a server error of gRPC, or no answer.
 type Tally struct {
 	backend  *Backend
-	failure  string // what the verdict calls a failed request's answer
+	failure  string // how Exceeded describes the response to a failed request
 	least    int64
 	share    float64
 	notify   func()
@@ -47,8 +47,8 @@ type Tally struct {
 	verdict  atomic.Pointer[string]
 }
 
-// Count starts a new tally. notify is called once, and must not block, when more than share (0 to 1) of at least
-// least requests have failed.
+// Count starts a new tally.
+// It calls notify once, when at least `least` requests have been counted and the failed fraction exceeds share (0 to 1). notify must not block.
 func (b *Backend) Count(share float64, least int, notify func()) *Tally {
 	t := &Tally{backend: b, failure: "no answer or a 5xx answer", least: int64(least), share: share, notify: notify}
 	if b.protocol == model.ProtocolH2C {
@@ -73,13 +73,13 @@ func (t *Tally) tooMany(requests, errs int64) bool {
 	return requests >= t.least && float64(errs) > t.share*float64(requests)
 }
 
-// Undecided reports whether the share would be exceeded if the requests that may be long polls turned out to hang.
+// Undecided reports whether the error limit would be exceeded if the open requests that may be long polls turned out to hang.
 func (t *Tally) Undecided() bool {
 	suspects := t.backend.suspects.Load()
 	return t.tooMany(t.requests.Load()+suspects, t.errors.Load()+suspects)
 }
 
-// Exceeded describes how the share was exceeded, or returns "" if it never was.
+// Exceeded describes how the error limit was exceeded, or returns "" if it never was.
 func (t *Tally) Exceeded() string {
 	if verdict := t.verdict.Load(); verdict != nil {
 		return *verdict

@@ -30,7 +30,7 @@ type child struct {
 	Process
 	acks chan routes.Ack
 	gone chan struct{}
-	has  map[int64]bool // the ports whose listeners it was sent
+	has  map[int64]bool // the ports whose listening sockets this proxy has received
 
 	ignoresRules bool // see Proxy.KnowsRules
 }
@@ -62,13 +62,13 @@ func (p *child) read(addUsage func(routes.Usage)) {
 	}
 }
 
-// ask sends an order and the listeners that it needs, and returns the answer. It kills a process that gives none.
+// ask sends an order and the listeners that it needs, and returns the answer. It kills the proxy if that does not answer in time.
 func (p *child) ask(o routes.Order, listeners []int) routes.Ack {
 	sent := make(chan struct{})
 	defer func() { <-sent }()
 	go func() {
 		defer close(sent)
-		text, _ := json.Marshal(o) // its parts were decoded from JSON
+		text, _ := json.Marshal(o) // Marshal cannot fail for values that were decoded from JSON
 		p.Send(append(text, '\n'), listeners)
 	}()
 	// Count the seconds one by one, so that the proxy is not killed after the machine was suspended.

@@ -1,8 +1,8 @@
-// Package front is the keeper's side of the proxy. It holds the wanted table, publishes each change, and receives the proxy's
-// counts. It handles no request.
+// Package front is the keeper's side of the proxy. It holds the desired routing table, publishes each change, and receives the proxy's counts.
+// It handles no request.
 //
-// The proxy is a child of the keeper, so that the process which parses public traffic is not root and has no secret of a
-// service. The keeper owns the listening sockets, so a proxy can be replaced without a gap.
+// The proxy is a child of the keeper, so that the process which parses public traffic is not root and has no secret of a service.
+// The keeper owns the listening sockets, so a proxy can be replaced without a gap.
 //
 // This file opens the ports, and keeps the proxies running and up to date.
 package front
@@ -43,14 +43,14 @@ type Front struct {
 	seq       int64
 	ports     []*Port
 	current   *child
-	former    []*child       // the proxies of the keeper's earlier binaries
+	former    []*child       // proxies that the keeper started before an upgrade, and that are still draining
 	inherited map[string]int // the listeners by address; it is set from Inherit until Resume
 }
 
 // New returns a front without ports.
 func New(system System, log *slog.Logger) *Front {
 	f := &Front{system: system, log: log, state: state{environments: map[string]*environment{}, refused: make(chan struct{}, 1)}}
-	f.seq = time.Now().UnixNano() // higher than the numbers of the last binary, whose answers may still arrive
+	f.seq = time.Now().UnixNano() // start above the previous binary's sequence numbers, because answers to those may still arrive
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
 }
@@ -130,7 +130,7 @@ func (f *Front) update(change func(*state) bool) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_ = f.publish() // watch tries again, and logs
+	_ = f.publish() // the method watch retries and logs the error
 }
 
 func (f *Front) publish() error {
@@ -163,7 +163,7 @@ func (f *Front) publish() error {
 			return errors.New("the proxy has exited; see the keeper's log for the cause")
 		}
 	}
-	for _, p := range f.former { // their open connections follow every switch too
+	for _, p := range f.former { // older proxies get each route change too, for their open connections
 		table := o.Table
 		if p.ignoresRules {
 			table = table.WithoutGuarded()

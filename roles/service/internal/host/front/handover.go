@@ -8,7 +8,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/inherit"
 )
 
-// Estate is the state that a front passes to the keeper's next binary.
+// Estate holds the listeners and proxies that the keeper passes to its new binary during an upgrade.
 type Estate struct {
 	Listeners map[string]int `json:"listeners"` // by address
 	Proxies   []Proxy        `json:"proxies"`
@@ -23,8 +23,8 @@ type Proxy struct {
 	KnowsRules bool `json:"knows_rules,omitempty"`
 }
 
-// Bequeath prepares a keeper upgrade. It adds the descriptors of the listeners and proxies to will, and passes their numbers to leave.
-// The front stays locked until leave returns, so the numbers stay valid.
+// Bequeath prepares a keeper upgrade. It adds the descriptors of the listeners and proxies to the parameter will, and passes their
+// numbers to the function leave. The front stays locked until leave returns, so the numbers stay valid.
 func (f *Front) Bequeath(will *inherit.Will, leave func(Estate) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -39,7 +39,7 @@ func (f *Front) Bequeath(will *inherit.Will, leave func(Estate) error) error {
 	return leave(e)
 }
 
-// Inherit takes over an estate. Its proxies continue to serve by their last routes until Resume.
+// Inherit takes over the listeners and proxies of the keeper's previous binary. Those proxies keep serving with their last routes until Resume.
 func (f *Front) Inherit(e Estate) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -47,7 +47,7 @@ func (o OS) StartProxy() (Process, error) {
 	if err != nil {
 		return nil, errors.Join(err, orders.Close())
 	}
-	text, _ := json.Marshal(o.Settings) // strings and numbers
+	text, _ := json.Marshal(o.Settings) // Marshal cannot fail for strings and numbers
 	started, err := os.StartProcess("/proc/self/exe", []string{os.Args[0], "host", "proxy"}, &os.ProcAttr{
 		Dir: "/", Env: []string{childmode.ProxyVariable + "=" + string(text)}, Files: []*os.File{nil, nil, os.Stderr, theirOrders, theirEvents},
 	})

@@ -1,4 +1,4 @@
-// This file remembers recent refusals that point to a wrong setting.
+// This file remembers connections that the proxy has recently refused, if they suggest a wrong setting.
 
 package front
 
@@ -11,7 +11,7 @@ import (
 // refusalsShown is how long refusals are remembered after the last one.
 const refusalsShown = 10 * time.Minute
 
-// Refusals is a series of refusals without a long pause.
+// Refusals describes a run of refused connections with no long pause between them.
 type Refusals struct {
 	routes.Refusals
 	// Until is the time at which the series is forgotten.

@@ -1,4 +1,4 @@
-// This file holds the wanted table, and the totals of what the proxies have reported.
+// This file holds the desired routing table, and the totals of what the proxies have reported.
 
 package front
 
@@ -146,7 +146,7 @@ func (f *Front) Balanced() bool {
 	return time.Since(f.state.lastCheck) <= routes.BalancedFor
 }
 
-// Visits returns the totals so far.
+// Visits returns the totals of requests and balancer checks so far.
 func (f *Front) Visits() routes.Visits {
 	f.state.mu.Lock()
 	defer f.state.mu.Unlock()

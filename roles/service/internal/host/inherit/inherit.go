@@ -27,8 +27,7 @@ func Copy(c syscall.Conn) (fd int, err error) {
 	return fd, errors.Join(closed, err)
 }
 
-// Will collects the descriptors that the next binary gets. Execute returns the first error that occurred while they
-// were added.
+// Will collects the file descriptors that the next binary inherits. Execute returns the first error that occurred while they were added.
 type Will struct {
 	fds []int
 	err error
@@ -90,7 +89,7 @@ func Execute[T any](w *Will, program, dir string, estate T) error {
 	return syscall.Exec(program, os.Args, append(os.Environ(), variable+"="+strconv.Itoa(memory)))
 }
 
-// Receive returns what the last binary of this process has left; nil if there was none. Call it before any child starts.
+// Receive returns the document that this process's previous binary passed to Execute, or nil if there was none. Call it before any child starts.
 func Receive[T any]() (*T, error) {
 	fd, err := strconv.Atoi(os.Getenv(variable))
 	if err != nil {

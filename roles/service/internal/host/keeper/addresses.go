@@ -21,7 +21,7 @@ import (
 // addresses keeps the private addresses that the host has had since the keeper's process started.
 type addresses struct {
 	ports   *ports.Host
-	file    string        // file stores the addresses for the keeper's next binary, which is executed with the original flags.
+	file    string        // file stores the addresses across an upgrade, because the new binary is executed with the original flags.
 	changed chan struct{} // wakes the session that reports the capabilities
 
 	mu sync.Mutex // held during a change

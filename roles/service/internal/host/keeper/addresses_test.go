@@ -29,7 +29,7 @@ func TestChangedPrivateAddressLastsUntilARestart(t *testing.T) {
 	require.Equal(t, []string{"10.0.0.1"}, handOver().ports.Private())
 	require.Empty(t, log.String())
 
-	require.NoError(t, os.Mkdir(filepath.Join(cfg.Dir, "private-addresses"), 0o700)) // not even root can read that as a file
+	require.NoError(t, os.Mkdir(filepath.Join(cfg.Dir, "private-addresses"), 0o700)) // a folder in place of the file causes a read error even for root
 	require.Equal(t, []string{"10.0.0.1"}, handOver().ports.Private())
 	require.Contains(t, log.String(), "the changed private address cannot be read")
 }

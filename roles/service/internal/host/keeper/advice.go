@@ -17,8 +17,8 @@ var (
 	contended = regexp.MustCompile(`(?i)\block|flock|already in use|EADDRINUSE|resource temporarily unavailable|already running`)
 )
 
-// withAdvice adds a line to a failed command's last lines if they point to such a cause. beside says that an older
-// process was running.
+// withAdvice appends advice to a failed command's last output lines if they suggest a cause on the
+// host. beside is true if the command ran beside an older process.
 func withAdvice(lines []string, beside bool) []string {
 	has := func(pattern *regexp.Regexp) bool { return slices.ContainsFunc(lines, pattern.MatchString) }
 	switch {

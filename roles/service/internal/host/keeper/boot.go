@@ -16,7 +16,7 @@ import (
 const (
 	// awaitOrdersAtBoot is how long a keeper waits for orders before it starts the last finalized revisions.
 	awaitOrdersAtBoot = 5 * time.Second
-	// startupLimit is how long a service that is starting may keep its ports closed, and its host out of the balancer.
+	// startupLimit is how long a service that is starting may keep its ports closed, and its host out of the load balancer.
 	startupLimit = time.Minute
 )
 
@@ -24,8 +24,8 @@ type baseState int
 
 const (
 	baseFree          baseState = iota
-	baseAwaitsOrders            // the daemon may know a newer decision
-	baseAwaitsCatchUp           // the migration of a newer decision may have made the base unsafe to run
+	baseAwaitsOrders            // the stored revision waits, because the daemon may know a newer one
+	baseAwaitsCatchUp           // the stored revision waits, because a newer revision's migration may have made it unsafe to run
 )
 
 type startState int
@@ -63,7 +63,7 @@ func (b *boot) afterReboot() {
 	b.base, b.ordersUntil, b.withHost = baseAwaitsOrders, time.Now().Add(awaitOrdersAtBoot), true
 }
 
-// afterHandOver skips the waits, because the keeper's last binary has left the processes running.
+// afterHandOver skips the boot delays after a keeper upgrade, because the previous binary left the processes running.
 func (b *boot) afterHandOver(hasBase bool) {
 	b.ports = portsOpen
 	if hasBase {
@@ -79,7 +79,7 @@ func (b *boot) awaitsUsed() bool  { return b.start == startAwaitsUsed }
 func (b *boot) delaysPorts() bool { return b.ports == portsDelayed }
 func (b *boot) delaysHost() bool  { return b.delaysPorts() && b.withHost }
 
-// advanceBase decides whether a base that has not started yet must still wait.
+// advanceBase decides whether the base (the last live instance) must still wait before its first start after a boot.
 func (b *boot) advanceBase(hasBase, catchingUp bool) {
 	switch notStarted := b.holdsBase() || hasBase && b.start != startAllowed; {
 	case !notStarted:
@@ -90,8 +90,8 @@ func (b *boot) advanceBase(hasBase, catchingUp bool) {
 	}
 }
 
-// advanceStart begins or finishes the wait for the awaited environments. A rollout never waits. It returns a line for the
-// environment's output if the wait begins or expires.
+// advanceStart begins or finishes the wait for the environments that this one depends on, which awaited lists. A rollout never waits.
+// It returns a line for the environment's log if the wait begins or expires.
 func (b *boot) advanceStart(hasNext, inRollout bool, awaited []string) (note string, changed bool) {
 	switch {
 	case b.start == startAllowed:

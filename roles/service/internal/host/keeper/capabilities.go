@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// lookForResticEvery is how soon the fleet learns that an operator has installed restic.
+// lookForResticEvery is how often the keeper checks whether restic has been installed, so that it can report the new capability.
 const lookForResticEvery = 5 * time.Second
 
 func (h *host) capabilities() []wire.Capability {
@@ -28,7 +28,7 @@ func (h *host) capabilities() []wire.Capability {
 	return all
 }
 
-// sendNewCapabilities reports each change until ctx ends. sent is what the session began with.
+// sendNewCapabilities reports each change of the capabilities until ctx is cancelled. sent lists those that were reported at the start of the session.
 func (h *host) sendNewCapabilities(ctx context.Context, session *uplink.Session, sent []wire.Capability) {
 	for {
 		select {

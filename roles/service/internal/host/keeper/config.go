@@ -51,7 +51,7 @@ type Machine interface {
 	ResticVersion() (restic.Version, error)
 }
 
-// ErrBusy says that a command runs, or that a process is just starting or ending.
+// ErrBusy means that the keeper cannot replace its binary now, because a command is running or a process is starting or stopping.
 var ErrBusy = errors.New("a command is running")
 
 // Succession lets a keeper execute another binary in its own process, which keeps its children and its ports.
@@ -60,7 +60,7 @@ type Succession interface {
 	CheckSuccessor(ctx context.Context) error
 	// Replace executes the new binary, and returns only on failure. healthy lists the keys of the healthy units.
 	Replace(healthy []string) error
-	// Inherited returns what the last binary gave to Replace; nil if there was none.
+	// Inherited returns the keys of the healthy units that the previous binary passed to Replace, or nil if there was no upgrade.
 	Inherited() (healthy []string)
 	process.Predecessor
 	// Unclaimed reports whether an inherited process has not been adopted yet.
@@ -70,7 +70,7 @@ type Succession interface {
 	Resume() error
 }
 
-// host is what the environments share. None of its fields changes, and each is safe for concurrent use.
+// host holds the state that all environments of the keeper share. Its fields never change, and each is safe for concurrent use.
 type host struct {
 	Config
 	link      *uplink.Link

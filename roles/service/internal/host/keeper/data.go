@@ -14,7 +14,7 @@ import (
 
 var errVolumesChange = errors.New("it was stopped for a restore or a move")
 
-// dataFacts gathers what the guard must know of the other parts.
+// dataFacts collects the state of the environment that data.Guard needs for its decisions.
 func (e *environment) dataFacts() data.Facts {
 	r, p := e.rollout, e.rollout.progress
 	f := data.Facts{Base: e.decision.Base, Writing: e.tasks.MayWrite() || r.before != nil}
@@ -33,11 +33,11 @@ func (e *environment) dataFacts() data.Facts {
 	return f
 }
 
-// advanceData decides what may run, so it comes before the parts of a pass that read the intent.
+// advanceData decides which processes may use the volumes. A pass must call it before anything that reads the intent.
 func (e *environment) advanceData() {
 	facts, before := e.dataFacts(), e.data.Permit()
 	permit, effects := e.data.Advance(facts)
-	if permit != before { // the rollout reads the permit earlier in the pass
+	if permit != before { // repeat the pass, because the rollout has already read the old permit
 		e.loop.Again()
 	}
 	if facts.Restore != "" {

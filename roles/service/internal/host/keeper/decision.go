@@ -1,4 +1,4 @@
-// This file adopts what the control plane has decided, and watches the new instance afterwards.
+// This file switches the host to the instance that the coordinator has made live, and monitors that instance during the watch period.
 
 package keeper
 
@@ -22,12 +22,12 @@ import (
 // keepRevisions is how many revisions that have been live stay on disk.
 const keepRevisions = 3
 
-// catchUpLimit is how long the first attempt to reach a newer decision may take before the host reports a problem. A host that
-// has booted then starts its base. It equals the limit of a rollout's phase stage.
+// catchUpLimit is how long the first attempt to switch to a newer live revision may take before the host reports a problem.
+// A host that has just booted then starts its previous revision. The value equals the timeout of a rollout's stage phase.
 const catchUpLimit = 15 * time.Minute
 
-// decision tracks which instance the coordinator has made live. It starts and stops no process, but records in the
-// intent which instance is the base and which should replace it.
+// decision tracks which instance the coordinator has made live.
+// It starts and stops no process, but records in the intent which instance is the base (the one that the host has adopted) and which should replace it.
 type decision struct {
 	loop      *eventloop.Loop
 	log       *slog.Logger
@@ -54,18 +54,17 @@ type convergence struct {
 	retryAt  time.Time
 	problem  string
 	blocked  bool // its public port has been found taken
-	once     bool // the present attempt stops a working base, so it is the last one
+	once     bool // this attempt has to stop the working instance, so it is not retried
 }
 
-// watch is the period after a rollout is finalized, during which the host itself monitors the new base for failures.
+// watch is the period after a rollout is finalized, during which the host itself monitors the newly live instance for failures.
 type watch struct {
 	prior *wire.Instance // the instance to switch back to; if nil, a failure is only reported
-	trial *trial         // nil until the base has a unit
+	trial *trial         // nil until the live instance has a running unit
 	until time.Time
 }
 
-// outdates reports whether the host has adopted a decision that the database has lost. live is the database's current
-// decision.
+// outdates reports whether the host has adopted a rollout that a restored database has lost. live is the rollout that the database considers live.
 func (a adopted) outdates(live wire.Decision) bool {
 	return live.Number < a.Number || live.Number == a.Number && live.ID != a.Decision
 }
@@ -73,8 +72,8 @@ func (a adopted) outdates(live wire.Decision) bool {
 // reset forgets the adopted decision, so that nothing runs.
 func (d *decision) reset() { d.adopted, d.watch = adopted{}, nil }
 
-// resume takes over the stored state. A watch begins again, but cannot switch back: the host may have been off for
-// days, and a service that fails once while its machine boots must not roll back the whole environment.
+// resume restores the state after a keeper start. An unfinished watch period starts again, but can no longer roll back.
+// The host may have been off for days, and a service that fails once during boot must not roll back the whole environment.
 func (d *decision) resume(stored adopted) {
 	d.adopted = stored
 	if d.Watch.Length > 0 && d.Base != nil {
@@ -84,7 +83,7 @@ func (d *decision) resume(stored adopted) {
 
 func (d *decision) endWatch() { d.watch, d.Watch = nil, watchPolicy{} }
 
-// follow starts or drops the convergence for a new order. finalize says that the host has committed to live's instance.
+// follow starts or cancels the switch to the instance that a new order names as live. finalize is true if the host has committed to that instance in a rollout.
 func (d *decision) follow(live wire.Decision, finalize bool) {
 	c := d.convergence
 	rejoins := live.LeftOut && live.ID == d.Decision && d.leaveWatch(live)
@@ -120,8 +119,8 @@ func (d *decision) leaveWatch(live wire.Decision) (switchedBack bool) {
 	return true
 }
 
-// followPlacement updates the base after a change of the host's labels, which select its processes, or of the addresses
-// that it uses. It reports whether anything changed.
+// followPlacement updates the adopted instance after a change of the host's labels, which select its processes, or of the addresses of its dependencies.
+// It reports whether anything changed.
 func (d *decision) followPlacement(live *wire.Instance) bool {
 	if live == nil || d.Base == nil || live.ID != d.Base.ID {
 		return false
@@ -133,7 +132,7 @@ func (d *decision) followPlacement(live *wire.Instance) bool {
 	return true
 }
 
-// intend adds the base and a newer decision's instance to an intent.
+// intend records in the intent which instance is adopted, and which newer live instance should replace it.
 func (d *decision) intend(in *intent) {
 	in.base, in.recent = d.Base, d.Recent
 	if d.watch != nil {
@@ -172,7 +171,7 @@ func (d *decision) idle() bool {
 	return (d.watch == nil || d.watch.prior == nil) && (c == nil || c.failures > 0 && !c.staged)
 }
 
-// converge adopts a newer decision once its instance is steady.
+// converge switches the host to a newer live instance once that instance is steadily healthy.
 func (d *decision) converge(p plan) {
 	c := d.convergence
 	if c == nil {
@@ -186,7 +185,7 @@ func (d *decision) converge(p plan) {
 	u := d.processes.Unit(want.ID)
 	if u != nil {
 		steady := u.Status().Steady || p.serving == &u.Instance && u.Status().WasSteady
-		// Workers follow a web process that has been adopted, so their drain never delays the switch of the traffic.
+		// Workers are switched after the web process has been adopted, so that draining them never delays the switch of the traffic.
 		if steady && (p.overlaps(want) || d.processes.WorkersAre(want, process.WasSteady)) {
 			// During a boot the port is still closed, so it may have been taken since the attempt began.
 			if !p.booting || d.portIsFree() {
@@ -201,7 +200,8 @@ func (d *decision) converge(p plan) {
 		if c.trial == nil || c.trial.unit != u {
 			c.trial, c.staged = newTrial(u), true
 			baseIsDown := c.once || p.booting && d.Base != nil
-			c.trial.exitsOnly = c.trial.exitsOnly && !baseIsDown // the base would stay down for as long as this process hangs
+			// Failed probes count now, or the old instance would stay down for as long as the new process hangs.
+			c.trial.exitsOnly = c.trial.exitsOnly && !baseIsDown
 		}
 		if why := c.trial.failure(); why != "" && c.once {
 			d.abandon(why)
@@ -209,7 +209,7 @@ func (d *decision) converge(p plan) {
 			c.blocked = u.Status().PortError != ""
 			d.retryLater(why)
 		}
-	case c.staged: // serving is about to start the unit
+	case c.staged: // the serving part of the loop is about to start the unit
 	case c.job == nil:
 		c.job = eventloop.Start(d.loop, d.steps.stage(want.Revision, d.Base, true))
 	case c.job.Done && c.job.Result.err != nil:
@@ -257,8 +257,8 @@ func (d *decision) setBase(i *wire.Instance) {
 	}
 }
 
-// followMaintenance repeats a watch that visitors could not reach, once the maintenance is over. If the first watch has ended
-// by then, the second one only reports a failure, because the prior instance may not fit the data any more.
+// followMaintenance repeats the watch period after a maintenance, because the maintenance page kept visitors from testing the new instance. If the first watch
+// period is over by then, the second one only reports a failure and does not roll back, because the prior instance may no longer fit the data.
 func (d *decision) followMaintenance(inMaintenance bool) {
 	switch {
 	case d.Base == nil, d.convergence != nil, d.Rejected != "", d.WatchFailure != "":
@@ -272,7 +272,8 @@ func (d *decision) followMaintenance(inMaintenance bool) {
 	}
 }
 
-// judgeWatch switches back, if it can, when the base has failed during its watch, and ends the watch when its time is over.
+// judgeWatch switches back to the prior instance, if possible, when the live one fails during its watch period.
+// It also finishes the watch when the time is over.
 func (d *decision) judgeWatch() {
 	w := d.watch
 	if w == nil {
@@ -291,7 +292,7 @@ func (d *decision) judgeWatch() {
 	w.trial.countErrors(d.Watch.MaxErrors, d.loop.Wake)
 	why, status := w.trial.failure(), u.Status()
 	lostHealth := status.WasSteady && !status.Healthy && status.Unresponsive == ""
-	// it served traffic before the decision, and died between its commit and the decision
+	// The instance already served traffic as a candidate, and died between the host's commit and going live.
 	if lostHealth && (!w.trial.exitsOnly || status.Backend == nil) {
 		why = cmp.Or(why, status.Problem, "it is not healthy")
 	}
@@ -314,7 +315,7 @@ func (d *decision) judgeWatch() {
 	}
 }
 
-// report adds the decision to a report. A problem that the report already has wins.
+// report adds the adopted decision to a report. It does not overwrite a problem that the report already has.
 func (d *decision) report(r *wire.Report) {
 	r.Decision, r.Number, r.Watching, r.Rejected, r.Log = d.Decision, d.Number, d.watch != nil, d.Rejected, d.RejectedLog
 	r.WatchFailure = d.WatchFailure

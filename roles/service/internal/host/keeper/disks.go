@@ -21,10 +21,11 @@ import (
 
 const (
 	measureDisksEvery = 10 * time.Second
-	// surveyLimit lets a survey finish within the minute after which the fleet announces a low disk.
+	// surveyLimit is the timeout for scanning what uses a disk.
+	// It is shorter than the minute after which the fleet announces a low disk, so the notification can include the result.
 	surveyLimit = 30 * time.Second
 	surveyEvery = 15 * time.Minute
-	// surveyAfterChange is the share of a disk by which its free space must change to cause an earlier survey.
+	// surveyAfterChange is the fraction of a disk by which its free space must change to trigger an early scan of its contents.
 	surveyAfterChange = 0.01
 )
 
@@ -55,7 +56,7 @@ func (s server) sendDisks(ctx context.Context, session *uplink.Session) {
 				disks[i].Contents = surveys[d.Path].contents
 			}
 		}
-		send(disks) // The free space does not wait for a survey.
+		send(disks) // Report the free space at once, without waiting for the scan of the contents.
 		if i := slices.IndexFunc(disks, func(d model.Disk) bool { return surveys[d.Path].isDue(d, time.Now()) }); i >= 0 {
 			surveys[disks[i].Path] = s.survey(ctx, disks[i])
 			disks[i].Contents = surveys[disks[i].Path].contents
@@ -72,7 +73,7 @@ type survey struct {
 	took     time.Duration
 }
 
-// isDue reports whether a disk is to be surveyed again. Surveys take at most a tenth of the time.
+// isDue reports whether a disk's contents should be scanned again. Scans are spaced so that they take at most a tenth of the time.
 func (s survey) isDue(d model.Disk, now time.Time) bool {
 	change := model.DiskContent{Bytes: d.Free - s.disk.Free, Files: d.FreeInodes - s.disk.FreeInodes}
 	age := now.Sub(s.ended)
@@ -85,7 +86,7 @@ func (s server) survey(ctx context.Context, d model.Disk) survey {
 	if store := s.Machine.ImageStore(); store != "" {
 		parts = append(parts, space.Folder(model.ContentImages, store))
 	}
-	_, device, _ := s.Machine.Disk(d.Path) // If the folder has just gone, no root matches.
+	_, device, _ := s.Machine.Disk(d.Path) // If the folder has just been deleted, the device matches no folder to scan.
 	for i := range parts {
 		parts[i].Roots = slices.DeleteFunc(parts[i].Roots, func(root string) bool {
 			_, other, err := s.Machine.Disk(root)

@@ -61,7 +61,7 @@ type environment struct {
 	order  *wire.Order // nil until this keeper has received its first order
 	boot   boot
 	health healthHistory
-	resend bool // an order was refused, so the daemon lacks the report
+	resend bool // an order was refused, so the report must be sent again
 }
 
 func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder) *environment {
@@ -117,7 +117,7 @@ func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 		e.decision.resume(s.adopted)
 		e.tasks.Restore(s.Ended)
 		e.rollout.resume(s.Rollout)
-		if s.Base != nil { // after a hand-over, the proxy delivers requests before any process has been adopted
+		if s.Base != nil { // after a keeper upgrade, the proxy delivers requests before any process has been adopted
 			e.recorder.masks.LearnSecrets(*s.Base)
 		}
 		e.reconcile()
@@ -191,7 +191,7 @@ func (e *environment) accept(o wire.Order, cluster string) {
 			return u.ID == live.ID && (otherWeb || !maps.Equal(u.Revision.Addresses, live.Revision.Addresses))
 		})
 	}
-	e.decision.follow(o.Live, e.rollout.committed(o.Live.Instance)) // first, because the order may end that rollout
+	e.decision.follow(o.Live, e.rollout.committed(o.Live.Instance)) // this comes first, because the order may finish the rollout that committed reads
 	e.rollout.follow(o, age > 0, e.decision.Number)
 }
 
@@ -220,7 +220,7 @@ func (e *environment) join(cluster string) {
 		e.tasks.Restore(nil)
 		e.data.LeaveFleet()
 		e.authority = authority{Leaving: true, Rules: e.Rules, NewestRules: e.NewestRules}
-		e.NewestRules.Editions = nil // The editions of two fleets cannot be compared.
+		e.NewestRules.Editions = nil // Rule editions (version numbers) of two fleets cannot be compared.
 		e.order = &wire.Order{Environment: e.name, Leave: true}
 		e.boot.ordersArrived()
 	}
@@ -233,10 +233,10 @@ func (e *environment) reconcile() {
 	e.loop.Settle(e.pass)
 	r := wire.Report{Environment: e.name}
 	unsaved := e.data.Save()
-	// The switch comes before the sync, which may be slow. A crash between the two leaves the prior instance serving.
+	// Traffic is switched before the state is synced to disk, which may be slow. After a crash between the two, the prior instance serves.
 	err := e.save()
 	if err == nil {
-		err = unsaved // both are saved in any case, and the report has room for one problem
+		err = unsaved // both files are always saved, but the report has room for only one error
 	}
 	if err != nil {
 		if e.rollout.canRevert() {
@@ -270,7 +270,7 @@ func (e *environment) reconcile() {
 	e.resend = false
 }
 
-// reportStop says what still runs after a stop. The stop is adopted at once, but a process may write until it has exited.
+// reportStop reports which processes still run after a stop. The host adopts the stop at once, but a process may write data until it has exited.
 func (e *environment) reportStop(r *wire.Report) {
 	switch facts := e.dataFacts(); {
 	case e.decision.Number == 0 || facts.Base != nil:
@@ -306,7 +306,7 @@ func (e *environment) pass() {
 	}
 }
 
-// intent returns what is to run now.
+// intent returns which instances should run now.
 func (e *environment) intent() intent {
 	in := e.unrestrictedIntent().within(e.data.Permit())
 	if e.boot.awaitsUsed() {
@@ -376,13 +376,13 @@ func (e *environment) erase() bool {
 		e.log.Warn("cannot delete the environment's state", "err", err)
 		return false
 	}
-	_, _ = os.Remove(e.folder.Images()), os.Remove(e.folder.Restoring()) // pruning has emptied them
-	_ = os.Remove(string(e.folder))                                      // it stays if it has data, or if an operator has put something there
+	_, _ = os.Remove(e.folder.Images()), os.Remove(e.folder.Restoring()) // pruning has already emptied these folders
+	_ = os.Remove(string(e.folder))                                      // the folder stays if it has data, or if an operator has put something there
 	e.link.Forget(e.name)
 	return true
 }
 
-// quiet reports whether the keeper can replace its binary now: no work is in progress, and at most the base is running.
+// quiet reports whether the keeper can replace its binary now: no work is in progress, and at most the live instance is running.
 // If so it saves the state for the new binary, and returns false if that fails.
 func (e *environment) quiet() bool {
 	u, base := e.serving.unit, e.decision.Base
@@ -390,7 +390,7 @@ func (e *environment) quiet() bool {
 		e.processes.Len() <= 1 && (u == nil || base != nil && u.ID == base.ID) && (e.Stamp == (wire.Stamp{}) || e.save() == nil)
 }
 
-// routed reports whether the requests go where the keeper's last binary sent them. healthy has that binary's healthy units.
+// routed reports whether requests are routed as they were before the keeper's upgrade. healthy lists the units that were healthy under the previous binary.
 func (e *environment) routed(healthy []string) bool {
 	u := e.serving.unit
 	return u == nil || u.Status().Backend != nil || !isHTTP(&u.Instance) || u.Status().Faults > 0 || !slices.Contains(healthy, u.Key())

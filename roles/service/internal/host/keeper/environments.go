@@ -111,7 +111,7 @@ func (es *environments) forget(name string) {
 	})
 }
 
-// whileOnly calls f, and starts no environment meanwhile. It returns ErrBusy if the host has one that is not among known.
+// whileOnly calls f while no new environment can start. It returns ErrBusy instead if the host has an environment that is not in the list known.
 func (es *environments) whileOnly(known []*environment, f func() error) error {
 	es.mu.Lock()
 	defer es.mu.Unlock()

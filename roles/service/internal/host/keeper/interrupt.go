@@ -1,5 +1,5 @@
-// This file protects a working service from attempts that must stop it first: checking beforehand, and trying only
-// once.
+// This file protects a working service from a new instance that can start only after the service has stopped.
+// The host checks the new instance beforehand, and tries it only once.
 
 package keeper
 
@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// abandoned is a decision whose instance failed after the host had stopped its base for it. It is part of the stored state, so that
-// neither a reboot nor an upgrade repeats the attempt.
+// abandoned records a live decision whose instance failed after the host had stopped the working instance for it.
+// It is stored, so that neither a reboot nor an upgrade repeats the attempt.
 type abandoned struct {
 	Decision string `json:"decision"`
 	Number   uint64 `json:"number"`
@@ -38,9 +38,9 @@ func portProblem(err error) string {
 	return fmt.Sprintf("its public port cannot be opened: %v", err)
 }
 
-// triesOnce reports whether the host makes only one attempt to replace its base by want. base is the status of the base's unit.
+// triesOnce reports whether the host makes only one attempt to replace its current instance by want. base is the status of the current instance's unit.
 //
-// A base that is crashing has nothing to lose. Workers and files that catch up with a deployment are retried too: their
+// If the current instance is crashing anyway, retries do no harm. Workers and files that catch up with a deployment are retried too: their
 // revision runs on the other hosts, so a failure is likely to pass, as when the host boots before its database does.
 func (p plan) triesOnce(want *wire.Instance, base process.Status) bool {
 	if p.overlaps(want) || base.PortError != "" || !base.Healthy && base.Exits > 0 {
@@ -73,7 +73,7 @@ func (d *decision) beginAttempt(p plan) {
 	}
 }
 
-// abandon ends the attempts to reach the convergence's decision. The base serves until a user causes a new decision.
+// abandon stops trying to switch to the newer live instance. The current instance serves until a user makes another rollout live.
 func (d *decision) abandon(why string) {
 	c := d.convergence
 	d.retryLater(why)

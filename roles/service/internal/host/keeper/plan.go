@@ -14,22 +14,22 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// intent is what the rollout and the decision ask of the processes. Each instance may be nil.
+// intent lists the instances that the current rollout and the live decision want to run. Each instance may be nil.
 type intent struct {
 	candidate *wire.Instance // the new instance of the active rollout
 	staged    bool           // the candidate's files are on the host
 	applying  *wire.Instance // the candidate, once it is to run
-	traffic   bool           // the candidate gets the requests before the decision
+	traffic   bool           // the candidate gets requests before it is live
 
 	base       *wire.Instance
-	recent     []string       // the revisions that were the base last, oldest first
+	recent     []string       // the revisions that were most recently live here, oldest first
 	converging *wire.Instance // the instance of a newer decision, once it is staged
 	finalizing *wire.Instance // the instance of a newer decision, if it was this host's candidate
 	move       *ports.Move    // the switch to a newer decision's port
 	prior      *wire.Instance // the instance to which the watch would switch back
 
 	closed  bool // no request may reach the instance that runs
-	booting bool // the base waits for the daemon's first orders, for a newer decision, or for the environments that it uses
+	booting bool // the live instance must not start yet: it waits for the first orders, a newer decision or its dependencies
 }
 
 // plan is an intent together with what is running now.
@@ -104,7 +104,7 @@ func (p plan) workersTarget() *wire.Instance {
 	return p.target()
 }
 
-// route returns how the proxy treats the requests for an instance. With hold they wait briefly for its process.
+// route returns how the proxy treats the requests for an instance. If hold is true, requests wait briefly for its process to start.
 func (in intent) route(environment string, i *wire.Instance, hold bool) routes.Route {
 	rev := i.Revision
 	return routes.Route{
@@ -122,8 +122,8 @@ func privatePort(listen string) (number int) {
 	return number
 }
 
-// mounts returns the static folders of the instance that serves. A page may come from an earlier revision, or from a
-// candidate that another host serves already, so the files of those revisions are found too.
+// mounts returns the static folders of the serving instance.
+// It includes those of earlier revisions and of a candidate that another host already serves, because a visitor's page may refer to their assets.
 func (in intent) mounts(environment string, i *wire.Instance) (mounts []routes.Mount) {
 	others := slices.Clone(in.recent)
 	slices.Reverse(others)
@@ -134,7 +134,7 @@ func (in intent) mounts(environment string, i *wire.Instance) (mounts []routes.M
 	for _, m := range i.Revision.Service.Mounts() {
 		mount := routes.Mount{Prefix: m.Prefix, Folder: m.Folder, Revisions: []string{folder(i.Revision.ID)}, Mutable: i.Revision.Service.WritesTo(m.Folder)}
 		for _, id := range others {
-			if m.Prefix != "/" && id != i.Revision.ID { // a page that was deleted must be gone
+			if m.Prefix != "/" && id != i.Revision.ID { // the root folder gets no fallback, so that a deleted page is really gone
 				mount.Revisions = append(mount.Revisions, folder(id))
 			}
 		}

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// A copy that loses its health twice within crashWindow counts as broken until it has been healthy for crashProbation.
+	// A service that loses its health twice within crashWindow counts as broken until it has been healthy on this host for crashProbation.
 	// Otherwise each restart of a crashing process would reset the balancer's count of failed checks.
 	crashWindow, crashProbation = 5 * time.Minute, 30 * time.Second
 )
@@ -64,7 +64,7 @@ func (h *host) expect(environments []string) {
 	}
 }
 
-// leaveBalancer is the first step of a planned stop. The environments serve and report as usual meanwhile.
+// leaveBalancer waits until the load balancer has removed the host, as the first step of a planned stop. The environments serve and report as usual meanwhile.
 func (h *host) leaveBalancer(ctx context.Context) {
 	if h.readiness.Leave(ctx, h.balancerWait()) {
 		h.listeners.Close() // otherwise the domains of the environments that stop first would answer 404
@@ -102,7 +102,8 @@ func (e *environment) expectsVisitors() bool {
 	return answers(cmp.Or(e.decision.wanted(), e.decision.Base))
 }
 
-// followStartup begins or finishes the delay of the ports. A rollout's candidate opens its port at once, so that a taken port fails it.
+// followStartup keeps the public ports closed while the service starts, and opens them afterwards.
+// A rollout's candidate opens its port at once, so that the rollout fails if the port is in use.
 func (e *environment) followStartup(in intent) {
 	e.boot.advancePorts(e.expectsVisitors(), e.isHealthy(e.serving.plan(in).target()))
 	e.serving.delaysPorts = e.boot.delaysPorts() && in.applying == nil
@@ -132,7 +133,7 @@ func (e *environment) serviceState() domains.Service {
 	return domains.ServiceDown
 }
 
-// copyState returns "" if the environment does not affect the host's readiness.
+// copyState returns the state of the environment on this host, for the host's readiness. It returns "" if the environment does not affect readiness.
 func (e *environment) copyState() wire.CopyState {
 	hasDomains := e.domains.Has() || e.order != nil && e.order.Domains != ""
 	u, answering := e.serving.unit, e.answersVisitors()

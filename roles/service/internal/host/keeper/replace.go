@@ -23,7 +23,7 @@ type replacer struct {
 	log          *slog.Logger
 }
 
-// run executes the binary on disk after each request, as soon as nothing is in flight.
+// run re-executes the keeper's binary after each upgrade request, as soon as no work is in progress.
 func (r replacer) run(ctx context.Context, requests <-chan os.Signal) {
 	if healthy := r.succession.Inherited(); healthy != nil {
 		r.resume(ctx, healthy)
@@ -47,7 +47,7 @@ func (r replacer) run(ctx context.Context, requests <-chan os.Signal) {
 	}
 }
 
-// resume gives the ports to this binary's proxy, once the routes are what they were.
+// resume hands the ports to the new binary's proxy after an upgrade, once the routes are the same as before.
 func (r replacer) resume(ctx context.Context, healthy []string) {
 	unrouted := func(e *environment) bool { return !e.loop.Ask(func() bool { return e.routed(healthy) }) }
 	for began := time.Now(); time.Since(began) < resumeLimit && backoff.Sleep(ctx, 5*time.Millisecond) == nil; {

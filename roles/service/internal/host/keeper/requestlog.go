@@ -26,7 +26,7 @@ type recorder struct {
 
 func (r recorder) hide(text string) string { return r.masks.Hide(text) }
 
-// start begins to write. stop returns once all that the proxy has recorded is written.
+// start begins to write the proxy's records in the background. The returned function stops that, after all pending records have been written.
 func (r recorder) start() (stop func()) {
 	stopping, stopped := make(chan struct{}), make(chan struct{})
 	go func() { defer close(stopped); r.run(stopping) }()
@@ -68,7 +68,7 @@ func (r recorder) mask(lines []byte) []byte {
 			request.Host, request.Path, request.ID = r.hide(request.Host), r.hideInPath(request.Path), r.hide(request.ID)
 			masked := json.NewEncoder(&out)
 			masked.SetEscapeHTML(false)
-			_ = masked.Encode(request) // strings and numbers
+			_ = masked.Encode(request) // Encode cannot fail for strings and numbers
 		}
 	}
 	return out.Bytes()

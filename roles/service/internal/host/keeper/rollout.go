@@ -38,7 +38,7 @@ type attempt struct {
 	job       *job // the work of the next step
 	trial     *trial
 	expires   time.Time // when the token expires
-	suspended bool      // rebooted after Committed: only the decision starts the candidate again
+	suspended bool      // the host rebooted after it committed, so the candidate starts again only if it goes live
 }
 
 // beforeRun is one run of the `before` command.
@@ -65,8 +65,8 @@ func (r *rollout) reset() {
 	r.progress, r.ordered, r.lease = progress{}, nil, ""
 }
 
-// follow takes over an order's rollout. renewed says that the order's stamp is higher than the last, and adopted is the
-// number of the host's decision.
+// follow applies the rollout in an order. renewed is true if the order's stamp is higher than the last
+// one. adopted is the number of the decision that the host has adopted.
 func (r *rollout) follow(o wire.Order, renewed bool, adopted uint64) {
 	p, next := &r.progress, o.Rollout
 	r.ordered, r.lease = next, o.Lease
@@ -201,7 +201,7 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 	o, candidate := r.active(), process.Status{}
 	if r.applying() {
 		u := r.processes.Unit(o.Candidate.ID)
-		if u == nil || !r.passesTrial(u) { // without a unit, serving is about to start one
+		if u == nil || !r.passesTrial(u) { // if there is no unit yet, the serving part of the loop is about to start one
 			return
 		}
 		candidate = u.Status()
@@ -241,7 +241,7 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 	}
 }
 
-// passesTrial fails the rollout if the candidate's unit has failed.
+// passesTrial reports whether the candidate's unit is free of failures. If it is not, passesTrial fails the rollout.
 func (r *rollout) passesTrial(u *process.Unit) bool {
 	if r.attempt.trial == nil {
 		r.attempt.trial = newCandidateTrial(u)
@@ -249,7 +249,8 @@ func (r *rollout) passesTrial(u *process.Unit) bool {
 	if why := r.attempt.trial.failure(); why != "" {
 		lines, ofWorker := u.LastLines()
 		lines = withAdvice(lines, r.processes.Len() > 1 && !ofWorker)
-		if advice := u.FirstStartAdvice(); advice != "" && r.ordered.Restore == nil { // a restore deletes its new volumes
+		// A restore needs no advice, because it deletes its new volumes when it fails.
+		if advice := u.FirstStartAdvice(); advice != "" && r.ordered.Restore == nil {
 			lines = append(lines, "== advice: "+advice)
 		}
 		r.fail(why, lines)
@@ -275,7 +276,7 @@ func (r *rollout) reachDurably(step model.Step) {
 	}
 }
 
-// reachBy starts the work of a step, or takes its result.
+// reachBy starts the work w of a step in the background. Once w has finished, it records the step as reached or fails the rollout.
 func (r *rollout) reachBy(step model.Step, w work) {
 	switch j := r.attempt.job; {
 	case j == nil:
@@ -290,8 +291,8 @@ func (r *rollout) reachBy(step model.Step, w work) {
 	}
 }
 
-// confirmRevert reports NoStep once a failed or aborted rollout has no effect on what is served. restored says that the
-// target instance is serving.
+// confirmRevert sets the reported step to NoStep once a failed or aborted rollout no longer affects what is
+// served. restored is true if the instance that should serve does so again.
 func (r *rollout) confirmRevert(restored bool) {
 	p := &r.progress
 	if !p.Won && (p.Ended || p.Failure != "") && r.before == nil && (restored || !p.Switched) {

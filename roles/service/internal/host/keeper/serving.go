@@ -34,7 +34,7 @@ type serving struct {
 	activated   *model.Revision // see state.Activated
 	undoError   error           // the failure of the last `deactivate`
 	delaysPorts bool            // no further port is opened, because the service does not answer yet
-	unlinked    bool            // `current` is known to be absent
+	unlinked    bool            // the symlink `current` is known not to exist
 }
 
 // plan adds what is running now to an intent.
@@ -129,7 +129,8 @@ func (s *serving) route(in intent) {
 	}
 }
 
-// openPorts keeps exactly the public ports of the units open, and that of a target which waits for its predecessor's end.
+// openPorts opens the public ports of the running units, and closes all others.
+// It also keeps the port of a target instance that waits for its predecessor to exit.
 func (s *serving) openPorts(target *wire.Instance, move *ports.Move) {
 	needed := map[string]bool{}
 	for u := range s.processes.Units() {
@@ -193,7 +194,7 @@ func (s *serving) servesTarget(in intent) bool {
 	return s.unit != nil && s.unit.ID == target.ID && s.unit.Status().Healthy && s.processes.WorkersAre(target, process.IsHealthy)
 }
 
-// report adds the serving instance to a report. A problem that the report already has wins.
+// report adds the serving instance to a report. It does not overwrite a problem that the report already has.
 func (s *serving) report(r *wire.Report, in intent) {
 	p := s.plan(in)
 	if s.unit != nil {

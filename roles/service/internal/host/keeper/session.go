@@ -29,7 +29,7 @@ type server struct {
 	environments *environments
 }
 
-// serve returns when it has handed a download over, or when a session or a transfer has ended.
+// serve handles one connection from the link. It returns when it has handed a download over, or when a session or a transfer has finished.
 func (s server) serve(ctx context.Context, raw net.Conn) {
 	conn := local.NewConn(raw)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
@@ -69,7 +69,7 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	searching := make(chan struct{}, maxSearches)
 	for heard := time.Now(); ; heard = time.Now() {
 		m, err := local.Receive[wire.ToHost](conn)
-		if err == nil && opening.Pings && local.Stale(heard) { // the next session brings the present orders
+		if err == nil && opening.Pings && local.Stale(heard) { // drop orders that may be stale; the next session sends the current ones
 			err = errors.New("the keeper or the link was stopped for a while, so queued messages may be outdated")
 		}
 		if err != nil {
@@ -97,7 +97,7 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	}
 }
 
-// answer answers a question. Streams and searches run in work, so that they hold up neither the orders nor the link's pings.
+// answer answers a daemon's request. Streams and searches run in goroutines of the wait group work, so that they delay neither orders nor the link's pings.
 func (s server) answer(ctx context.Context, session *uplink.Session, q wire.Question, work *sync.WaitGroup, searching chan struct{}) {
 	send := func(a wire.Answer) {
 		a.ID = q.ID
@@ -182,7 +182,7 @@ func (s server) logs(environment string, r wire.LogRequest) wire.Answer {
 	return wire.Answer{Text: page.Text, Next: page.Next, Paged: r.Query != nil, More: page.More, Note: page.Note}
 }
 
-// sendTraffic passes the counts of requests to the daemon. Without a link they add up.
+// sendTraffic passes the counts of requests to the daemon. While the link is down, the counts accumulate.
 func (s server) sendTraffic(ctx context.Context, session *uplink.Session) {
 	tick := time.NewTicker(trafficEvery)
 	defer tick.Stop()

@@ -3,7 +3,7 @@
 
 package keeper
 
-// orderFirstStart begins or finishes the wait.
+// orderFirstStart begins or finishes the wait for the environments that this one depends on.
 func (e *environment) orderFirstStart() {
 	in := e.unrestrictedIntent()
 	next := in.converging

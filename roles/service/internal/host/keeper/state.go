@@ -35,7 +35,7 @@ type state struct {
 type authority struct {
 	Stamp   wire.Stamp `json:"stamp"`
 	Cluster string     `json:"cluster,omitempty"` // the cluster that issued Stamp
-	Holds   bool       `json:"holds,omitempty"`   // the database has lost the decision that the host has adopted
+	Holds   bool       `json:"holds,omitempty"`   // a restored database has lost the decision that the host has adopted
 	Leaving bool       `json:"leaving,omitempty"`
 	Rules   string     `json:"rules,omitempty"` // the digest of the rules without which the host must not serve
 
@@ -46,23 +46,23 @@ type authority struct {
 type adopted struct {
 	Decision string `json:"decision,omitempty"`
 	Number   uint64 `json:"number,omitempty"`
-	// Base is the last finalized instance: that of Decision, or the one before it if the watch has rejected Decision.
+	// Base is the instance that the host runs as live. It is the instance of Decision, or the previous one if Decision failed its watch period.
 	Base        *wire.Instance `json:"base,omitempty"`
 	Rejected    string         `json:"rejected,omitempty"`
 	RejectedLog []string       `json:"rejected_log,omitempty"`
 	Recent      []string       `json:"recent,omitempty"` // the revisions that were Base last, oldest first
-	// Watch is set while Base is watched. A keeper that starts meanwhile watches it again, so an unwatched release
-	// cannot pass the gate.
+	// Watch is set during the watch period of Base.
+	// A keeper that starts meanwhile repeats the watch, so that an unwatched release cannot pass a promotion gate.
 	Watch watchPolicy `json:"watch,omitzero"`
 	// Rewatch is set if the watch of Base fell into a maintenance. The watch is repeated when visitors return.
 	Rewatch watchPolicy `json:"rewatch,omitzero"`
-	// WatchFailure says why Base has failed a watch in which the host had nothing to switch back to.
+	// WatchFailure says why Base failed its watch period, if the host had no earlier instance to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
 	// Abandoned is a newer decision that the host no longer tries to adopt.
 	Abandoned abandoned `json:"abandoned,omitzero"`
 }
 
-// watchPolicy is what a decision says about its watch.
+// watchPolicy holds the settings of a decision's watch period.
 type watchPolicy struct {
 	Length    time.Duration `json:"length"`
 	MaxErrors float64       `json:"max_errors,omitempty"`

@@ -22,7 +22,7 @@ type result struct {
 	err       error
 	log       []string
 	files     string
-	image     string // the digest in its registry
+	image     string // the image's digest in its registry
 	warning   string
 	snapshot  model.Snapshot
 	blameless bool // err is the host's fault, and not the candidate's
@@ -41,7 +41,8 @@ type steps struct {
 	locks     eventloop.Locks
 }
 
-// stage reuses the files of base, which may be nil. wasLive says that the revision is live, or has been.
+// stage returns the work that puts a revision's files on the host.
+// It reuses the files of base, which may be nil. wasLive is true if the revision is or has been live.
 func (s *steps) stage(rev model.Revision, base *wire.Instance, wasLive bool) work {
 	job := staging.Job{Revision: rev, WasLive: wasLive}
 	if base != nil {
@@ -53,7 +54,7 @@ func (s *steps) stage(rev model.Revision, base *wire.Instance, wasLive bool) wor
 	}
 }
 
-// stageCandidate stages a rollout's candidate, and checks all else that can be checked while the base still serves.
+// stageCandidate stages a rollout's candidate, and checks all else that can be checked while the live instance still serves.
 func (s *steps) stageCandidate(o wire.Rollout, base *wire.Instance, wasLive bool) work {
 	rev := o.Candidate.Revision
 	stage := s.stage(rev, base, wasLive)

@@ -31,14 +31,15 @@ func (e *environment) servesTCP() bool {
 	return false
 }
 
-// awaitClients returns once no other environment of this host needs server any more. Its limit lets all of them use their
-// whole `drain`, one after the other, so only an environment that hangs reaches it.
+// awaitClients waits until no other environment of this host needs the environment server.
+// Its timeout lets all of them use their whole `drain` in sequence, so it expires only if one of them hangs.
 func (es *environments) awaitClients(server *environment) {
 	users, tcp := server.dependencies.clients(server.name), server.servesTCP()
 	limit := time.NewTimer(server.dependencies.stopTimeOfOthers(server.name))
 	defer limit.Stop()
 	for _, e := range es.all() {
-		// A tcp service is released at once. Only the tcp services that it uses wait for it, so no two wait for each other.
+		// A tcp client normally counts as released at once.
+		// Only the tcp services that it names under `uses` wait for it to stop, so no two services wait for each other.
 		done := e.released
 		switch uses := slices.Contains(users, e.name); {
 		case uses && tcp:

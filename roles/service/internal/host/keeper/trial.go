@@ -13,8 +13,7 @@ import (
 type trial struct {
 	unit  *process.Unit
 	began process.Status
-	// exitsOnly overlooks failed probes. A tcp service that is live is never stopped for them, since it may be a database
-	// that is recovering.
+	// exitsOnly makes the trial ignore failed probes. A live tcp service is never stopped for failed probes, because it may be a database that is recovering.
 	exitsOnly bool
 	tally     *front.Tally
 }

@@ -58,12 +58,12 @@ type session struct {
 	daemon  *transport.Stream
 	tasks   sync.WaitGroup
 
-	// The last order of each environment, for a keeper that starts later.
+	// orders holds the last order of each environment, to be sent to a keeper that starts later.
 	orders   map[string]json.RawMessage
 	complete bool
 
 	keeper      *local.Conn
-	fromKeeper  chan local.FromKeeper // closed when keeper breaks
+	fromKeeper  chan local.FromKeeper // closed when the connection to the keeper breaks
 	keeperError *string               // the value that was last sent to the daemon
 	answers     bool                  // the keeper has answered on this connection; only then does it get orders
 	heard       time.Time             // when the keeper last sent a line
@@ -161,7 +161,8 @@ func refusedAsRevoked(err error) bool {
 	return ok && refusal.Remote && refusal.Code == transport.CodeRevoked
 }
 
-// tellRevoked tells the keeper that this host is revoked. The keeper stops services with a home, since it cannot learn that a home has moved.
+// tellRevoked tells the keeper that this host is revoked.
+// The keeper then stops the services whose data has a home host, because it could no longer learn that the data has moved.
 func (s *session) tellRevoked(ctx context.Context) {
 	if _, end, err := s.dialKeeper(ctx, local.Opening{Revoked: true}); err == nil { // the next refusal tries again
 		end()
@@ -177,7 +178,7 @@ func (s *session) ping(ctx context.Context) error {
 	case time.Since(s.heard) > keeperPatience:
 		if s.answers {
 			s.answers = false
-			_ = s.keeper.Close() // the next connection carries no order until the keeper is back
+			_ = s.keeper.Close() // close it, so that orders do not pile up; the next connection sends none until the keeper answers
 		}
 		return s.tellKeeperError(ctx, "the keeper does not answer: it is stopped or hangs")
 	case s.answers:
@@ -356,7 +357,7 @@ func (s *session) fetch(ctx context.Context, address string, f wire.Fetch) (_ *t
 	return nil, answer
 }
 
-// fetchElsewhere asks the other daemons for what the linked one cannot decrypt. If none can, the error names those without the key.
+// fetchElsewhere asks the other daemons for a secret that the connected daemon cannot decrypt. If none can, the error names the daemons that lack the key.
 func (s *session) fetchElsewhere(ctx context.Context, f wire.Fetch, refusal wire.FetchAnswer) (*transport.Stream, wire.FetchAnswer) {
 	lacking := []string{s.address}
 	for _, address := range redial.Expand(ctx, s.Daemons, s.Resolve) {

@@ -22,7 +22,7 @@ type Opening struct {
 	Session bool `json:"session,omitempty"`
 	// Cluster is the fleet that the session's orders come from. Their stamps mean nothing in another one.
 	Cluster string `json:"cluster,omitempty"`
-	// Pings promises a line at least once in PingEvery, so a longer silence means that one side was stopped.
+	// Pings is set if the link sends a line at least every PingEvery. A longer silence then means that one side was paused.
 	Pings bool `json:"pings,omitempty"`
 	// Download answers a Need. The file's bytes follow until the connection ends.
 	Download *Download `json:"download,omitempty"`
@@ -66,7 +66,7 @@ const (
 // PingEvery is how often the link asks whether its keeper is alive.
 const PingEvery = 2 * time.Second
 
-// staleAfter is much shorter than the lifetime of a token.
+// staleAfter is the silence after which buffered messages count as outdated. It is much shorter than the lifetime of a rollout's token.
 const staleAfter = 12 * time.Second
 
 // Stale reports whether so much time has passed since last that buffered messages may be outdated. It looks at the wall

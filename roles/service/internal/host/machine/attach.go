@@ -26,7 +26,7 @@ type attachment struct {
 	copying      sync.WaitGroup
 }
 
-// slowCaller is how long the last output may wait for its caller.
+// slowCaller is how long the keeper waits for the caller to read a finished command's remaining output.
 const slowCaller = 5 * time.Minute
 
 func attach(c process.Command, user *syscall.Credential) (a *attachment, err error) {
@@ -42,21 +42,21 @@ func attach(c process.Command, user *syscall.Credential) (a *attachment, err err
 	if err != nil {
 		return nil, fmt.Errorf("its input: %w", err)
 	}
-	if user != nil { // so that it can open /dev/stdin
+	if user != nil { // give the stream to the command's user, so that the command can open /dev/stdin
 		_ = a.theirs.Chown(int(user.Uid), int(user.Gid))
 	}
-	go func() { // Input ends with the command
+	go func() { // this goroutine stops when the command exits, because Input is closed then
 		_, _ = io.Copy(a.ours, a.Input)
 		if a.Terminal == nil {
 			_ = a.ours.Close()
 		} else {
-			_, _ = a.ours.WriteString("\x04") // a terminal's end of input
+			_, _ = a.ours.WriteString("\x04") // Ctrl-D signals the end of input on a terminal
 		}
 	}()
 	return a, nil
 }
 
-// control uses a file's descriptor without making it blocking, as Fd would.
+// control calls the function use with a file's descriptor. Unlike Fd, it does not switch the file to blocking mode.
 func control(f *os.File, use func(fd int) error) error {
 	raw, err := f.SyscallConn()
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 type userChange struct {
 	From      owner `json:"from"`
 	Namespace bool  `json:"namespace,omitempty"` // the files have the host's ids, and get those of the user namespace
-	// Separates says that the keeper is replacing ids which another environment has, and finishes the change by itself.
+	// Separates is set if the keeper is replacing user ids that another environment also has. The keeper finishes such a change by itself.
 	Separates bool `json:"separates,omitempty"`
 	// FromSubordinate is the user namespace whose ids the files have; 0: the namespace stays.
 	FromSubordinate uint32 `json:"from_subordinate,omitempty"`
@@ -130,7 +130,7 @@ func lookUp(name string) (owner, error) {
 	if err != nil {
 		return owner{}, fmt.Errorf("this host has no account %s", name)
 	}
-	uid, _ := strconv.ParseUint(known.Uid, 10, 32) // they are numbers on Linux
+	uid, _ := strconv.ParseUint(known.Uid, 10, 32) // user and group ids are always numeric on Linux
 	gid, _ := strconv.ParseUint(known.Gid, 10, 32)
 	if uid == 0 {
 		return owner{}, errors.New("a service cannot run as root")
@@ -161,7 +161,7 @@ func finishChange(f folder.Folder, r userRecord) (userRecord, error) {
 			return r, err
 		}
 	}
-	syscall.Sync() // the record must not say that the change is complete before the disk has it
+	syscall.Sync() // flush the changed owners to disk before the record marks the change as complete
 	r.Changing = nil
 	return r, writeUser(f, r)
 }

@@ -38,7 +38,7 @@ func (m *Machine) Ping(ctx context.Context, address string) error {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	_ = conn.CloseWrite() // If that fails, the process has closed the connection already.
+	_ = conn.CloseWrite() // An error only means that the process has already closed the connection.
 	// A greeting, a reset and the end of the stream all show that the process has accepted the connection.
 	if _, err := conn.Read(make([]byte, 1)); err != nil && ctx.Err() != nil {
 		return probe.ErrNotClosed
@@ -116,7 +116,7 @@ func (c *containers) checkListens(ctx context.Context, s *supervised) (pid int, 
 	return pid, nil
 }
 
-// adviseOnListeners says where a container listens instead of its service's port, and what to change.
+// adviseOnListeners returns advice for a container that does not listen on the service's port. It names the addresses on which the container listens instead.
 func adviseOnListeners(found []netip.AddrPort, port int) string {
 	if len(found) == 0 {
 		return "it has opened no TCP port"

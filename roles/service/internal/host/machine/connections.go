@@ -14,10 +14,10 @@ import (
 const (
 	// startDelay lets a command start before the first check.
 	startDelay = 250 * time.Millisecond
-	// wayOutInterval is the time between two checks of a container's way out.
+	// wayOutInterval is the time between two checks of a container's outbound connectivity.
 	wayOutInterval = 5 * time.Second
-	// wayOutPatience is the number of failed checks after which a way out that has worked counts as lost. It leaves the time to
-	// restore the runtime's rules after a reload of the firewall.
+	// wayOutPatience is the number of failed checks after which outbound connectivity that has worked counts as lost.
+	// That leaves time to restore the runtime's firewall rules after a reload of the firewall.
 	wayOutPatience = 4
 )
 
@@ -31,7 +31,7 @@ func (m *Machine) checkConnections(ctx context.Context, name string, report *net
 	}
 	if name != "" {
 		r, err := m.containers.runtime()
-		if err != nil { // The container could not have started.
+		if err != nil { // Without a runtime, the container could not have started.
 			return
 		}
 		for pause := startDelay; c.PID == 0; pause = min(2*pause, blockedInterval) {
@@ -40,7 +40,7 @@ func (m *Machine) checkConnections(ctx context.Context, name string, report *net
 			}
 		}
 		c.Docker = r.Docker()
-		if r.Rootless() { // Its connections leave from the host's own network.
+		if r.Rootless() { // A rootless container's connections leave from the host's own network.
 			report.set(&report.wayOut, "")
 		} else {
 			check := func() wayout.Finding { return m.containers.wayOut.Check(ctx, c) }
@@ -54,8 +54,8 @@ func (m *Machine) checkConnections(ctx context.Context, name string, report *net
 	}
 }
 
-// followWayOut checks a container's way out until ctx ends. A fault of a new container is reported at once. If a way out is lost
-// later, the runtime's rules may be gone, so it first calls restore.
+// followWayOut checks a container's outbound connectivity until ctx is cancelled. A fault of a new container is reported at once.
+// If connectivity is lost later, the runtime's firewall rules may be gone, so it first calls the function restore.
 func followWayOut(ctx context.Context, check func() wayout.Finding, restore func(), report func(problem string)) {
 	failures := wayOutPatience
 	for {

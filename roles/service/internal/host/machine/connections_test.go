@@ -1,4 +1,4 @@
-// This file tests when a lost way out is reported.
+// This file tests when a container's loss of outbound connectivity is reported.
 
 package machine
 
@@ -13,8 +13,8 @@ import (
 )
 
 func TestLostOutboundConnectivityIsReportedOnlyIfRepairFails(t *testing.T) {
-	// Each character is one check. It finds no fault (.), dropped packets (d), or no masquerading (m). Afterwards it restores the
-	// rules (r), reports the result, or does nothing (-).
+	// Each character of a case stands for one check. In the input, the check finds no fault (.), dropped packets (d), or no masquerading (m).
+	// In the expected output, the keeper restores the rules (r), reports the result (., d or m), or does nothing (-).
 	faults := map[byte]wayout.Finding{'d': {Fault: wayout.Dropped, Advice: "d"}, 'm': {Fault: wayout.NotMasqueraded, Advice: "m"}}
 	for checks, want := range map[string]string{
 		"dd.":     "dd.",

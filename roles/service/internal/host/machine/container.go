@@ -32,7 +32,7 @@ const ownerLabel = "forgeyard.keeper"
 // containers manages a keeper's containers.
 type containers struct {
 	dir     string   // the keeper's folder
-	command []string // the runtime with its global options; none: see defaultRuntime
+	command []string // the runtime's command with its global options; if empty, see defaultRuntime
 	runArgs []string
 
 	launchers container.Launchers
@@ -51,19 +51,19 @@ func (m *Machine) UseRuntime(command, runArgs []string) {
 	if !c.hasRunAny() {
 		return
 	}
-	if err := c.removeLeftovers(); err != nil { // the other services must start all the same
+	if err := c.removeLeftovers(); err != nil { // only log the error, because the other services must still start
 		m.log.Warn("cannot remove the containers of the last keeper", "err", err)
 	}
 }
 
-// folder has one folder for each container. Those hold secrets, so only the keeper and the container's group may enter one.
+// folder returns the directory that has one subfolder for each container.
+// The subfolders hold secrets, so only the keeper and the container's group may enter them.
 func (c *containers) folder(name ...string) string {
 	return filepath.Join(c.dir, "containers", filepath.Join(name...))
 }
 
-// openFolder lets the runtime reach a container's folder from a user namespace. It first restricts access to the
-// container folders of releases before 0.5.0, which relied on their parent's permissions, and which have been read
-// already.
+// openFolder lets the runtime reach a container's folder from a user namespace. It first restricts the container folders that releases before
+// 0.5.0 created, because only the parent's permissions protected those. Their containers have already read them.
 func (c *containers) openFolder() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -89,7 +89,7 @@ func (c *containers) removeLeftovers() error {
 		return err
 	}
 	names, err := r.Names(context.Background(), ownerLabel, c.dir)
-	err = errors.Join(err, c.recordRuntime(r)) // A release before 0.10.0 has kept no record, and its containers may run on for months.
+	err = errors.Join(err, c.recordRuntime(r)) // Releases before 0.10.0 did not record the runtime, and their containers may run for months, so record it now.
 	for _, name := range names {
 		if !c.supervised(name) {
 			err = errors.Join(err, r.Remove(name))
@@ -110,10 +110,11 @@ func (c *containers) removeLeftovers() error {
 	return err
 }
 
-// volumesFile, in a container's folder, lists the runtime's volumes that end with the container.
+// volumesFile is a file in a container's folder. It lists the runtime's volumes that must be deleted with the container.
 const volumesFile = "temporary-volumes"
 
-// discard removes the temporary volumes and the folder of a container that has ended. If a volume stays, so does their list.
+// discard removes the temporary volumes and the folder of a container that has ended.
+// If a volume cannot be removed, the list of volumes is kept for a later attempt.
 func (c *containers) discard(name string) error {
 	if list, err := os.ReadFile(c.folder(name, volumesFile)); err == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -183,7 +184,8 @@ func (m *Machine) runtimeFor(i process.Image) (*container.Runtime, error) {
 
 // describe returns the runtime's description of an image. It loads the image again if that is needed.
 func (m *Machine) describe(ctx context.Context, i process.Image) (container.Image, error) {
-	if image, err := readRecord(recordOf(i)); err == nil && image.Architecture != "" { // a release before 0.5.0 has recorded less
+	// A record from before 0.5.0 lacks some fields, so the image is inspected again.
+	if image, err := readRecord(recordOf(i)); err == nil && image.Architecture != "" {
 		return image, nil
 	}
 	if _, err := m.LoadImage(ctx, i); err != nil {
@@ -227,7 +229,7 @@ func newContainerName(c process.Command) string {
 	return fmt.Sprintf("forgeyard-%.44s-%.8s", subject, strings.ToLower(rand.Text()))
 }
 
-// contain turns a task into one that runs the command in a container. finish must be called with the task's result.
+// contain rewrites a supervisor task so that it runs the command in a container. The returned function finish must be called with the task's result.
 func (m *Machine) contain(ctx context.Context, c process.Command, owner account, copying *imageCopy, task *supervisor.Task) (finish func(error), err error) {
 	image, err := m.describe(ctx, *c.Image)
 	if err != nil {
@@ -260,21 +262,21 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	if copying != nil {
 		inside = copying.addTo(&spec)
 	} else if inside, err = addCommand(&spec, c, image.Config); err == nil {
-		// With this group the image's user, whoever that is, can write to the data folder, and the folder keeps its owner.
+		// Changing only the group lets the image's user, whoever that is, write to the data folder, while the folder keeps its owner.
 		err = errors.Join(os.Chown(c.Folder.Data(), -1, owner.containerGroup()), os.Chmod(c.Folder.Data(), 0o770|fs.ModeSetgid))
 		err = errors.Join(err, keepInnerVolumes(&spec, c, image.Config, r.Docker()))
 	}
 	if err != nil {
 		return nil, err
 	}
-	// The image's libraries are for its own programs, and not for the first process.
+	// Apply the image's LD_PRELOAD only to the image's own command, and not to the container's first process, which is Forgeyard's binary.
 	if i := slices.IndexFunc(image.Config.Env, func(v string) bool { return strings.HasPrefix(v, "LD_PRELOAD=") }); i >= 0 {
 		spec.Env, inside.Env = []string{"LD_PRELOAD="}, append([]string{image.Config.Env[i]}, inside.Env...)
 	}
 	text, _ := json.Marshal(inside) // Encoding strings cannot fail.
 	lifeline, file := filepath.Join(dir, supervisor.LifelineFile), filepath.Join(dir, supervisor.ContainedFile)
 	err = errors.Join(m.containers.openFolder(), makePrivate(dir, owner.containerGroup()), os.WriteFile(lifeline, nil, 0o644), os.WriteFile(file, text, 0o644))
-	if report := filepath.Join(dir, reportFile); err == nil { // the image's user is unknown here, and the folder is private
+	if report := filepath.Join(dir, reportFile); err == nil { // anybody may write the report, because the image's user is unknown here; its folder is private
 		err = errors.Join(os.WriteFile(report, nil, 0o666), os.Chmod(report, 0o666))
 	}
 	if volumes := r.NameVolumes(&spec, image.Config.Volumes); err == nil && volumes != nil {

@@ -20,7 +20,7 @@ import (
 // reportFile is in a container's folder, and has its supervisor.ContainedReport.
 const reportFile = "report.json"
 
-// diagnosis follows the reports of one container.
+// diagnosis reads the reports that a container's first process writes, to explain warnings and failures.
 type diagnosis struct {
 	command  process.Command
 	user     account
@@ -63,7 +63,7 @@ func (m *Machine) diagnose(c process.Command, user account, name string) (explai
 	}
 }
 
-// update passes on what is new in a report.
+// update logs or warns about whatever is new in a report.
 func (d *diagnosis) update(next supervisor.ContainedReport) {
 	c, last := d.command, d.report
 	if next == (supervisor.ContainedReport{}) {
@@ -85,7 +85,7 @@ func (d *diagnosis) update(next supervisor.ContainedReport) {
 
 func (d *diagnosis) explain(result error) error {
 	mustFinish := slices.Contains([]process.Purpose{process.Task, process.Load, process.Before}, d.command.Purpose)
-	if result == nil && mustFinish && d.report.MemoryKills > 0 { // for example, the killed process was part of a pipeline
+	if result == nil && mustFinish && d.report.MemoryKills > 0 { // a kill can leave the exit status at 0, for example inside a pipeline
 		return errors.New("it has exited with 0, but one of its processes was killed for lack of memory; " + d.memoryLimit())
 	}
 	var exit process.ExitError
@@ -94,7 +94,7 @@ func (d *diagnosis) explain(result error) error {
 	}
 	recent := d.report.RecentlyKilled
 	killed := exit.Code == 128+int(syscall.SIGKILL) && exit.Signal == ""
-	if killed && !d.report.Final { // the first process was killed itself, and the container's count is gone with its cgroup
+	if killed && !d.report.Final { // the first process itself was killed, and the cgroup that counted the kills is gone
 		recent = time.Since(d.lastMachineKill) < supervisor.RecentKill
 	}
 	switch {
@@ -115,7 +115,7 @@ func (d *diagnosis) memoryLimit() string {
 	return "it has no limits.memory, so the host's memory or a limit in the keeper's --container-args has run out"
 }
 
-// unwritableVolume returns "" unless the report names a volume of the service.
+// unwritableVolume describes the service's volume that the container has reported as not writable, or returns "" if there is none.
 func (d *diagnosis) unwritableVolume() string {
 	v, c := d.report.Unwritable, d.command
 	for name, at := range c.Service.Volumes {

@@ -54,18 +54,19 @@ func (m *Machine) ImageStore() string {
 const (
 	// reserveSize is enough for the files of a container, and for what its runtime writes to start it.
 	reserveSize = 16 << 20
-	// roomForReserve is the free space above which the reserve and a copy of this program take nothing that a service needs.
+	// roomForReserve is the free space above which the keeper may write the reserve file and a copy of its binary without taking space that a service needs.
 	roomForReserve = 192 << 20
 )
 
-// useReserve is called before a container starts or is adopted. A container needs some space, unlike a plain process, and `env exec` is how a
-// person frees space. So the keeper holds a file while there is room, and deletes the file for `env exec` on a full disk.
+// useReserve manages a file that reserves disk space. It is called before a container starts or is adopted.
+// Unlike a plain process, a container needs some space to start, and `env exec` is how an operator frees space.
+// So the keeper creates the file while there is room, and deletes it for `env exec` on a full disk.
 func (m *Machine) useReserve(purpose process.Purpose) {
 	file := filepath.Join(m.dir, "reserve")
 	switch free, err := m.DiskFree(m.dir); {
 	case err != nil:
 	case free < reserveSize && purpose == process.Exec:
-		_ = os.Remove(file) // an earlier command may have used it
+		_ = os.Remove(file) // an earlier command may already have deleted the reserve
 	case free > roomForReserve:
 		// After an upgrade all containers may be adopted ones, so that none has needed this binary's launcher yet.
 		if _, err = m.containers.launchers.Prepare(m.dir); err == nil && !exists(file) {

@@ -25,7 +25,7 @@ type dockerEngine interface {
 // dockerRestart restarts the engine, and delays new containers meanwhile. Only await is safe for concurrent use.
 type dockerRestart struct {
 	done atomic.Pointer[chan struct{}] // done is closed at the end of the latest attempt.
-	// failure is the error of a restart that has stopped the services in vain. It prevents further attempts until the rules are back.
+	// failure is the error of a restart that stopped the services and did not help. It prevents further attempts until the firewall rules are back.
 	failure error
 }
 
@@ -41,8 +41,8 @@ func (d *dockerRestart) await(ctx context.Context) error {
 	return nil
 }
 
-// run restarts the engine if it runs only services, which the keeper starts again. Nothing would repeat a migration, a task or
-// a backup. services returns their current containers by name.
+// run restarts Docker's engine, but only if all its containers are services, which the keeper starts again.
+// An interrupted migration, task or backup would not be repeated. The function services returns the services' current containers by name.
 func (d *dockerRestart) run(ctx context.Context, engine dockerEngine, rules []container.RuleSet, services func() map[string]*networkReport) error {
 	if d.failure != nil {
 		return d.failure

@@ -28,14 +28,14 @@ const (
 	restorePause = 20 * time.Second
 )
 
-// firewallRules follows the runtime's rules while long-running containers exist. Its zero value is ready for use.
+// firewallRules monitors the runtime's firewall rules while long-running containers exist. Its zero value is ready for use.
 type firewallRules struct {
 	mu        sync.Mutex
 	watched   map[string]*networkReport // watched has the running containers by name.
 	stop      func()                    // stop ends the goroutine, and is nil if there is none.
 	suspected bool                      // suspected is set when a probe has found a published port without its route.
 
-	// Only the goroutine uses the following fields, and holds looking meanwhile. They outlast it.
+	// Only the monitoring goroutine uses the following fields, while it holds the mutex looking. They keep their values when the goroutine is restarted.
 	looking    sync.Mutex
 	seen       []container.RuleSet // seen lists the rule sets that this runtime has had.
 	missing    bool                // missing is set if one of them was absent at the last check.
@@ -44,7 +44,7 @@ type firewallRules struct {
 	restart dockerRestart
 }
 
-// networkReport passes the problems of one command's network on.
+// networkReport collects the network problems of one command, and reports them to the command's owner.
 type networkReport struct {
 	command process.Command
 	ended   chan struct{} // ended is closed when the command has ended.
@@ -54,7 +54,7 @@ type networkReport struct {
 	closed              bool
 }
 
-// set changes one of the report's problems. Lost rules hide the others, because they explain them.
+// set changes one of the report's problems. If the firewall rules are lost, only that is reported, because it explains the other problems.
 func (r *networkReport) set(field *string, problem string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -79,15 +79,15 @@ func (f *firewallRules) running() map[string]*networkReport {
 	return maps.Clone(f.watched)
 }
 
-// suspect asks for the rules to be restored.
+// suspect records that the runtime's firewall rules may be lost, so that the next check can restore them.
 func (f *firewallRules) suspect() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.suspected = true
 }
 
-// watchNetwork watches the runtime's rules, a container's way out and the addresses that a command uses, until the returned
-// function is called. name is the command's container, or "".
+// watchNetwork watches the runtime's firewall rules, a container's outbound connectivity and the addresses that a command
+// uses, until the returned function is called. name is the command's container, or "".
 func (m *Machine) watchNetwork(c process.Command, name string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	report := &networkReport{command: c, ended: make(chan struct{})}
@@ -131,7 +131,7 @@ func (m *Machine) followRules(ctx context.Context) {
 	if err != nil || r.Rootless() { // Without root, the runtime has no rules on the host.
 		return
 	}
-	if r.Docker() { // Its rules exist without a container, and no container starts without them.
+	if r.Docker() { // Docker's rules exist even without a container, and Docker starts no container without them.
 		m.checkRules(ctx, r)
 	}
 	for tick := time.Tick(rulesInterval); ; {
@@ -149,7 +149,7 @@ func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
 	f := &m.containers.rules
 	f.looking.Lock()
 	defer f.looking.Unlock()
-	ctx = context.WithoutCancel(ctx) // Each command has a time limit, and half of the rules would be worse than none.
+	ctx = context.WithoutCancel(ctx) // Ignore cancellation, because half of the rules would be worse than none. Each command has its own timeout.
 	if f.seen == nil {
 		f.seen = r.RuleSets(ctx)
 	}
@@ -189,7 +189,8 @@ func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
 	}
 }
 
-// restore makes the runtime write its rules again, and says how. Docker does that only when it starts.
+// restore makes the runtime write its firewall rules again, and returns a description of what it did.
+// Docker writes them only when it starts, so it is restarted.
 func (f *firewallRules) restore(ctx context.Context, r *container.Runtime) (done string, err error) {
 	if r.Docker() {
 		if err := f.restart.run(ctx, r, f.seen, f.running); err != nil {

@@ -49,7 +49,7 @@ type inheritedProcess struct {
 // program is the file that the keeper was started as. An upgrade replaces that file, or moves its link.
 func program() (string, error) { return exec.LookPath(os.Args[0]) }
 
-// CheckSuccessor fails unless the program on disk can take over. One that cannot would end every service.
+// CheckSuccessor returns an error unless the binary on disk can take over the running services. Executing a binary that cannot would stop all of them.
 func (m *Machine) CheckSuccessor(ctx context.Context) error {
 	path, err := program()
 	if err != nil {
@@ -57,7 +57,7 @@ func (m *Machine) CheckSuccessor(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, path, "--help") // harmless for a binary that does not know the variable
+	cmd := exec.CommandContext(ctx, path, "--help") // --help keeps a binary that does not know the variable from doing anything else
 	cmd.Env = []string{childmode.FormatsVariable + "=1"}
 	out, err := cmd.Output()
 	if err != nil {
@@ -103,7 +103,7 @@ func (m *Machine) inherit(e *estate) error {
 	return m.front.Inherit(e.Front)
 }
 
-// Inherited returns what the last binary gave to Replace; nil if this process began with this binary.
+// Inherited returns the keys of the healthy units that the previous binary passed to Replace, or nil if there was no upgrade.
 func (m *Machine) Inherited() (healthy []string) { return m.healthy }
 
 // InheritedPort returns the private port of a process that the next Run with its key adopts.
@@ -133,7 +133,7 @@ func (m *Machine) Resume() error {
 	for key, s := range left {
 		m.log.Warn("a process of the last binary is no longer wanted", "process", key)
 		err = errors.Join(err, s.orders.Close(), s.output.Close(), s.reports.Close())
-		_, _ = s.process().Wait() // its supervisor kills it, and ends
+		_, _ = s.process().Wait() // the supervisor kills the process and exits
 	}
 	return err
 }

@@ -45,7 +45,7 @@ func readRecord(record string) (facts container.Image, err error) {
 
 // neighbours returns the images of the environment's other revisions, whose records lie beside this one's.
 func neighbours(records string) (images []container.Image) {
-	others, _ := os.ReadDir(filepath.Dir(records)) // the first revision has none
+	others, _ := os.ReadDir(filepath.Dir(records)) // the first revision has no other records beside it
 	for _, other := range others {
 		if image, err := readRecord(filepath.Join(filepath.Dir(records), other.Name(), layoutRecord)); err == nil {
 			images = append(images, image)
@@ -98,7 +98,7 @@ func (m *Machine) RemoveImages(ctx context.Context, records string) error {
 		name := ownName(filepath.Join(records, entry.Name()))
 		facts, err := r.Inspect(ctx, name)
 		if err != nil {
-			continue // somebody else has removed it
+			continue // somebody else has removed the image
 		}
 		if err := r.RemoveImage(ctx, name); err != nil {
 			return err

@@ -22,8 +22,8 @@ func secretsOf(c process.Command) map[string]string {
 	return values
 }
 
-// InheritedSecrets returns the values of those named variables that can be found for the process which the next Run with this
-// key adopts.
+// InheritedSecrets returns the values of the named variables in the inherited process that the next Run with this key will adopt.
+// It omits those that it cannot find.
 func (m *Machine) InheritedSecrets(key string, names []string) (values map[string]string, found bool) {
 	m.running.mu.Lock()
 	var id identity
@@ -57,8 +57,8 @@ func (c *containers) variablesOf(name string) []string {
 	return inside.Env
 }
 
-// variablesBelow returns the variables of all processes that carry a mark. Those of the supervisor's own children come first,
-// because a script may have changed a variable for its children.
+// variablesBelow returns the variables of all processes whose environment contains the entry mark.
+// Those of the supervisor's own children come first, because a script may have changed a variable for its children.
 func variablesBelow(supervisorPID int, mark string) (variables []string) {
 	dirs, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, dir := range dirs {

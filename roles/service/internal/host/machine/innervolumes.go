@@ -20,9 +20,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
-// keepInnerVolumes tells Podman to ignore the image's volumes. Docker cannot do that, so it gets the inner folder as a
-// further mount. The folders on the way are mounted too, because a container cannot replace a mount point by a link
-// that would lead the next container's mount out of the volume.
+// keepInnerVolumes tells Podman to ignore the image's volumes. Docker cannot do that, so it gets the inner folder as a further mount.
+// The folders in between are mounted too, because a container cannot replace a mount point.
+// Otherwise it could plant a symlink that leads the next container's mount out of the volume.
 func keepInnerVolumes(spec *container.Spec, c process.Command, image v1.ImageConfig, docker bool) error {
 	for _, declared := range slices.Sorted(maps.Keys(image.Volumes)) {
 		for name, at := range c.Service.Volumes {
@@ -49,8 +49,8 @@ func keepInnerVolumes(spec *container.Spec, c process.Command, image v1.ImageCon
 	return nil
 }
 
-// makeInnerFolder makes sure that a path below a volume is a folder, and follows no link. A folder that it creates gets
-// the owner and the mode of its parent.
+// makeInnerFolder makes sure that a path below a volume is a folder, and follows no symlink.
+// A folder that it creates gets the owner and the mode of its parent.
 func makeInnerFolder(volume, inner string) error {
 	if inner == "." {
 		return nil

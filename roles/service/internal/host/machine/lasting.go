@@ -47,7 +47,7 @@ func (s *supervised) process() *os.Process {
 	return p
 }
 
-// enter counts a Run, and returns the inherited supervisor that it is to adopt, if there is one.
+// enter registers a call of Run. It returns the inherited supervisor that this call must adopt, if there is one.
 func (r *running) enter(key string) (inherited *supervised, leave func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,7 +82,8 @@ func (r *running) set(key string, s *supervised) {
 	}
 }
 
-// runLasting starts a command that has a Key. Its output has a pipe of the keeper's own, which can be handed over.
+// runLasting starts a long-running command, which is one with a Key.
+// The keeper creates the output pipe itself, so that it can pass the pipe to its next binary.
 func (m *Machine) runLasting(ctx context.Context, c process.Command, task supervisor.Task, id identity) error {
 	output, theirs, err := os.Pipe()
 	if err != nil {
@@ -96,7 +97,7 @@ func (m *Machine) runLasting(ctx context.Context, c process.Command, task superv
 	}
 	id.PID = cmd.Process.Pid
 	defer m.measure(c, id.PID, id.Container, false)()
-	id.Port, _ = strconv.Atoi(c.Env["PORT"]) // the keeper has written it
+	id.Port, _ = strconv.Atoi(c.Env["PORT"]) // the keeper set PORT itself, so it is a number
 	s := &supervised{identity: id, orders: orders, reports: reports, output: output, insidePort: cmp.Or(c.ImagePort, c.Publish)}
 	s.secrets = secretsOf(c)
 	_ = json.NewEncoder(orders).Encode(supervisor.Order{Begin: &task}) // if the supervisor has died, Wait says how
@@ -134,7 +135,7 @@ func (m *Machine) follow(ctx context.Context, c process.Command, s *supervised, 
 	var copying sync.WaitGroup
 	copying.Go(func() { _, _ = io.Copy(c.Output, s.output) })
 	defer copying.Wait()
-	// A process outside of the tree may have been handed the output's pipe.
+	// Limit the final read, because a process outside the supervisor's tree may hold the output pipe open.
 	defer func() { _ = s.output.SetReadDeadline(time.Now().Add(time.Second)) }()
 
 	ended := make(chan struct{})

@@ -114,10 +114,10 @@ func (m *Machine) Close() error {
 	return m.lock.Close()
 }
 
-// guard is the file on which each supervisor holds a shared lock until its processes have ended.
+// guard returns the path of the file on which each supervisor holds a shared lock until its processes have exited.
 func (m *Machine) guard() string { return filepath.Join(m.dir, "processes.lock") }
 
-// mark is in the environment of all processes, so that they are found even if their supervisor was killed too.
+// mark returns a variable that is set for all of the keeper's processes. It lets the keeper find them even if their supervisor was killed.
 func (m *Machine) mark() string { return "FORGEYARD_KEEPER=" + m.dir }
 
 func (m *Machine) endLeftovers() error {
@@ -148,14 +148,15 @@ func (m *Machine) Listen(portName, address string) (ports.Port, error) {
 	return p, nil
 }
 
-// Private ports lie above those that Linux hands out by itself, so no connection takes one before the service listens.
+// Private ports lie above Linux's ephemeral port range, so no outgoing connection can take one before the service listens.
 const firstPort, lastPort = 61000, 65535
 
 // ReservePort returns a free private port.
 func (m *Machine) ReservePort() (_ int, _ func(), err error) {
 	for range 100 {
 		number := firstPort + rand.IntN(lastPort-firstPort+1)
-		// An abstract socket's name reserves the number against all keepers of this machine, and ends with its process.
+		// Binding an abstract socket named after the port reserves the port against all keepers of this machine.
+		// The kernel releases the name when this process exits.
 		var claim, trial net.Listener
 		if claim, err = net.Listen("unix", "@forgeyard-port-"+strconv.Itoa(number)); err != nil {
 			continue

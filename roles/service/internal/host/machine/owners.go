@@ -1,5 +1,4 @@
-// This file changes the owners of a service's files. Each change is relative to an opened folder, so no link can lead
-// it elsewhere.
+// This file changes the owners of a service's files. Each change is relative to an opened folder, so a symlink cannot redirect it.
 
 package machine
 
@@ -27,8 +26,8 @@ func ownerOf(path string) (owner, error) {
 	return ownerIn(info), nil
 }
 
-// changeOwners gives each file of a tree the owner that convert returns for its present one. The top folder comes last,
-// so that its owner says whether the work is done.
+// changeOwners gives each file of a tree the owner that the function convert returns for the file's current owner.
+// The top folder comes last, so that its owner says whether the work is done.
 func changeOwners(root *os.Root, convert func(owner) owner) error {
 	change := func(path string) error {
 		info, err := root.Lstat(path)
@@ -52,7 +51,7 @@ func changeOwners(root *os.Root, convert func(owner) owner) error {
 	return change(".")
 }
 
-// giveData makes a user the owner of a folder that only the keeper could have replaced, and closes it to others.
+// giveData makes a user the owner of a folder, and denies access to others. The path is trusted, because only the keeper can replace the folder.
 func giveData(dir string, to owner) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -62,8 +61,8 @@ func giveData(dir string, to owner) error {
 	return errors.Join(root.Chmod(".", 0o700), changeOwners(root, func(owner) owner { return to }), atomicfile.SyncDir(dir))
 }
 
-// giveWritable gives a revision's writable folders to a user, who is nil for the keeper's own, and closes them to
-// others. It leaves out those behind a link, which only a revision that Forgeyard before 0.5.0 has made live can have.
+// giveWritable makes a user the owner of a revision's writable folders, and denies access to others. A nil user means the keeper's own.
+// It skips folders behind a symlink, which exist only in revisions that went live before release 0.5.0.
 func giveWritable(c process.Command, to *syscall.Credential) error {
 	for _, dir := range c.Service.Writable {
 		root, err := folder.OpenWithoutLinks(c.Dir, dir)

@@ -34,7 +34,8 @@ func (m *Machine) Run(ctx context.Context, c process.Command) error {
 			return err
 		}
 	}
-	// An inherited process holds no lock on its folder until it is adopted. Checks repeat, and follow another command anyway.
+	// Separating user ids must wait until all inherited processes are adopted, because until then they hold no lock on their folders.
+	// Health checks skip it, because they repeat and always follow another command.
 	if m.users != nil && inherited == nil && c.Purpose != process.Check && !m.Unclaimed() {
 		if err := m.users.separate(ctx, c.Folder); err != nil {
 			return err
@@ -46,7 +47,7 @@ func (m *Machine) Run(ctx context.Context, c process.Command) error {
 	user, release, err := m.prepare(ctx, c)
 	defer release()
 	if inherited != nil {
-		if err != nil { // the process is running, and nothing here is a reason to end it
+		if err != nil { // the process is already running, and this error is no reason to stop it
 			m.log.Warn("cannot check the folders of a running process", "process", c.Key, "err", err)
 		}
 		return m.adopt(ctx, c, user, inherited)
@@ -174,7 +175,7 @@ func containerName(task supervisor.Task) string {
 
 func notSupervised(err error) error { return fmt.Errorf("start its supervisor: %w", err) }
 
-// stopWith has a supervisor stop its command when ctx ends, and kills one that does not.
+// stopWith tells a supervisor to stop its command when ctx is cancelled. It kills a supervisor that fails to do so in time.
 func stopWith(ctx context.Context, orders io.Writer, p *os.Process, grace time.Duration, ended <-chan struct{}) (cancel func() bool) {
 	return context.AfterFunc(ctx, func() {
 		_ = json.NewEncoder(orders).Encode(supervisor.Order{Stop: &grace}) // The process may have exited already.
@@ -196,7 +197,7 @@ func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process,
 		}
 		return fmt.Errorf("its supervisor ended early: %w", err)
 	}
-	_ = p.Kill() // its tree is gone; do not wait for its own exit
+	_ = p.Kill() // all its descendants have exited, so do not wait for the supervisor to exit by itself
 	_ = wait()   // Wait for the rest of the output.
 	if end.Forced && c.Killed != nil {
 		c.Killed()
@@ -216,7 +217,7 @@ func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process,
 	return nil
 }
 
-// explained says why a command could not be started or was killed, and has the status that a shell would give it.
+// explained is an error that says why a command could not start or was killed. It carries the exit status that a shell would report.
 type explained struct {
 	why    string
 	status process.ExitError
@@ -225,7 +226,7 @@ type explained struct {
 func (e explained) Error() string { return e.why }
 func (e explained) Unwrap() error { return e.status }
 
-// variables returns a command's environment. Of the keeper's own it has only PATH and LANG.
+// variables returns a command's environment variables. Only PATH and LANG are inherited from the keeper.
 func variables(c process.Command, owner account) []string {
 	all := map[string]string{
 		"PATH": cmp.Or(os.Getenv("PATH"), "/usr/local/bin:/usr/bin:/bin"), "LANG": cmp.Or(os.Getenv("LANG"), "C.UTF-8"),
@@ -255,7 +256,7 @@ func startSupervisor(output io.Writer, attached *attachment) (_ *exec.Cmd, order
 	cmd.Args[0], cmd.Dir, cmd.Env = os.Args[0], "/", supervisor.Environment()
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = output, os.Stderr, []*os.File{theirOrders, theirReports}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.WaitDelay = time.Second // a process outside of the tree may have been handed the output's pipe
+	cmd.WaitDelay = time.Second // a process outside the supervisor's tree may hold the output pipe open
 	attached.connect(cmd)
 	if err := cmd.Start(); err != nil {
 		return nil, nil, nil, errors.Join(err, orders.Close(), reports.Close())

@@ -27,10 +27,10 @@ import (
 const (
 	// resticGrace is how long restic may take to remove its lock.
 	resticGrace = 10 * time.Second
-	// firstSpare begins the ids to which a restore maps the owners that a service without an image cannot have. The keeper then
-	// gives those files to the service's user.
+	// firstSpare is the first of the spare ids. When a service without an image is restored, file owners other than its own user are mapped to these ids.
+	// The keeper then gives those files to the service's user.
 	firstSpare = firstSubordinate - namespaceSize
-	// The paths that a confined restic has besides those of its snapshot.
+	// These are the paths of the cache and of the restore target inside restic's sandbox.
 	insideCache, insideTarget = "/cache", "/target"
 )
 
@@ -72,20 +72,20 @@ func (m *Machine) RemoveRestored(ctx context.Context, dir string) error {
 	return r.RemoveTree(ctx, dir)
 }
 
-// confines reports whether the keeper has more rights than the service. If it has not, restic simply runs as the keeper does.
+// confines reports whether restic must run in a sandbox, because the keeper has more privileges than the service. Otherwise restic runs as the keeper's user.
 func (m *Machine) confines(a resticAccess) bool {
 	return m.users != nil || a.Image != nil && os.Geteuid() == 0
 }
 
-// resticHostname names the locks of one environment in one fleet. It is the same on every host, differs in a restored copy of the
-// fleet, and fits into the 64 bytes of a host name.
+// resticHostname returns the host name that restic writes into its locks, which identifies one environment of one fleet.
+// It is the same on every host, differs in a restored copy of the fleet, and fits into the 64 bytes of a host name.
 func resticHostname(f folder.Folder, o restic.Origin) string {
 	owner := fmt.Sprint(f.Environment(), " ", o.Fleet, " ", o.Generation)
 	return fmt.Sprintf("%.50s-%.6x", strings.ReplaceAll(f.Environment(), "/", "."), sha256.Sum256([]byte(owner)))
 }
 
-// resticIDs returns the user namespace in which files have the owners that the service sees. A service without an image sees
-// only itself, and is stored as root, so that its snapshots fit whichever id another host gives it.
+// resticIDs returns the id mappings under which restic sees the same file owners as the service.
+// For a service without an image, only its own user is mapped, as root. Its snapshots can then be restored whichever id another host gives it.
 func resticIDs(user account, image bool) (users, groups []confine.Range) {
 	c := user.credential
 	switch whole := []confine.Range{{Outside: int(user.subordinate), Size: namespaceSize}}; {
@@ -182,7 +182,7 @@ func (m *Machine) plainRestic(program string, a resticAccess, call restic.Call) 
 		if err != nil {
 			return nil, err
 		}
-		if !info.IsDir() { // restic would store only a link
+		if !info.IsDir() { // for a symlink, restic would store only the link and not the files
 			return nil, fmt.Errorf("%s is not a folder; use a bind mount in place of a link", path)
 		}
 	}
@@ -217,7 +217,7 @@ func (m *Machine) adoptRestored(dir string, user account, image bool) error {
 			err = errors.Join(err, os.Chown(volume, -1, user.containerGroup()))
 		}
 	}
-	if names != nil { // the service must not be able to replace a volume by a link
+	if names != nil { // the service must not be able to replace a volume with a symlink
 		err = errors.Join(err, os.Chown(filepath.Join(dir, folder.VolumesName), os.Geteuid(), -1))
 	}
 	switch {

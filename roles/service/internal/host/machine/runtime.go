@@ -57,8 +57,8 @@ func (c *containers) defaultRuntime() (string, error) {
 	return chooseRuntime(c.usedRuntime(), container.Installed, hasOwnImages)
 }
 
-// chooseRuntime prefers Podman where nothing else decides, because it isolates environments from each other. Keepers up to 0.9.0
-// have recorded no runtime, so their images show which one they have used. The choice is recorded, so it must not be a guess.
+// chooseRuntime prefers Podman where nothing else decides, because it isolates environments from each other. Keepers up to 0.9.0 recorded no runtime, so the
+// runtime that has their images is chosen. If that cannot be determined, it fails instead of guessing, because the choice is recorded permanently.
 func chooseRuntime(used string, installed func(program string) bool, hasOwnImages func(program string) (bool, error)) (string, error) {
 	switch {
 	case used != "":
@@ -76,7 +76,7 @@ func chooseRuntime(used string, installed func(program string) bool, hasOwnImage
 	case err != nil:
 		return "", fmt.Errorf("this host may have run its images with Docker, which does not answer: %w; "+
 			"start Docker, or name the runtime with the keeper's --container-runtime", err)
-	case inDocker && podmanErr != nil: // The host may have changed sides.
+	case inDocker && podmanErr != nil: // The host may have switched from one runtime to the other.
 		return "", fmt.Errorf("this host may have run its images with Podman, which does not answer: %w; "+
 			"repair Podman, or name the runtime with the keeper's --container-runtime", podmanErr)
 	case inDocker:

@@ -1,5 +1,4 @@
-// This file gives an environment ids of its own when its folder was copied from another host, where the same ids meant
-// other environments.
+// This file gives an environment user ids of its own when its folder was copied from another host, where the same ids meant other environments.
 
 package machine
 
@@ -25,14 +24,14 @@ func (r userRecord) sharesNamespace(other userRecord) bool {
 	return r.Subordinate != 0 && r.Subordinate == other.Subordinate
 }
 
-// claim is the ids that an environment's next command would get, and since when the environment has had them.
+// claim holds the user ids that an environment's next command would get, and the time since which the environment has had them.
 type claim struct {
 	userRecord
 	since int64 // in nanoseconds
 }
 
-// claimOf returns an environment's claim, dated by the ctime of user.json, which a copy cannot preserve. Ids that the
-// file does not have yet are the newest claim.
+// claimOf returns an environment's claim, dated by the ctime of user.json, which a copy cannot preserve.
+// Ids that are not recorded in that file yet count as the newest claim.
 func claimOf(f folder.Folder) claim {
 	const newest = 1<<63 - 1
 	stored, _ := readUser(f) // prepare reports a damaged record

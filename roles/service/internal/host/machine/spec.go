@@ -25,7 +25,7 @@ import (
 
 const insideData = "/forgeyard/data"
 
-// addUser gives a container the environment's group, and its user namespace if it has one.
+// addUser gives a container the environment's group, and the environment's user namespace if there is one.
 func addUser(spec *container.Spec, user account, rootless bool) {
 	spec.Groups = []int{user.group()}
 	if user.subordinate != 0 {
@@ -111,7 +111,7 @@ func parseSignal(name string) syscall.Signal {
 	return syscall.Signal(number)
 }
 
-// imageCopy has a container copy a folder of its image to the host.
+// imageCopy describes a folder that a container must copy from its image to the host.
 type imageCopy struct {
 	supervisor.ContainedCopy
 	to string

@@ -20,7 +20,7 @@ func kindOf(c process.Command) string {
 
 // measure includes a command in Usage until the returned function is called. name is its container, or "".
 func (m *Machine) measure(c process.Command, supervisorID int, name string, adopted bool) (forget func()) {
-	if c.Purpose == process.Check { // A check would end before it is measured.
+	if c.Purpose == process.Check { // A health check would exit before it could be measured.
 		return func() {}
 	}
 	measured := usage.Command{Environment: c.Folder.Environment(), Kind: kindOf(c), Root: func() int { return supervisorID }, Supervised: name == ""}

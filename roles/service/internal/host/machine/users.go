@@ -30,7 +30,7 @@ const (
 	firstUser, lastUser, proxyUser = 60706, 61182, 61183
 	// Each user namespace has namespaceSize ids, and the first one begins at firstSubordinate.
 	firstSubordinate, namespaceSize = 0x70000000, 1 << 16
-	// fewUsers is the number of free ids from which the keeper warns.
+	// fewUsers is the number of remaining free user ids at which the keeper starts to warn.
 	fewUsers = 25
 )
 
@@ -43,12 +43,13 @@ type owner struct {
 // userRecord is the content of user.json, which is a stored format.
 type userRecord struct {
 	owner
-	// Subordinate is where the ids of the containers' user namespace begin: their id n is Subordinate+n. It is 0 until
-	// the first container gets such a namespace. An environment that begins with a container has that root as its user.
+	// Subordinate is the first host id of the containers' user namespace: id n in a container is Subordinate+n on the host. It is 0 until the first container
+	// gets such a namespace. If an environment's first command is a container, the environment's user is that namespace's root.
 	Subordinate uint32 `json:"subordinate,omitempty"`
 	// HostIDs says that containers use the host's ids, since files may have been written with those.
 	HostIDs bool `json:"host_ids,omitempty"`
-	// Exposed says that such a container has had the data folder, whose owner therefore proves nothing.
+	// Exposed is set if a container with the host's ids has had access to the data folder.
+	// It may have changed the folder's owner, so that owner cannot be trusted.
 	Exposed bool `json:"exposed,omitempty"`
 	// Mappable says that the runtime of the last container could have given it a user namespace.
 	Mappable bool `json:"mappable,omitempty"`
@@ -94,7 +95,7 @@ func (a account) containerGroup() int { return cmp.Or(int(a.subordinate), a.grou
 // isAssigned reports whether an id is one that the keeper hands out to processes.
 func isAssigned(id uint32) bool { return id >= firstUser && id <= lastUser }
 
-// isolation says what a command could do to the ids of its files.
+// isolation describes how a command runs, which determines the owners that it can give its files.
 type isolation int
 
 const (
@@ -152,7 +153,8 @@ func isEmpty(dir string) bool {
 func (u *users) recordExisting() (err error) {
 	for _, f := range u.folders() {
 		found, absent := ownerOf(f.Data())
-		copied := userRecord{}.follow(found).Subordinate != 0 // those releases gave containers no user namespace
+		// Releases before 0.5.0 gave containers no user namespace, so such an id means that the data was copied.
+		copied := userRecord{}.follow(found).Subordinate != 0
 		if absent == nil && found.UID != 0 && !copied && !exists(f.User()) && (exists(f.Revisions()) || !isEmpty(f.Data())) {
 			err = errors.Join(err, writeUser(f, userRecord{owner: found, HostIDs: true, Exposed: exists(f.Images())}))
 		}
@@ -253,7 +255,7 @@ func (u *users) prepare(f folder.Folder, how isolation) (account, error) {
 		return account{}, err
 	}
 	a := r.account()
-	if found.UID == 0 && (fresh || !stored.Exposed) { // it is new, or an operator has filled it as root
+	if found.UID == 0 && (fresh || !stored.Exposed) { // the folder is new, or an operator has filled it as root
 		err = giveData(f.Data(), r.owner)
 	} else if found.UID != r.UID && how == plainProcess { // a container has changed the folder's owner
 		err = os.Chown(f.Data(), int(r.UID), -1)
@@ -266,7 +268,7 @@ func (r userRecord) account() account {
 	if r.GID == 0 {
 		a.credential.Gid = r.UID // `chown USER data` leaves the group root
 	}
-	// A real account brings its groups.
+	// A real account also gets its supplementary groups.
 	if known, err := user.LookupId(a.name); err == nil {
 		a.name = known.Username
 		groups, _ := known.GroupIds() // without them the service only has fewer rights
@@ -290,7 +292,7 @@ func isKnown(id string) bool {
 
 // isMapped reports whether an id exists in this process's user namespace. In a sandbox, root may be the only one.
 func isMapped(id int64) bool {
-	text, _ := os.ReadFile("/proc/self/uid_map") // without it there are no namespaces
+	text, _ := os.ReadFile("/proc/self/uid_map") // if the file is missing, the kernel has no user namespaces
 	for line := range strings.Lines(string(text)) {
 		var first, outside, count int64
 		if _, err := fmt.Sscan(line, &first, &outside, &count); err == nil && first <= id && id < first+count {

@@ -1,5 +1,5 @@
-// This file tests the addresses of the environments that a command uses from the command's own network, and names the firewall
-// rule that a blocked connection needs.
+// This file checks, from a command's own network namespace, that the command can connect to the environments that it uses.
+// For a blocked connection it names the firewall rule to add.
 
 package machine
 
@@ -38,8 +38,8 @@ type attempt struct {
 	bridge      string // bridge is the host's interface that leads to the container.
 }
 
-// problem names the rule that the connection needs. It returns "" if the connection works, or if the host's own is refused: then
-// nothing listens there, which the used environment reports itself.
+// problem describes the firewall rule that the connection needs. It returns "" if the connection works.
+// It also returns "" if the host's own connection is refused, because then nothing listens there, and the used environment reports that itself.
 func (a attempt) problem() string {
 	port, prefix := a.address.Port(), fmt.Sprintf("%s: uses.%s (%s)", wire.Blocked, a.name, a.address)
 	switch {
@@ -102,7 +102,8 @@ func findBlocked(ctx context.Context, uses map[string]string, pid int) string {
 	return ""
 }
 
-// tryConnect creates its socket on the calling thread, because the address needs no lookup.
+// tryConnect tries to connect to an address.
+// The address needs no DNS lookup, so the socket is created on the calling thread, in that thread's network namespace.
 func tryConnect(ctx context.Context, address netip.AddrPort) error {
 	conn, err := (&net.Dialer{Timeout: usesTimeout}).DialContext(ctx, "tcp", address.String())
 	if err == nil {

@@ -20,8 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// prepareVolumes creates the volumes that do not exist yet. Each is filled under another name and then renamed, so an
-// interrupted filling is repeated, and the files of a volume that has its name are never touched again.
+// prepareVolumes creates the volumes that do not exist yet. Each is filled under a temporary name and then renamed.
+// So an interrupted fill is repeated, and a finished volume is never touched again.
 func (m *Machine) prepareVolumes(ctx context.Context, c process.Command, user account) error {
 	if len(c.Service.Volumes) == 0 {
 		return nil
@@ -73,20 +73,20 @@ func adoptEmptyVolume(volume string, user account, image bool) error {
 		return err
 	}
 	defer dir.Close()
-	names, _ := dir.Readdirnames(2) // an empty folder is an error here
+	names, _ := dir.Readdirnames(2) // ignore the error, because Readdirnames returns one for an empty folder
 	switch {
 	case len(names) > 1 || len(names) == 1 && names[0] != "lost+found":
 	case image && user.subordinate != 0:
 		return errors.Join(dir.Chmod(0o777), dir.Chown(int(user.subordinate), int(user.subordinate)))
 	case image:
-		return dir.Chmod(0o777) // the folder above it is private
+		return dir.Chmod(0o777) // this mode is safe, because the parent folder is private
 	case user.credential != nil:
 		return dir.Chown(int(user.credential.Uid), int(user.credential.Gid))
 	}
 	return nil
 }
 
-// makePrivate creates a folder that only the keeper can change, and that only one group can enter besides.
+// makePrivate creates a folder that only the keeper can change, and that only the keeper and the given group can enter.
 func makePrivate(dir string, group int) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -121,7 +121,7 @@ func (m *Machine) ExtractImage(ctx context.Context, i process.Image, from, to st
 	return atomicfile.Rename(partial, to)
 }
 
-// copyFromImage has a container do the copying, since only there do the image's links and ids mean what they should.
+// copyFromImage copies a folder out of an image. A container does the copying, because the image's symlinks and user ids are correct only inside one.
 func (m *Machine) copyFromImage(ctx context.Context, i process.Image, what supervisor.ContainedCopy, to string, user account) error {
 	if err := os.MkdirAll(to, 0o700); err != nil {
 		return err

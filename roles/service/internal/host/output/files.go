@@ -24,7 +24,7 @@ const (
 	DefaultKeep = 100 << 20
 	// filesPerLog is the number of files into which a log is divided.
 	filesPerLog = 10
-	// Below shrinkAt free bytes a log deletes its rotated files, and below dropAt it takes no more lines.
+	// Below shrinkAt bytes of free disk space, a log deletes its rotated files. Below dropAt, it drops new lines.
 	shrinkAt, dropAt = 256 << 20, 64 << 20
 	// checkDiskEvery is the number of bytes written between two checks of the free space.
 	checkDiskEvery = 1 << 20
@@ -53,7 +53,7 @@ type Log struct {
 	dropped   int       // the number of dropped lines
 }
 
-// segment is a file's part of the log.
+// segment is the part of the log that one file holds.
 type segment struct{ start, size int64 }
 
 func (s segment) end() int64 { return s.start + s.size }
@@ -88,7 +88,7 @@ func (l *Log) load() {
 	l.began = l.present.end()
 }
 
-// Append adds whole lines. It returns how many lines were dropped before these, if it has succeeded again after a failure.
+// Append adds whole lines. At the first success after a failure, it returns how many lines were dropped meanwhile.
 func (l *Log) Append(lines []byte, count int) (dropped int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -123,11 +123,11 @@ func (l *Log) write(lines []byte) bool {
 
 func (l *Log) rotate() {
 	l.closeFile()
-	l.rotated = slices.DeleteFunc(l.rotated, func(s segment) bool { return s.start == l.present.start }) // the marker of deleteOldest
+	l.rotated = slices.DeleteFunc(l.rotated, func(s segment) bool { return s.start == l.present.start }) // drop the empty marker file that deleteOldest left
 	if os.Rename(l.file, l.nameOf(l.present)) == nil {
 		l.rotated = append(l.rotated, l.present)
 	} else {
-		_ = os.Remove(l.file) // a full disk may refuse a new name
+		_ = os.Remove(l.file) // on a full disk even a rename can fail, so delete the file instead
 	}
 	l.present = segment{start: l.present.end()}
 	for len(l.rotated) > 1 && l.present.start-l.rotated[0].start > l.limits.Keep {
@@ -135,12 +135,13 @@ func (l *Log) rotate() {
 	}
 }
 
-// deleteOldest leaves an empty file in place of the last one, whose name tells the next keeper where the present file begins.
+// deleteOldest deletes the oldest rotated file.
+// If that is the only one, it leaves an empty file of the same name, from which the next keeper learns the position of the current file.
 func (l *Log) deleteOldest() {
-	_ = os.Remove(l.nameOf(l.rotated[0])) // an operator may have done that
+	_ = os.Remove(l.nameOf(l.rotated[0])) // an operator may already have deleted the file
 	if l.rotated = l.rotated[1:]; len(l.rotated) == 0 {
 		l.rotated = []segment{{start: l.present.start}}
-		_ = os.WriteFile(l.nameOf(l.rotated[0]), nil, 0o600) // without it, only the positions of a reader are lost
+		_ = os.WriteFile(l.nameOf(l.rotated[0]), nil, 0o600) // without this marker, only readers' cursors become invalid
 	}
 }
 
@@ -189,7 +190,7 @@ func (l *Log) Remove() {
 	l.loaded = false
 }
 
-// snapshot is the log at one moment. Its open files outlast rotations.
+// snapshot is the log at one moment. It keeps the files open, so it stays readable after a rotation.
 type snapshot struct {
 	segments []segment // oldest first; never empty
 	files    []*os.File

@@ -41,7 +41,7 @@ func withoutColours(line string) string {
 	return colours.ReplaceAllString(line, "")
 }
 
-// wholeLength returns the length of text without an unfinished character or colour at its end.
+// wholeLength returns the length of text without an incomplete UTF-8 character or colour escape sequence at its end.
 func wholeLength(text []byte) int {
 	for i := len(text) - 1; i >= max(0, len(text)-utf8.UTFMax); i-- {
 		if utf8.RuneStart(text[i]) && !utf8.FullRune(text[i:]) {
@@ -54,7 +54,7 @@ func wholeLength(text []byte) int {
 // Source names where a line comes from: a version, and the name of a process or a task if it has one.
 func Source(version, name string) string { return strings.TrimSpace(cmp.Or(version, "-") + " " + name) }
 
-// linePrefix is what model.SplitLogLine reads.
+// linePrefix returns the prefix of a log line, in the format that model.SplitLogLine parses.
 func linePrefix(source string) string {
 	return time.Now().UTC().Format(model.LogTime) + " " + source + "\t"
 }
@@ -84,7 +84,7 @@ type Writer struct {
 	logged  bool        // logPartial has logged the start of the current line
 }
 
-// Writer returns a writer whose lines come from a Source, and go to last too.
+// Writer returns a writer for the output of one process. Its lines are logged under source (see Source), and are also added to the tail last.
 func (l *Log) Writer(source string, last *Tail) *Writer {
 	return &Writer{log: l, source: source, tail: last}
 }

@@ -23,7 +23,7 @@ const (
 	blockSize = 256 << 10
 	// scanBytes and scanTime bound one call, so that it ends long before a daemon gives up.
 	scanBytes, scanTime = 16 << 20, 500 * time.Millisecond
-	// disorder is how much older a line may be than one before it, as after a correction of the clock.
+	// disorder is how far the timestamps of a log may go backwards, as they do after a correction of the clock.
 	disorder = time.Minute
 )
 
@@ -31,8 +31,8 @@ const (
 type Page struct {
 	Text string
 	Next string // the cursor
-	More bool   // the search has not reached the end that the log had at its start; otherwise Next follows new lines
-	Note string // about lines that are missing
+	More bool   // the search has not reached the end of the log as of its start; if false, Next follows new lines
+	Note string // a remark about missing lines, if any
 }
 
 // cursor is the state of a search.
@@ -40,7 +40,7 @@ type cursor struct {
 	at     int64 // the position from which it continues
 	wanted int64 // the number of lines still to find while searching backwards, and 0 afterwards
 	oldest int64 // the position of the oldest match so far
-	end    int64 // 0: it follows the log
+	end    int64 // the position at which the search stops; 0 means that it follows the log
 }
 
 func (c cursor) String() string { return fmt.Sprintf("%x.%x.%x.%x", c.at, c.wanted, c.oldest, c.end) }
@@ -85,8 +85,8 @@ func (f filter) matches(line string) bool {
 	return f.grep == nil || f.grep.MatchString(withoutColours(text))
 }
 
-// Search returns the next page of the last n lines that a query selects; of all of them if n is 0. after is "", or the
-// Next of the last page.
+// Search returns the next page of the last n lines that match a query, or of all matching lines if n is 0.
+// The parameter after is "" for the first page, and then the Next of the previous page.
 func (l *Log) Search(q model.LogQuery, n int, after string) (Page, error) {
 	f, err := newFilter(q)
 	if err != nil {
@@ -110,8 +110,8 @@ func (l *Log) Search(q model.LogQuery, n int, after string) (Page, error) {
 	return s.page, err
 }
 
-// Read answers a daemon that does not use pagination, with the lines after a cursor or else with as many of the last n
-// as fit.
+// Read serves a daemon that does not use pagination. It returns the lines after a cursor.
+// Without a cursor it returns as many of the last n lines as fit into one page.
 func (l *Log) Read(n int, after string) (Page, error) {
 	if after == "" {
 		s := search{snapshot: l.snapshot(), deadline: time.Now().Add(time.Hour), fit: true}
@@ -141,7 +141,7 @@ type search struct {
 	cursor
 	deadline time.Time
 	scanned  int
-	fit      bool // it goes back only as far as one page reaches
+	fit      bool // search back only as far as fits into one page
 	text     strings.Builder
 	full     bool
 	page     Page

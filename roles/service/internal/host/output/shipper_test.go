@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file tests that a real shipper, with the configuration of docs/logs.md, reads a log while the log is rotated.
+// This file tests that a real log shipper (rsyslog), with the configuration of docs/logs.md, reads a log while the log is rotated.
 
 package output
 

@@ -18,7 +18,7 @@ const (
 	maxErrors = 6
 )
 
-// Tail holds the last lines of one instance, and the errors that a long stack trace would push out of them.
+// Tail holds the last lines of one instance, and also earlier error lines that a long stack trace would push out.
 type Tail struct {
 	mu        sync.Mutex
 	last      []string

@@ -20,7 +20,7 @@ func (s *Set) Check(listen string) error {
 	}
 	for own := range s.open {
 		if host, _, err := net.SplitHostPort(address); err == nil && wire.PortsClash(own.address, address) {
-			address = net.JoinHostPort(host, "0") // the environment holds the port itself, so only the IP address is in doubt
+			address = net.JoinHostPort(host, "0") // the environment already has this port open, so test only the IP address
 		}
 	}
 	p, err := s.listen(address)
@@ -30,8 +30,8 @@ func (s *Set) Check(listen string) error {
 	return err
 }
 
-// Reserve makes the Check of other environments fail for a port that this one will open once its service answers. An empty
-// listen removes the reservation. An environment that is moving to another port reserves nothing, so that two can swap ports.
+// Reserve claims a port that this environment will open once its service answers, so that Check fails for other environments.
+// An empty listen removes the reservation. An environment that is moving to another port reserves nothing, so that two environments can swap ports.
 func (s *Set) Reserve(listen string) {
 	s.host.mu.Lock()
 	defer s.host.mu.Unlock()

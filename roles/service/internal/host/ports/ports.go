@@ -60,7 +60,7 @@ type Set struct {
 	reserved    string // the address that Reserve has set; host.mu guards it
 }
 
-// portKey is a `listen`, and one of the addresses for which it stands.
+// portKey pairs a `listen` setting with one of the addresses to which it expands.
 type portKey struct{ listen, address string }
 
 type openPort struct {
@@ -86,7 +86,7 @@ func (h *Host) NewSet(environment string, loop *eventloop.Loop) *Set {
 	return s
 }
 
-// Retain closes the ports that are not needed, and those that the environment must yield. move may be nil.
+// Retain closes the ports that are not needed, and those that the environment must release to another one. move may be nil.
 func (s *Set) Retain(needed map[string]bool, move *Move) {
 	s.move = move
 	s.announce()
@@ -151,8 +151,8 @@ func (s *Set) announce() {
 	s.host.awaited[s] = address
 }
 
-// mustYield reports whether only an outdated instance uses a port, while another environment waits for that port. Two
-// environments that have swapped their ports would otherwise wait for each other for ever.
+// mustYield reports whether only an outdated instance uses a port, while another environment waits for that port.
+// Two environments that have swapped their ports would otherwise wait for each other forever.
 func (s *Set) mustYield(listen string) bool {
 	if s.move == nil || s.move.To == listen {
 		return false

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
-// python is Debian's, which has the package python3-grpcio that make programs installs.
+// python is the path of Debian's Python, for which `make programs` installs python3-grpcio.
 const python = "/usr/bin/python3"
 
 func TestPythonGRPCServerIsProbedAndProxied(t *testing.T) {

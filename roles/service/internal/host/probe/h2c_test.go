@@ -1,4 +1,4 @@
-// This file tests probes against a gRPC server that resets every request that is not a call.
+// This file tests probes against a gRPC server that resets every request that is not a gRPC call.
 
 package probe
 

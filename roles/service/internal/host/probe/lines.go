@@ -15,8 +15,8 @@ import (
 
 const userAgent = "forgeyard-health"
 
-// Lines finds the access log's lines about one process's probes. It omits at most one line for each probe, so a visitor's
-// request that looks the same still leaves a line. It is safe for concurrent use.
+// Lines recognizes the lines that a process logs about health probes, so that they can be left out of its log.
+// It omits at most one line for each probe, so a visitor's request that looks the same still leaves a line. It is safe for concurrent use.
 type Lines struct {
 	path string // health.http
 	note func(string)
@@ -47,7 +47,7 @@ func (l *Lines) Omit(line string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	named := strings.Contains(line, userAgent)
-	// Visitors ask for the front page too. If the process logs no probes, their lines would be taken for those.
+	// Visitors request the front page too. If the process logs no probes, a visitor's line could be mistaken for that of a probe.
 	mayBeVisitor := l.path == "" || l.path == "/" || l.logsAgents || strings.Contains(line, "Mozilla/")
 	if l.unlogged == 0 || !named && mayBeVisitor {
 		return false

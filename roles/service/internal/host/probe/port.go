@@ -22,8 +22,8 @@ type Network interface {
 	Transport(protocol model.Protocol) http.RoundTripper
 	// Connect checks that a process listens at an address. A container's runtime that forwards the port does not count.
 	Connect(ctx context.Context, address string) error
-	// Ping connects to an address, sends the end of the stream, and waits until the process closes the connection too. The kernel
-	// accepts connections for a process that hangs, so only this shows that it is running.
+	// Ping connects to an address, closes its own sending side, and waits until the process closes the connection too.
+	// The kernel accepts connections for a process that hangs, so only this shows that it is running.
 	Ping(ctx context.Context, address string) error
 	// CheckRoute returns ErrNoRoute if a container listens, but connections to its published address do not arrive there.
 	CheckRoute(ctx context.Context, address string) error
@@ -73,8 +73,8 @@ func (t Target) visitorAnswers() int64 {
 // ErrNoRoute says that the container runtime's forwarding of a published port does not work.
 var ErrNoRoute = errors.New("connections to its published port do not reach the container; a reload of the firewall may have removed the runtime's rules")
 
-// tcpContainerInterval is the default of health.interval for a steady tcp service in a container. Databases log each connection
-// that ends without a login.
+// tcpContainerInterval is the default of health.interval for a steady tcp service in a container.
+// It is long, because databases log each connection that ends without a login.
 const tcpContainerInterval = 10 * time.Second
 
 var errNoAnswer = errors.New("no answer within health.timeout")
@@ -102,7 +102,7 @@ type portProbe struct {
 	began   time.Time
 	limit   time.Duration
 	steady  bool // steady is set once watch has been called.
-	closes  bool // closes is set once the process has answered a Ping. Some servers never do, and are only connected to.
+	closes  bool // closes is set once the process has closed a Ping's connection. Some servers never do that, and for them a successful connect is enough.
 }
 
 func (p *portProbe) watch(ctx context.Context) error {
@@ -134,7 +134,7 @@ func (p *portProbe) probe(outer context.Context) error {
 			return noRoute
 		}
 	}
-	// Looking inside needs a call of the runtime, which would slow down a quick start.
+	// Look inside the container only after a while, because that needs a call of the runtime, which would slow down a quick start.
 	if containers, ok := p.network.(Containers); ok && unanswered && !timedOut && time.Since(p.began) > time.Second {
 		if notListening := containers.CheckListens(outer, p.Address); notListening != nil {
 			return notListening
@@ -156,7 +156,8 @@ func (p *portProbe) connect(ctx context.Context) error {
 	}
 	answers := p.visitorAnswers()
 	err := p.network.Ping(ctx, p.Address)
-	if errors.Is(err, ErrNotClosed) && (!p.closes || p.visitorAnswers() != answers) { // An overloaded server has a long queue.
+	// A slow close is excused while visitors get responses, because an overloaded server has a long accept queue.
+	if errors.Is(err, ErrNotClosed) && (!p.closes || p.visitorAnswers() != answers) {
 		return nil
 	}
 	p.closes = p.closes || err == nil
@@ -166,7 +167,7 @@ func (p *portProbe) connect(ctx context.Context) error {
 // ErrNotClosed says that a Ping has reached the process's port, and the process has not closed the connection.
 var ErrNotClosed = errors.New("it accepts no connection, or does not close it")
 
-// noAnswer is the error of a probe that has got no status.
+// noAnswer is the error of a probe that received no HTTP status.
 type noAnswer struct{ error }
 
 // httpProbe asks for health.http.

@@ -39,7 +39,7 @@ type Probe struct {
 	watch      func(context.Context) error
 	watchEvery time.Duration
 	silence    *silence // optional
-	// neverGivesUp leaves the process running after health.within, because a database may recover for a long time.
+	// neverGivesUp keeps the process running even if it is not healthy after health.within, because a database's recovery may take long.
 	neverGivesUp bool
 }
 
@@ -99,7 +99,7 @@ func (p Probe) awaitHealth(ctx context.Context, within time.Duration) error {
 		if last == nil || ctx.Err() == nil {
 			last = err
 		}
-		// Probing adds at most a tenth to the time that the start takes.
+		// The pause grows with the time since the start, so probing delays the result by at most a tenth of the start-up time.
 		if backoff.Sleep(ctx, max(p.least, min(time.Since(began)/10, p.every/8))) != nil {
 			return fmt.Errorf("it was not healthy within %s: %w; the limit is health.within", within, last)
 		}

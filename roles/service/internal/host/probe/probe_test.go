@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// framework answers only to its own name, only over HTTPS, and one request at a time.
+// framework is a test server that accepts only its own host name, requires HTTPS, and handles one request at a time.
 type framework struct {
 	Network
 	worker chan struct{}

@@ -1,4 +1,4 @@
-// This file tells a process that is busy from one that answers nothing, when its probes time out.
+// This file distinguishes a busy process from a hung one when its health probes time out.
 
 package probe
 
@@ -10,11 +10,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// unresponsiveAfter is the number of probes in a row that must time out, without an answer to any visitor meanwhile.
+// unresponsiveAfter is how many probes in a row must time out, while no visitor gets a response either, before a process counts as unresponsive.
 const unresponsiveAfter = 2
 
-// pingPatience is how long a process that is only pinged may be unresponsive before its probes count as failures. Its service has
-// asked for no health check, and its only thread may be working on an export or a batch, even after the visitor has left.
+// pingPatience is how long a process without a configured health check may be unresponsive before its probes count as failures.
+// It is generous, because the process's only thread may be working on an export or a batch, even after the visitor has left.
 const pingPatience = 10 * time.Minute
 
 // silence follows the timeouts of one process's probes. Its methods do nothing on a nil value.
@@ -23,7 +23,7 @@ type silence struct {
 	observer Observer
 
 	busySince    time.Time // busySince is when a probe first timed out while the process had open requests.
-	answers      int64     // answers is the visitors' count at the start of the probes that unanswered counts.
+	answers      int64     // answers is the number of responses to visitors when the current run of unanswered probes began.
 	unanswered   int       // unanswered counts the probes in a row during which nobody has got an answer.
 	unresponsive time.Time // unresponsive is when the process was reported as such, or zero.
 }
@@ -35,8 +35,8 @@ func (s *silence) beginProbe() {
 	}
 }
 
-// observe takes the result of a probe, and reports whether a failure is excused. A server with one worker may finish a long
-// request for as long as it may take to start. It is reported as unresponsive meanwhile, so that it gets no further visitors.
+// observe takes the result of a probe, and reports whether a failure is excused. A server with one worker may be busy with a long request, so its timeouts are
+// excused for as long as it is allowed for starting. It is reported as unresponsive meanwhile, so that it gets no further visitors.
 func (s *silence) observe(err error) (excused bool) {
 	if s == nil {
 		return false
@@ -91,8 +91,8 @@ func (s *silence) reset() {
 // inDoubt reports whether the next probe decides if the process is unresponsive.
 func (s *silence) inDoubt() bool { return s != nil && s.unanswered == unresponsiveAfter-1 }
 
-// remaining returns how much of within is left for the process to become healthy. The time since it was reported as unresponsive
-// counts once, but one more probe is always made.
+// remaining returns how much of within is left for the process to become healthy.
+// The time since it was reported as unresponsive is deducted once, but one more probe is always made.
 func (s *silence) remaining(within time.Duration) time.Duration {
 	if s == nil || s.unresponsive.IsZero() {
 		return within

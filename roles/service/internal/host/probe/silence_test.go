@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// stalling is a process that answers no probe from the tenth second until recovers, and the Observer of that process.
+// stalling is a fake process that answers no probe from the tenth second until the time in the field recovers. It is also the Observer of that process.
 type stalling struct {
 	began       time.Time
 	recovers    time.Duration
@@ -83,7 +83,7 @@ func TestProcessThatAnswersNothingIsReportedAfterTwoProbes(t *testing.T) {
 		process        stalling
 		target         Target
 		busy, visitors bool
-		want           string // the events after the first health, with their seconds
+		want           string // the events after the process first became healthy, with their times in seconds
 	}{
 		"frozen under traffic": {stalling{recovers: forever}, Target{Health: model.Health{HTTP: "/up"}}, true, false, "unresponsive 21, failed 89, restart 94"},
 		"frozen while idle":    {stalling{recovers: forever}, Target{Health: model.Health{HTTP: "/up"}}, false, false, "unresponsive 21, failed 27, restart 81"},

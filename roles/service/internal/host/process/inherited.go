@@ -24,12 +24,12 @@ type Inherited struct {
 	healthy []string
 }
 
-// NewInherited takes the keys of the units that were healthy.
+// NewInherited returns the inherited processes. healthy lists the keys of the units that were healthy under the previous binary.
 func NewInherited(healthy []string, from Predecessor) *Inherited {
 	return &Inherited{healthy: slices.Clone(healthy), from: from}
 }
 
-// takeHealthy reports whether a unit was left healthy. It reports true only once, since a restarted process must be probed.
+// takeHealthy reports whether a unit was healthy when the previous binary handed it over. It reports true only once, since a restarted process must be probed.
 func (i *Inherited) takeHealthy(key string) bool {
 	if i == nil {
 		return false

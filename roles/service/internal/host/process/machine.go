@@ -51,7 +51,7 @@ type Command struct {
 	Service model.Service
 	Output  io.Writer
 	Grace   time.Duration
-	// Until is when all its processes are killed even if the keeper hangs; zero: never.
+	// Until is the deadline at which all of the command's processes are killed, even if the keeper hangs. Zero means no deadline.
 	Until   time.Time
 	Warn    func(wire.WarningCode, string) // receives what the operator should know about a long-running process; it may be nil
 	Started func()                         // called once the process exists
@@ -60,7 +60,7 @@ type Command struct {
 
 	Key       string            // names a long-running process, so that the keeper's next binary can adopt it
 	Name      string            // the name of the process or task, such as worker.2, or ""
-	Attached  *Attachment       // takes the place of Output
+	Attached  *Attachment       // connects the command to an interactive caller, in place of Output
 	Image     *Image            // run in a container of this image; without Argv, run the image's command
 	Args      []string          // for the image's ENTRYPOINT, if there is no Argv
 	Limits    model.Limits      // the container's resource limits
@@ -68,9 +68,9 @@ type Command struct {
 	Hosts     map[string]string // further names that the container resolves, with their IP addresses
 	Publish   int               // the host's private port that is forwarded to the container; 0: none
 
-	// Uses has the addresses of the environments that the revision uses, by name. If Blocked is not nil, the machine tests them
-	// from the command's network while it runs, and passes each result to Blocked: what is in the way, or "".
-	// No call follows the return of Run.
+	// Uses has the addresses of the environments that the revision depends on, by name.
+	// If Blocked is not nil, the machine tests these addresses from the command's network while the command runs.
+	// It passes each result to Blocked: a description of the obstacle, or "". Blocked is not called after Run returns.
 	Uses    map[string]string
 	Blocked func(problem string)
 

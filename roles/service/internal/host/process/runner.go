@@ -39,7 +39,7 @@ type Runner struct {
 	kills   map[string]forcedStop // by Command.Name: the long-running processes whose last stop needed SIGKILL
 }
 
-// Run completes c from its revision and runs it. The output goes, masked, to the environment's log and to last.
+// Run fills in c from the revision, and runs it. The output is written, with secrets masked, to the environment's log and to the tail last.
 func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *output.Tail) error {
 	values, err := r.values(rev, c.Key)
 	if err != nil {
@@ -99,7 +99,7 @@ func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpo
 	defer cancel()
 	until := time.Now().Add(timeout + time.Duration(rev.Service.Drain))
 	c, blocked := Command{Purpose: purpose, Argv: argv, Until: until, Started: func() {}}, ""
-	if purpose == Before { // A migration is the first command of a deployment that needs the database.
+	if purpose == Before { // Test the connections for `before` too, because a migration is the first command of a deployment that needs the database.
 		c.Blocked = func(problem string) {
 			if problem != "" && problem != blocked { // The command may hang for minutes before it gives up.
 				r.Output.Note(output.Source(rev.Version, ""), problem)
@@ -131,7 +131,7 @@ func expired(purpose Purpose, timeout time.Duration) error {
 	return fmt.Errorf("it did not end within %s", timeout)
 }
 
-// Hide masks the secrets of the revisions whose processes have started last, in a text that comes from elsewhere.
+// Hide masks secrets in a text that is not a process's output. It knows the secrets of the revisions whose processes started most recently.
 func (r *Runner) Hide(text string) string {
 	r.mu.Lock()
 	maskers := r.maskers
@@ -149,7 +149,7 @@ func (r *Runner) LearnSecrets(i wire.Instance) {
 	}
 }
 
-// unitKey names a unit in the same way for every binary of the keeper.
+// unitKey returns the key of a unit. The key is the same in every keeper binary, so that a new binary can adopt the unit's process.
 func (r *Runner) unitKey(instance, worker string) string {
 	return r.Environment + " " + instance + " " + worker
 }
@@ -164,9 +164,9 @@ func (r *Runner) values(rev model.Revision, key string) (map[string]string, erro
 	}
 	values := map[string]string{}
 	for _, name := range names {
-		if has[name] == "" { // some servers overwrite their variables, so the present value is the best guess
+		if has[name] == "" { // some servers overwrite their environment variables, so the secret's current value is the best guess
 			rev.Service.Secrets = []string{name}
-			present, _ := r.Secrets.Values(rev) // the process runs without it
+			present, _ := r.Secrets.Values(rev) // ignore the error, because the adopted process is already running
 			maps.Copy(values, present)
 		}
 	}
@@ -179,7 +179,7 @@ type recentMasker struct {
 	masker *masking.Masker
 }
 
-// remember keeps the last few sets of values, because an instance keeps serving while candidates come and go.
+// remember keeps the last few sets of secret values for masking, because an instance keeps serving while candidates come and go.
 func (r *Runner) remember(values map[string]string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

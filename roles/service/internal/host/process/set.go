@@ -18,8 +18,8 @@ import (
 
 // Set holds the units of an environment. Only the environment's loop calls its methods.
 //
-// Workers change together, and only after all workers that they replace have ended. The main unit of their instance
-// runs web, or nothing, and counts their faults as its own.
+// The workers of an instance start together, and only after all workers that they replace have exited.
+// The instance's main unit runs the web process, if there is one, and counts the workers' faults as its own.
 type Set struct {
 	cfg       Config
 	units     map[string]*Unit // by instance
@@ -45,7 +45,7 @@ func (s *Set) Units() iter.Seq[*Unit] { return maps.Values(s.units) }
 // Len returns the number of running instances.
 func (s *Set) Len() int { return len(s.units) }
 
-// Stopping reports whether something that was stopped has not ended yet.
+// Stopping reports whether a process that was told to stop has not exited yet.
 func (s *Set) Stopping() bool { return s.stopping > 0 }
 
 // StoppingExclusive reports whether a process with `switch: stop-first` has been stopped, and has not ended yet.
@@ -125,18 +125,18 @@ func (s *Set) ArrangeWorkers(target *wire.Instance, overlap bool) (switched bool
 	return switched
 }
 
-// startWorker gives the worker a revision that has only its own process.
+// startWorker starts a worker, with a copy of the revision that contains only that worker's process.
 func (s *Set) startWorker(i wire.Instance, process, name string) {
 	service := &i.Revision.Service
 	p := service.Processes[process]
 	service.Run, service.Args, service.Health, service.Port, service.Protocol = p.Run, p.Args, p.Health, p.Port, ""
 	service.Processes = map[string]model.Process{process: p}
 	w := startUnit(s.cfg, i, name, func() { s.stopping--; s.stoppingWorkers-- })
-	// A worker's fault is also one of its instance, so that the rollout and the watch judge all processes as one.
+	// A worker's fault also counts as a fault of its instance, so that the rollout and the watch period evaluate all processes together.
 	w.failed = func() {
 		if owner := s.units[w.ID]; owner != nil && s.workers[name] == w {
 			owner.status.Faults++
-			owner.status.Exits++ // a worker that is not healthy is restarted
+			owner.status.Exits++ // count it as an exit, because an unhealthy worker is restarted
 			owner.status.Problem, owner.blamed = w.status.Problem, w
 		}
 	}

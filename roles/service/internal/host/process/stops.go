@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// forcedStopShown is how long the status names a killed process, unless a successor of that process stops by itself.
+// forcedStopShown is how long the status reports that a process had to be killed. The report is cleared earlier if a later process stops cleanly.
 const forcedStopShown = 24 * time.Hour
 
 // forcedStop is a stop that needed SIGKILL.
@@ -27,7 +27,7 @@ type forcedStop struct {
 // recordStop notes how a command has ended after it was told to stop.
 func (r *Runner) recordStop(rev model.Revision, c Command, killed bool, result error) {
 	text := fmt.Sprintf("was killed, because it still ran %s after the signal to stop; make it handle that signal, or raise drain", c.Grace)
-	fatal := []syscall.Signal{syscall.SIGKILL, syscall.SIGSEGV, syscall.SIGABRT, syscall.SIGBUS} // a lack of memory, or a crash
+	fatal := []syscall.Signal{syscall.SIGKILL, syscall.SIGSEGV, syscall.SIGABRT, syscall.SIGBUS} // these signals mean a lack of memory or a crash
 	if exit, _ := errors.AsType[ExitError](result); !killed && slices.Contains(fatal, syscall.Signal(exit.Code-128)) {
 		killed, text = true, fmt.Sprintf("was killed while it stopped: %v", result)
 	}
@@ -48,8 +48,8 @@ func (r *Runner) recordStop(rev model.Revision, c Command, killed bool, result e
 	}
 }
 
-// KilledSince returns a message if a long-running process had to be killed at its last stop, if that was at t or later.
-// It names only the first of several, and returns "" if there is none.
+// KilledSince returns a message if a long-running process had to be killed at its last stop, and that stop was at t or later.
+// It names only the first such process, and returns "" if there is none.
 func (r *Runner) KilledSince(t time.Time) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -28,8 +28,7 @@ const (
 	restartWindow = 10 * time.Minute
 	// stableAfter is how long a process must have run for the backoff to begin anew.
 	stableAfter = time.Minute
-	// finishedAfter is how long a worker must have run for exit status 0 to be no failure. Some stop by design after so
-	// many messages.
+	// finishedAfter is how long a worker must have run before an exit with status 0 counts as normal. Some workers exit by design after a number of messages.
 	finishedAfter = 10 * time.Second
 )
 
@@ -55,7 +54,7 @@ type Status struct {
 	Blocked   string
 	Backend   *front.Backend // set from the time an HTTP process first becomes healthy until it exits
 	Faults    int            // failed starts, exits and losses of health, those of the instance's workers included
-	Exits     int            // how many of Faults were not a loss of health
+	Exits     int            // the number of Faults that were exits or failed starts
 	Problem   string         // the last fault
 	PortError string         // why the public port cannot be opened
 	Warnings  []wire.Warning // about the probe, the image or the host
@@ -75,10 +74,10 @@ type Unit struct {
 	// The unit's goroutine changes these by posting to the loop.
 	status   Status
 	restarts []time.Time
-	blamed   *Unit // the worker that had the last fault
+	blamed   *Unit // the worker whose fault was the most recent
 }
 
-// startUnit starts a unit. It calls stopped in the loop once the unit has been stopped, and its processes have ended.
+// startUnit starts a unit. It calls the function stopped on the loop's goroutine once the unit has been stopped, and its processes have ended.
 func startUnit(cfg Config, i wire.Instance, worker string, stopped func()) *Unit {
 	// The loop's context is not used, because a stopping keeper must first route the traffic away from the unit.
 	ctx, cancel := context.WithCancel(context.Background())
@@ -135,7 +134,7 @@ func (u *Unit) LastLines() (lines []string, ofWorker bool) {
 	return cmp.Or(u.blamed, u).tail.Lines(), u.blamed != nil
 }
 
-// Key names the unit in the same way for every binary of the keeper.
+// Key identifies the unit. It is the same in every keeper binary, so that a new binary can adopt the unit's process.
 func (u *Unit) Key() string { return u.cfg.Runner.unitKey(u.ID, u.worker) }
 
 // processName names the unit's process in the output; "" for a service that has only one.
@@ -197,7 +196,7 @@ func (u *Unit) ended(ctx context.Context, why error) {
 	u.cfg.Logger.Warn("the service failed", "version", u.Revision.Version, "why", why)
 	u.cfg.Runner.Output.Note(output.Source(u.Revision.Version, u.processName()), why.Error())
 	select {
-	case <-u.hurry: // it was meant for an earlier backoff
+	case <-u.hurry: // discard a signal that was meant for an earlier backoff
 	default:
 	}
 	u.cfg.Loop.Post(func() { u.status.Exits++; u.fault(why); u.status.Steady, u.status.Backend = false, nil })
@@ -215,7 +214,7 @@ func (u *Unit) fault(why error) {
 	}
 }
 
-// describe names the unit's process in front of an error, if the service has several.
+// describe returns the error's text, prefixed with the name of the unit's process if the service has several.
 func (u *Unit) describe(why error) string {
 	if name := u.processName(); name != "" {
 		return name + ": " + why.Error()
@@ -279,7 +278,7 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		if listens {
 			c.Publish, c.Omit = port, target.Lines.Omit
 		}
-		// only the first copy is checked, because the result is the same for all
+		// Only the first copy of a worker checks its connections, because the result is the same for all copies.
 		if _, number, _ := strings.Cut(u.worker, "."); number == "" || number == "1" {
 			c.Blocked = observer{u, nil}.Blocked
 		}
@@ -299,14 +298,14 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 			limit, cancel := context.WithTimeout(context.Background(), time.Duration(rev.Service.Drain))
 			defer cancel()
 			if ctx.Err() == nil && !errors.Is(context.Cause(alive), errInterrupted) {
-				cancel() // the process is dead or hangs, and its successor must not wait
+				cancel() // skip the drain: the process is dead or hangs, and its replacement must not wait
 			}
 			u.cfg.Proxy.Drain(limit, backend)
 		}()
 	}
 	select {
 	case <-started:
-		if u.cfg.Inherited.takeHealthy(u.Key()) { // a busy process may be slow to answer a probe
+		if u.cfg.Inherited.takeHealthy(u.Key()) { // assume that it is still healthy after the upgrade, because a busy process may be slow to answer a probe
 			u.assumeSteady(backend)
 		}
 		check := probe.Worker(r.Machine, target)
@@ -372,7 +371,8 @@ func (o observer) Blocked(problem string) {
 
 func (o observer) Warn(code wire.WarningCode, text string) {
 	o.cfg.Loop.Post(func() {
-		if w := (wire.Warning{Code: code, Text: text}); !slices.ContainsFunc(o.status.Warnings, w.Repeats) { // each start repeats it
+		// Drop duplicates, because each start repeats the warning.
+		if w := (wire.Warning{Code: code, Text: text}); !slices.ContainsFunc(o.status.Warnings, w.Repeats) {
 			o.cfg.Runner.Output.Note(o.Revision.Version, "warning: "+text)
 			o.status.Warnings = append(o.status.Warnings, w)
 		}

@@ -100,7 +100,7 @@ func (s balancedSite) exchange(address, text string) string {
 	return strings.TrimSpace(res.Status[:4] + string(body))
 }
 
-// secureClient opens each connection with a header, and then speaks HTTP/2 to www.shop.test.
+// secureClient opens each connection with a PROXY protocol header, and then speaks HTTP/2 to www.shop.test.
 func (s balancedSite) secureClient(address, header string, dials *int) *http.Client {
 	transport := &http.Transport{
 		ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
@@ -234,7 +234,7 @@ func TestUnresponsiveProcessGetsRequestsUntilItsHostLeavesTheBalancer(t *testing
 	for name, c := range map[string]struct {
 		readiness              routes.Readiness
 		balanced, unresponsive bool
-		recovers               bool // while the request waits
+		recovers               bool // the process recovers while the request waits
 		want                   int
 	}{
 		"the host has left":       {routes.Degraded, true, true, false, http.StatusServiceUnavailable},

@@ -31,14 +31,14 @@ func runProxy() int {
 }
 
 func serve(text string) error {
-	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // the keeper drains the services first
+	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // ignore signals, because the keeper must drain the services first
 	// The live heap is a few megabytes, so by default the collector would run many times a second under load.
 	debug.SetGCPercent(400)
 	var settings routes.Settings
 	if err := json.Unmarshal([]byte(text), &settings); err != nil {
 		return err
 	}
-	files, err := os.OpenRoot(settings.Files) // before changing the user, who may be unable to enter the parent folders
+	files, err := os.OpenRoot(settings.Files) // open the folder before changing the user, who may be unable to enter its parents
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func serve(text string) error {
 	if err != nil {
 		return err
 	}
-	p := New(Config{Files: files, SecurePort: settings.SecurePort}) // the first order brings the real trust, before any port
+	p := New(Config{Files: files, SecurePort: settings.SecurePort}) // the keeper's first order sets the trusted peers, before any port is open
 	open := func(port routes.PortName) (Server, error) {
 		listener, err := receiveListener(events)
 		if err != nil {
@@ -64,7 +64,7 @@ func becomeUser(id int) error {
 	if id == 0 {
 		return nil
 	}
-	// Linux also forbids tracing a process that has changed its user.
+	// Drop root. As a side effect, Linux then forbids other processes of that user to trace the proxy.
 	return errors.Join(syscall.Setgroups(nil), syscall.Setgid(id), syscall.Setuid(id))
 }
 

@@ -108,7 +108,7 @@ func TestStaticFilesHaveValidatorsAndRanges(t *testing.T) {
 	require.Equal(t, http.StatusNotModified, ask("If-None-Match", part.Header().Get("ETag")).Code)
 }
 
-// pipes is a listener without a network, so that time can be virtual.
+// pipes is an in-memory listener, so that tests can use virtual time.
 type pipes chan net.Conn
 
 func (p pipes) Accept() (net.Conn, error) {

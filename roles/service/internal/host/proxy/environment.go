@@ -44,7 +44,7 @@ func (e *environment) chain(files static.Files) http.Handler {
 						e.upstream)))))
 }
 
-// apply follows a new entry. Rules are set before the route that they protect, and removed after it.
+// apply updates the environment from a new entry of the routing table. Access rules are set before the route that they protect, and removed after it.
 func (e *environment) apply(entry routes.Entry) {
 	if entry.Rules != (wire.Rules{}) {
 		e.gate.SetRules(entry.Rules)

@@ -78,7 +78,7 @@ func admitsConnection(e *environment, peer string) bool {
 	return e.gate.AdmitsConnection(e.host, addressedConn{peer: peer}, e.upstream.Route(), e.journal)
 }
 
-// bridgedHost has its containers in 10.88.0.0/16.
+// bridgedHost is a fake host whose containers have addresses in 10.88.0.0/16.
 type bridgedHost struct{ access.Host }
 
 func (bridgedHost) HasContainer(ip netip.Addr) bool {

@@ -20,8 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// rawProcess answers one request on each connection with a text. It then closes the connection, with linger only once
-// the next request has arrived on it.
+// rawProcess answers one request on each connection with a text. It then closes the connection.
+// If linger is true, it first waits for the next request to arrive.
 func rawProcess(t *testing.T, answer string, linger bool) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

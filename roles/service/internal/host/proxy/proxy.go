@@ -73,7 +73,7 @@ func (p *Proxy) all() map[string]*environment {
 	return maps.Clone(p.environments)
 }
 
-// Apply makes the proxy follow a table. Only one goroutine may call it.
+// Apply makes the proxy use a new routing table. Only one goroutine may call it.
 func (p *Proxy) Apply(table routes.Table) {
 	var sites []edge.Site
 	for _, name := range slices.Sorted(maps.Keys(table)) {

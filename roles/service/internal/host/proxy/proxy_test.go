@@ -1,4 +1,4 @@
-// This file tests that the proxy changes no byte: seeded exchanges give the same result through it and directly.
+// This file tests that the proxy changes no byte. Random requests must give the same result through the proxy as on a direct connection.
 
 package proxy
 
@@ -34,7 +34,7 @@ var noise = func() []byte {
 	return append([]byte("<html>"), b...)
 }()
 
-// drawnExchange is a request and its answer, drawn from a seed. The client and the service draw the same one.
+// drawnExchange is a random request and its response. The client and the service generate the same one from a shared seed.
 type drawnExchange struct {
 	method, target, headers  string
 	up, down, status         int
@@ -72,7 +72,7 @@ func draw(seed uint64) drawnExchange {
 	return x
 }
 
-// message writes a head and a body. With between, it calls that after the first byte of the body.
+// message writes a head and a body. If the function between is not nil, it is called after the first byte of the body.
 func message(w io.Writer, head string, size, chunk int, trailers, bodiless bool, between func()) error {
 	out := bufio.NewWriter(w)
 	var body io.Writer = out
@@ -123,7 +123,7 @@ func describe(first string, header http.Header, body io.Reader, trailer *http.He
 	return fmt.Sprintln(first, string(text), n, sum.Sum32(), err)
 }
 
-// rawService serves TCP with its own bytes, so that nothing of net/http is added on this side.
+// rawService starts a TCP server whose handler writes raw bytes, so that net/http adds nothing on the service's side.
 func rawService(t *testing.T, serve func(net.Conn, *http.Request) (more bool)) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

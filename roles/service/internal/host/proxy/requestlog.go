@@ -26,7 +26,7 @@ func logRequests(host *edge.Host, next http.Handler) http.Handler {
 	})
 }
 
-// identify returns the request's id, and gives it one for the process to log if it has none.
+// identify returns the request's id. If the request has none, identify adds one as a header, so that the process can log it.
 func identify(req *http.Request) string {
 	if ids := req.Header[requestIDHeader]; len(ids) > 0 {
 		return ids[0]
@@ -40,7 +40,7 @@ func identify(req *http.Request) string {
 	return id
 }
 
-// record writes a model.Request by hand, which costs a tenth of what encoding/json does.
+// record writes the request's log line as the JSON of a model.Request. It does not use encoding/json, which would cost ten times as much.
 func record(x *exchange.Exchange, req *http.Request, trust *edge.Trust, id string) {
 	var buffer [512]byte
 	now := time.Now()

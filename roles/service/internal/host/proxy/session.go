@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// idleGrace is how long a retired proxy leaves idle connections open, and drainLimit how long it serves at all.
+	// idleGrace is how long a proxy that an upgrade has replaced keeps idle connections open. drainLimit is how long it continues to serve at all.
 	idleGrace, drainLimit = 15 * time.Second, time.Hour
 	// usageEvery is the shortest interval between two reports of usage to the keeper.
 	usageEvery = 20 * time.Millisecond
@@ -37,7 +37,7 @@ type Session struct {
 	Orders io.Reader
 	// Events receives one routes.Event in each call of Write.
 	Events io.Writer
-	// Open takes the listener that follows an order, and serves it.
+	// Open receives the listening socket that the keeper sends after an order, and starts serving it.
 	Open func(routes.PortName) (Server, error)
 
 	servers  map[int64]Server
@@ -58,7 +58,7 @@ func (s *Session) Run() (err error) {
 	select {
 	case err = <-ended:
 	case <-drained:
-		s.flush() // the last requests of a proxy that an upgrade has retired
+		s.flush() // report the last requests of a proxy that an upgrade has replaced
 		return nil
 	}
 	select {
@@ -128,8 +128,8 @@ func (s *Session) open(ports []routes.Port) error {
 }
 
 func (s *Session) send(e routes.Event) {
-	text, _ := json.Marshal(e)  // strings and numbers
-	_, _ = s.Events.Write(text) // obey learns that the keeper is gone
+	text, _ := json.Marshal(e)  // Marshal cannot fail for strings and numbers
+	_, _ = s.Events.Write(text) // if the keeper is gone, the method obey notices that
 }
 
 func (s *Session) sendUsage(ctx context.Context) {

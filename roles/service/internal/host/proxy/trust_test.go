@@ -33,7 +33,7 @@ func TestVisitorBehindATCPBalancerCannotForgeTheForwardedHost(t *testing.T) {
 	defer service.Close()
 	for _, c := range []struct {
 		list, scheme, peer string
-		address, rest      bool // which headers count
+		address, rest      bool // whether the headers with the client's address, and the other forwarding headers, are trusted
 	}{
 		{"", "https", "10.0.0.1", true, false},
 		{"", "https", "127.0.0.1", true, false},

@@ -1,11 +1,11 @@
 // Package readiness decides whether a balancer should send visitors to this host, and waits for the balancer before a stop.
 //
-// All environments of a host share its ports, so a host that leaves the balancer takes all of them away. It leaves for a
-// broken copy only if the hosts that stay serve visitors better.
+// All environments of a host share its ports, so a host that leaves the balancer takes all of them away. A "copy" is an environment as it runs on one host.
+// A host leaves because of a broken copy only if the hosts that stay serve visitors better.
 //
-// Reports about other hosts may be stale, and hosts decide at the same time. So a host leaves in two steps. It first publishes
-// a claim. It answers 503 once a snapshot from the database shows that claim, and shows replacements that have no claim.
-// Snapshots are ordered, so the host with the latest one sees the claims of all hosts that are out, and relies on none of them.
+// Reports about other hosts may be stale, and hosts decide at the same time. So a host leaves in two steps. It first publishes a claim, which announces its
+// intent to leave. It answers 503 once a snapshot from the database shows that claim, and shows hosts without a claim that can replace it. Snapshots are
+// ordered, so the host with the latest one sees the claims of all hosts that are out, and relies on none of them.
 //
 // This file holds the rule.
 package readiness
@@ -17,25 +17,25 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// Facts is all that a host's answer depends on.
+// Facts holds all inputs of the decision whether a host reports itself as ready to a load balancer.
 type Facts struct {
 	Stopping bool
-	// Copies has the environments that have a domain and are meant to run on this host.
+	// Copies holds the state on this host of each environment that has a domain and should run here.
 	Copies map[string]wire.CopyState
-	// Claim is the claim that the host has published, or "".
+	// Claim identifies the host's published intent to leave the load balancer, or is "".
 	Claim string
 	// Peers is the zero value if the host has no recent snapshot.
 	Peers wire.Peers
 	// AwaitsPeers is set for a short time after the keeper's start, until the first snapshot arrives.
 	AwaitsPeers bool
-	// Joined is set once the host has stopped waiting for its starting copies. They then count as broken.
+	// Joined is set once the host has stopped waiting for environments that are still starting. From then on they count as broken.
 	Joined bool
 }
 
 // Verdict is the result of Decide.
 type Verdict struct {
 	Answer routes.Readiness
-	// Claims says that the host must publish a claim, or keep the one that it has.
+	// Claims is set if the host must announce its intent to leave the load balancer, or keep that announcement.
 	Claims bool
 }
 
@@ -48,7 +48,8 @@ func Decide(f Facts) Verdict {
 	case !f.Joined && f.awaitsACopy(active) && !f.needed(active):
 		return Verdict{Answer: routes.Starting}
 	}
-	// The wish to leave ignores the claims of others. Otherwise two hosts could make and withdraw their claims in turn for ever.
+	// Whether the host wants to leave must not depend on other hosts' claims to leave.
+	// Otherwise two hosts could make and withdraw their claims in turn forever.
 	better := f.betterHosts(active)
 	if !f.replacedBy(better) {
 		return Verdict{Answer: routes.Ready}
@@ -60,7 +61,7 @@ func Decide(f Facts) Verdict {
 	return Verdict{Answer: routes.Ready, Claims: true}
 }
 
-// damage orders the states of copies by their harm to visitors.
+// damage ranks the states of an environment on a host by how much they harm visitors.
 type damage int
 
 const (
@@ -79,7 +80,7 @@ func damageOf(state wire.CopyState) damage {
 	return broken
 }
 
-// best returns the damage of the best copy of an environment on some hosts, and whether they have a copy at all.
+// best returns the least damage that an environment has on any of the hosts, and whether any of them runs it.
 func best(environment string, hosts []wire.Peer) (least damage, found bool) {
 	least = broken
 	for _, p := range hosts {
@@ -90,8 +91,8 @@ func best(environment string, hosts []wire.Peer) (least damage, found bool) {
 	return least, found
 }
 
-// awaitsACopy reports whether a copy is still starting. An environment that is broken on all other hosts is not awaited,
-// because it would prolong each reboot's absence for the other environments.
+// awaitsACopy reports whether the host should wait for an environment that is still starting.
+// It does not wait for one that is broken on all other hosts, because that would keep the other environments out of the load balancer longer after each reboot.
 func (f Facts) awaitsACopy(active []wire.Peer) bool {
 	for environment, state := range f.Copies {
 		if least, found := best(environment, active); state == wire.CopyStarting && (!found || least < broken) {
@@ -128,8 +129,8 @@ func (f Facts) needed(active []wire.Peer) bool {
 	return len(staying) == 0
 }
 
-// betterHosts returns the hosts that have only a part of this host's faults. A fault is a copy that is worse than the best
-// one of its environment, so an environment that is broken everywhere counts for no host.
+// betterHosts returns the hosts whose faults are a strict subset of this host's. A host has a fault if an environment runs worse there than on the best host.
+// So an environment that is broken everywhere is no host's fault.
 func (f Facts) betterHosts(active []wire.Peer) (better []wire.Peer) {
 	all := append(slices.Clone(active), wire.Peer{Readiness: wire.Readiness{Copies: f.Copies}})
 	faults := func(copies map[string]wire.CopyState) map[string]damage {

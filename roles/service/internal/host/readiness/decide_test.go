@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// describe reads a host from words like "shop blog:broken claims". An environment without a state serves.
+// describe builds a host's state from a text such as "shop blog:broken claims". An environment without a state counts as serving.
 func describe(text string) (p wire.Peer) {
 	p.Copies = map[string]wire.CopyState{}
 	for word := range strings.FieldsSeq(text) {
@@ -171,7 +171,7 @@ func (f modelFleet) settle() (out []bool) {
 	return out
 }
 
-// checkSettled checks what must hold once all hosts know the truth.
+// checkSettled checks the invariants that must hold once every host has current information.
 func (f modelFleet) checkSettled(t *testing.T, seed uint64) {
 	var all, staying []wire.Peer
 	for _, h := range f {
@@ -296,7 +296,7 @@ func TestHostInfersItsRemovalFromBalancerChecksAndIdleTime(t *testing.T) {
 	for r, want := range map[removal]bool{
 		{waited: 17 * s, checks: 3, quiet: 3 * s}:  true,
 		{waited: 6 * s, checks: 12, quiet: 6 * s}:  false, // several nodes check a site with few visitors
-		{waited: 25 * s, checks: 2, quiet: 25 * s}: false, // it checks every 10 s
+		{waited: 25 * s, checks: 2, quiet: 25 * s}: false, // the balancer checks every 10 s
 		{waited: 25 * s, checks: 5, quiet: s}:      false,
 		{waited: 30 * s}:                           true,
 	} {

@@ -89,7 +89,7 @@ func (m *Monitor) expire() {
 	}
 }
 
-// Published returns what the other hosts are to know, and a channel that is closed when that changes.
+// Published returns the readiness to report to the other hosts, and a channel that is closed when it changes.
 func (m *Monitor) Published() (wire.Readiness, <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -99,7 +99,7 @@ func (m *Monitor) Published() (wire.Readiness, <-chan struct{}) {
 // decide applies the rule. The caller holds the mutex.
 func (m *Monitor) decide() {
 	verdict := Decide(m.facts)
-	// Other hosts rely on a host that has joined, so it may leave again only with a claim.
+	// Other hosts rely on a host that has joined the load balancer, so it may leave again only after announcing that with a claim.
 	m.facts.Joined = verdict.Answer != routes.Starting && m.facts.has(wire.CopyStarting)
 	if !verdict.Claims {
 		m.facts.Claim = ""
@@ -108,7 +108,7 @@ func (m *Monitor) decide() {
 	}
 	if verdict.Answer != m.answer {
 		m.answer = verdict.Answer
-		m.proxy.SetReadiness(m.answer) // first, so that a claim is withdrawn only after the host answers 200 again
+		m.proxy.SetReadiness(m.answer) // update the proxy first, so that a claim to leave is withdrawn only after the host answers 200 again
 		m.log.Info("the host's readiness has changed", "answer", m.answer.String(), "copies", maps.Clone(m.facts.Copies))
 	}
 	now := wire.Readiness{

@@ -14,12 +14,12 @@ const (
 	// A balancer typically needs three failed checks, 5 s apart. The count alone proves nothing, because a balancer may
 	// check from several nodes, or once for each port.
 	leastChecks, leastWait = 3, 17 * time.Second
-	// quietPeriod is how long no visitor must have come.
+	// quietPeriod is how long no visitor's request may arrive before the host assumes that the load balancer has removed it.
 	quietPeriod = 3 * time.Second
 	longestWait = 30 * time.Second
 )
 
-// removal describes the time since the host began to fail its checks.
+// removal describes what has happened since the host began to fail the load balancer's checks on purpose.
 type removal struct {
 	configured time.Duration // the operator's wait, or zero
 	waited     time.Duration
@@ -27,7 +27,7 @@ type removal struct {
 	quiet      time.Duration // the time since the last request of a visitor
 }
 
-// complete reports whether the services may stop. A pause in the requests is not enough, because a small site has many.
+// complete reports whether the services may stop. A pause in the requests alone is not enough, because a site with few visitors has many such pauses.
 func (r removal) complete() bool {
 	if r.configured > 0 {
 		return r.waited >= r.configured
@@ -35,13 +35,13 @@ func (r removal) complete() bool {
 	return r.waited >= longestWait || r.waited >= leastWait && r.checks >= leastChecks && r.quiet >= quietPeriod
 }
 
-// Leave makes the host answer 503 permanently. If a balancer has checked the host recently, Leave returns once that balancer
-// has stopped sending visitors, after 30 s at the latest, or when ctx ends. It reports whether there was such a balancer.
+// Leave makes the host answer 503 permanently. If a balancer has checked the host recently, Leave returns once that balancer has stopped
+// sending visitors, after 30 s at the latest, or when ctx ends. It reports whether there was such a balancer.
 //
-// A configured wait, unless it is zero, replaces that estimate. It also applies to a host with domains that has seen no recent check,
-// because a slow balancer's last check may be long ago.
+// A configured wait, unless it is zero, replaces that estimate.
+// It also applies to a host with domains that has seen no recent check, because a slow balancer's last check may be long ago.
 //
-// Each answer closes its connection meanwhile, so a request stands for a new connection.
+// Meanwhile each response closes its connection, so every further request means that the balancer has opened a new one.
 func (m *Monitor) Leave(ctx context.Context, configured time.Duration) (balanced bool) {
 	m.mu.Lock()
 	m.facts.Stopping = true

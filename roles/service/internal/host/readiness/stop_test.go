@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// rarelyChecked is a Proxy whose last check, if it has had any, is more than a minute ago.
+// rarelyChecked is a fake Proxy that has had no load balancer check in the last minute.
 type rarelyChecked struct {
 	lastAnswer
 	checks int64

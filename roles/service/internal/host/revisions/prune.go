@@ -37,10 +37,10 @@ func (s *Store) Prune(keep []string) bool {
 		})
 	}
 	for _, path := range append(s.unwanted(s.Folder.Revisions()), s.unwanted(s.Folder.Staging())...) {
-		// Renaming is quick, and frees the name for a stage that follows at once.
+		// Rename the folder before deleting it. That is quick, and frees the name in case the same revision is staged again at once.
 		old := strings.TrimSuffix(path, ".old") + ".old"
 		if old != path && os.Rename(path, old) != nil {
-			_ = os.RemoveAll(path) // a full disk may refuse a new name
+			_ = os.RemoveAll(path) // on a full disk even a rename can fail, so delete the folder in place
 		}
 		s.inBackground("cannot delete an old revision", func(context.Context) error { return os.RemoveAll(old) })
 	}

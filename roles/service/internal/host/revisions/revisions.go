@@ -27,7 +27,7 @@ type Machine interface {
 	DiskFree(dir string) (int64, error)
 	// LoadImage makes sure that the runtime has an image. For a registry's image it returns the digest.
 	LoadImage(ctx context.Context, i process.Image) (digest string, err error)
-	// CheckImage says why a service cannot run from an image that is loaded, or else what its operator should know.
+	// CheckImage returns an error if a service cannot run from a loaded image. Otherwise it may return a warning for the operator.
 	CheckImage(ctx context.Context, i process.Image, s model.Service) (warning string, err error)
 	// ExtractImage copies a folder of an image to a path that does not exist. The copy appears whole, or not at all.
 	ExtractImage(ctx context.Context, i process.Image, from, to string) error

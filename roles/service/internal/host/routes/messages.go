@@ -13,12 +13,11 @@ import (
 const (
 	// OrdersFD is a pipe that carries one Order on each line. The proxy exits when it is closed.
 	OrdersFD = 3
-	// EventsFD carries events to the keeper, and listeners to the proxy. It is a packet socket, so that a keeper which replaces
-	// itself never leaves half a message behind.
+	// EventsFD carries events to the keeper, and listeners to the proxy. It is a packet socket, so that a keeper upgrade never leaves half a message unread.
 	EventsFD = 4
 )
 
-// MaxEvent is the size limit of an Event. It is far above the size of 1024 environments' addresses, and above that of one Record.
+// MaxEvent is the size limit of an Event. It is far larger than the addresses of 1024 environments, and larger than one Record.
 const MaxEvent = 128 << 10
 
 // ExitGrace is how long the proxy may continue to send answers after its pipe was closed.
@@ -36,7 +35,7 @@ type Order struct {
 	Seq    int64     `json:"seq"`
 	Table  Table     `json:"table,omitempty"`
 	Host   HostState `json:"host,omitzero"`
-	Ports  []Port    `json:"ports,omitempty"` // the listener of each new port follows, in this order
+	Ports  []Port    `json:"ports,omitempty"` // the keeper sends each new port's listening socket after the message, in this order
 	Retire bool      `json:"retire,omitempty"`
 }
 
@@ -99,10 +98,10 @@ type Outcomes struct {
 	Backend  string `json:"backend,omitempty"` // the address of the process
 	Answered int64  `json:"answered,omitempty"`
 	Failed   int64  `json:"failed,omitempty"`
-	Suspects int64  `json:"suspects,omitempty"` // the change in the number of requests that may turn out to hang
+	Suspects int64  `json:"suspects,omitempty"` // the change in the number of open requests that may be hanging
 }
 
-// Visits counts the requests to the ports of domains.
+// Visits counts the requests to the shared HTTP and HTTPS ports of domains.
 type Visits struct {
 	// Checks counts the requests for model.ReadyPath.
 	Checks int64 `json:"checks,omitempty"`

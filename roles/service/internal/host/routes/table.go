@@ -14,7 +14,7 @@ import (
 const (
 	// HoldLimit is how long a request waits for a process that is being replaced, or for rules that are being fetched.
 	HoldLimit = 2 * time.Second
-	// LongestPoll is how long an open request to an unknown endpoint may wait while the process answers nothing else.
+	// LongestPoll is how long an open request to an unknown endpoint may wait while the process answers nothing else. After that it counts as hung.
 	LongestPoll = 90 * time.Second
 )
 
@@ -31,13 +31,13 @@ type Entry struct {
 
 // Route holds the settings of the revision that serves.
 type Route struct {
-	Hold       bool           `json:"hold,omitempty"`   // requests wait briefly for the next route
-	Static     []Mount        `json:"static,omitempty"` // their files answer before any process is asked
+	Hold       bool           `json:"hold,omitempty"`   // requests wait briefly for a process instead of failing
+	Static     []Mount        `json:"static,omitempty"` // static files, which are served before any process is asked
 	Protocol   model.Protocol `json:"protocol,omitempty"`
 	Version    string         `json:"version,omitempty"` // if it is empty, nothing is served or recorded
 	Settings   model.Proxy    `json:"settings,omitzero"`
 	RedirectTo string         `json:"redirect_to,omitempty"`
-	HealthPath string         `json:"health_path,omitempty"` // its answers do not show that the process works
+	HealthPath string         `json:"health_path,omitempty"` // the health check's path; responses to it do not prove that the process works
 	// PrivatePort is the port at which other environments reach this one through `uses`, or 0.
 	PrivatePort int `json:"private_port,omitempty"`
 	// Unresponsive says that the process answers neither probes nor visitors.
@@ -53,7 +53,8 @@ type Mount struct {
 	Mutable   bool     `json:"mutable,omitempty"` // the service may write to it
 }
 
-// WithoutGuarded returns the table for a proxy of 0.8.0 or older, which ignores rules. The environments that have rules answer 503 there.
+// WithoutGuarded returns a table that is safe for a proxy of 0.8.0 or older, which ignores access rules and maintenance.
+// In that table, environments with such rules answer 503.
 func (t Table) WithoutGuarded() Table {
 	safe := Table{}
 	for name, e := range t {

@@ -11,20 +11,20 @@ import (
 // Newest records the newest rules that a host has accepted. It is part of state.json, which is a stored format.
 type Newest struct {
 	Editions *wire.Editions `json:"editions,omitempty"`
-	// Access and Maintenance are set while the order has an older edition of them.
+	// Access and Maintenance hold the host's own rules while the order contains an older version of them.
 	Access      *kept[wire.Access]      `json:"access,omitempty"`
 	Maintenance *kept[wire.Maintenance] `json:"maintenance,omitempty"`
 }
 
-// kept is a rule that overrides the order. Rule is nil if the newest change has removed it.
+// kept is a rule that the host keeps in place of the older one in its order. Rule is nil if the newest change removed the rule.
 type kept[T any] struct {
 	Rule *T `json:"rule,omitempty"`
 }
 
-// follow returns the record after an order with the given editions. enforced are the rules before that order, and holds says
-// that the database has lost the host's last deployment.
+// follow returns the record updated for an order with the given rule editions (version numbers). enforced holds the rules that
+// applied before that order. holds is true if a restored database has lost the host's last deployment.
 func (n Newest) follow(ordered *wire.Editions, enforced wire.Rules, holds bool) Newest {
-	if ordered == nil { // Below feature version 10, no change could replace a kept rule.
+	if ordered == nil { // Keep nothing below feature version 10, because no later change could replace a kept rule.
 		return Newest{}
 	}
 	var own wire.Editions
@@ -46,7 +46,7 @@ func (n Newest) follow(ordered *wire.Editions, enforced wire.Rules, holds bool) 
 	return next
 }
 
-// over returns the ordered rules with the kept ones in their place.
+// over returns the rules of an order, with the host's newer kept rules substituted.
 func (n Newest) over(ordered wire.Rules) wire.Rules {
 	if n.Access != nil {
 		ordered.Access = n.Access.Rule

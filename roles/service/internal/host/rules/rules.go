@@ -24,7 +24,7 @@ type Daemon interface {
 
 // stored is the content of rules.json, which is a stored format.
 type stored struct {
-	// For is the digest that the order named. The rules have another one if they have changed again before they were fetched.
+	// For is the digest that the order named. It differs from the digest of the stored rules if those changed again before they were fetched.
 	For   string     `json:"for"`
 	Rules wire.Rules `json:"rules"`
 }
@@ -47,14 +47,14 @@ type Set struct {
 	problem  string
 }
 
-// Sync makes the proxy enforce the rules with a digest, which is "" if there are none. It fetches them only if mayFetch is set.
-// The rules that newest keeps take precedence.
+// Sync makes the proxy enforce the access and maintenance rules that have the given digest, or none if digest is "". It fetches them only if mayFetch is set.
+// Rules that are kept in the parameter newest take precedence.
 func (s *Set) Sync(digest string, newest Newest, mayFetch bool) {
 	s.newest = newest
 	if !s.loaded {
 		s.loaded = true
 		if text, err := os.ReadFile(s.Folder.Rules()); err != nil || json.Unmarshal(text, &s.have) != nil {
-			s.have = stored{} // they are fetched again
+			s.have = stored{} // forget the rules, so that they are fetched again
 		}
 	}
 	if digest != s.wanted {
@@ -63,7 +63,7 @@ func (s *Set) Sync(digest string, newest Newest, mayFetch bool) {
 	switch {
 	case digest == "" && s.have.For != "":
 		s.have = stored{}
-		_ = os.Remove(s.Folder.Rules()) // the file counts only while the state names its digest
+		_ = os.Remove(s.Folder.Rules()) // a leftover file is harmless, because it is used only while the state has its digest
 	case digest == "", s.Enforced() == digest && s.problem == "":
 	case mayFetch && !s.fetching && s.Loop.Due(s.retryAt):
 		s.startFetch()
@@ -78,8 +78,8 @@ func (s *Set) current() wire.Rules {
 	return s.newest.over(s.have.Rules)
 }
 
-// Follow returns what the host must store and pass to Sync after an order with the given editions. holds says that the database
-// has lost the host's last deployment.
+// Follow returns what the host must store and pass to Sync after an order with the given editions. holds
+// is true if a restored database has lost the host's last deployment.
 func (s *Set) Follow(ordered *wire.Editions, holds bool) Newest {
 	return s.newest.follow(ordered, s.current(), holds)
 }
@@ -117,7 +117,7 @@ func (s *Set) startFetch() {
 				return
 			}
 			s.have = stored{For: asked, Rules: fetched}
-			text, _ := json.Marshal(s.have) // it was decoded from JSON
+			text, _ := json.Marshal(s.have) // Marshal cannot fail for a value that was decoded from JSON
 			if err := errors.Join(s.Folder.Create(), atomicfile.Write(s.Folder.Rules(), text, 0o600)); err != nil {
 				s.problem = "the host cannot store its access rule or maintenance: " + err.Error()
 			}

@@ -49,7 +49,7 @@ func (f Files) Read(environment, name string) (string, error) {
 	return value, nil
 }
 
-// ReadOr returns the value in the operator's file, or else stored unless that is "".
+// ReadOr returns the value from the operator's file. If there is no such file, it returns the parameter stored, unless that is "".
 func (f Files) ReadOr(environment, name, stored string) (string, error) {
 	value, err := f.Read(environment, name)
 	if stored != "" && errors.As(err, new(missingFile)) {

@@ -26,7 +26,8 @@ func Environments(dir string) (parts []Part) {
 			}
 			add(model.ContentLogs, path, append(entries(path, filepath.Base(f.Output())), entries(path, filepath.Base(f.Requests()))...)...)
 			add(model.ContentRevisions, path, path)
-			for _, aside := range entries(f.SetAside(), "") { // Advice names one of them, so it never covers a later restore.
+			// List each folder separately, so that advice to delete one never includes the folder of a later restore.
+			for _, aside := range entries(f.SetAside(), "") {
 				add(model.ContentSetAside, aside, aside)
 			}
 			add(model.ContentVolumes, path, append(entries(f.Volumes(), ""), f.Data())...) // Each volume may be a disk of its own.

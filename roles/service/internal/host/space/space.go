@@ -27,8 +27,8 @@ type Part struct {
 	Roots []string
 }
 
-// Measure returns the contents of a disk, the largest first. All roots must be on that disk. A root that lies inside another one
-// counts only for its own part. Each part may take half of the time that is left, so a huge one does not hide the others.
+// Measure returns the contents of a disk, the largest first. All roots must be on that disk. Files under nested roots are counted only for the part
+// with the inner root. Each part may take half of the time that is left, so a huge one does not hide the others.
 func Measure(ctx context.Context, d model.Disk, parts []Part, limit time.Duration) (contents []model.DiskContent) {
 	owners := map[fileID]string{}
 	for _, p := range parts {
@@ -43,7 +43,7 @@ func Measure(ctx context.Context, d model.Disk, parts []Part, limit time.Duratio
 	for _, p := range parts {
 		w := walk{owners: owners, sum: p.DiskContent, until: time.Now().Add(time.Until(end) / 2)}
 		for _, root := range p.Roots {
-			// A root may be a link to a folder, or a second name of one that another part has.
+			// A root may be a symlink to a folder, or another path to a folder that already belongs to another part.
 			if info, err := os.Stat(root); err == nil && owners[idOf(info)] == root {
 				w.add(ctx, root, info, 0)
 			}
@@ -88,7 +88,7 @@ type walk struct {
 	sum    model.DiskContent
 }
 
-// add counts the blocks that a file has allocated, so holes take nothing. The links to one file share its blocks.
+// add counts the blocks that a file has allocated, so holes in sparse files count as nothing. Hard links to one file share its blocks.
 func (w *walk) add(ctx context.Context, path string, info fs.FileInfo, depth int) {
 	stat := info.Sys().(*syscall.Stat_t)
 	w.sum.Files++
@@ -106,7 +106,7 @@ var errLimit = errors.New("the scan has reached its limit of time or folder dept
 // addEntries skips other file systems, such as the merged folders of running containers, which would count their images again.
 func (w *walk) addEntries(ctx context.Context, path string, id fileID, depth int) error {
 	flags := os.O_RDONLY | syscall.O_DIRECTORY
-	if depth > 0 { // A service may replace its folder by a link meanwhile.
+	if depth > 0 { // A service may replace its folder with a symlink meanwhile.
 		flags |= syscall.O_NOFOLLOW
 	}
 	dir, err := os.OpenFile(path, flags, 0)

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// maxOuterLinks bounds the links that wait in memory.
+// maxOuterLinks limits how many symlinks that point out of the tree are kept in memory until unpacking is done.
 const maxOuterLinks = 10_000
 
 // pipeBuffer lets decompressing and writing overlap, and avoids a goroutine switch for each header.
@@ -34,7 +34,7 @@ func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) 
 	defer f.Close()
 	in := bufio.NewReader(f)
 	var r io.Reader = in
-	// The content decides, because `tar cf x.tar.gz` does not compress. A short file fails as a tar.
+	// Detect compression from the content, because `tar cf x.tar.gz` does not compress. A file that is too short to peek at fails later as an invalid tar.
 	switch magic, _ := in.Peek(4); {
 	case bytes.HasPrefix(magic, []byte{0x1f, 0x8b}):
 		if r, err = gzip.NewReader(in); err != nil {
@@ -70,8 +70,8 @@ func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) 
 	return linkOutwards(tree, outer)
 }
 
-// adapt copies an archive without privileged mode bits, pipes and devices, and with sparse files as plain ones. It
-// collects the links that lead out of the tree, such as a virtual environment's python, in outer.
+// adapt copies a tar archive. It drops privileged mode bits, pipes and devices, and turns sparse files into plain ones.
+// Symlinks that point out of the tree, such as a virtual environment's python, are collected in the map outer instead.
 func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
 	buffer := make([]byte, 32<<10)
 	for {
@@ -109,8 +109,7 @@ func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
 	}
 }
 
-// linkOutwards creates the links that lead out of the tree. It runs after all files are written, so no file can have been
-// written through such a link.
+// linkOutwards creates the symlinks that point out of the tree. It runs after all files are written, so no file can have been written through such a symlink.
 func linkOutwards(tree string, links map[string]string) error {
 	root, err := os.OpenRoot(tree)
 	if err != nil {

@@ -49,7 +49,7 @@ func TestTreeOfManyFilesIsPublished(t *testing.T) {
 // can take a minute.
 func BenchmarkUnpack(b *testing.B) {
 	file, tree := manyFiles(b, 50_000), filepath.Join(b.TempDir(), "tree")
-	require.NoError(b, exec.Command("sync", "-f", file).Run()) // neither side pays for earlier writes
+	require.NoError(b, exec.Command("sync", "-f", file).Run()) // sync first, so that neither measurement pays for earlier writes
 	begun := time.Now()
 	require.NoError(b, unpackFile(b.Context(), file, tree, artifact.Limits{}))
 	require.NoError(b, publish(b.Context(), tree))

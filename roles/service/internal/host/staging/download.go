@@ -22,10 +22,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// parallelDownloads hides the round trips between the daemon and a bucket.
+// parallelDownloads is the number of concurrent downloads. Running several hides the latency between the daemon and its bucket.
 const parallelDownloads = 16
 
-// downloaded is where a file waits until it is placed.
+// downloaded returns the path at which a downloaded file waits until it is moved into the revision.
 func (s Job) downloaded(f model.File) string {
 	return filepath.Join(s.Scratch, fmt.Sprintf("%x", sha256.Sum256([]byte(f.Name))))
 }
@@ -103,7 +103,8 @@ func (s Job) copyFromPrior(out *os.File, f model.File) {
 	}
 }
 
-// complete appends what out lacks, and adds it to sum. It retries until ctx ends, unless the disk fails or the daemon refuses permanently.
+// complete downloads the part of f that the file out lacks, appends it, and writes it to the hash sum.
+// It retries until ctx is cancelled, unless the disk fails or the daemon refuses permanently.
 func (s Job) complete(ctx context.Context, out *os.File, sum io.Writer, f model.File) error {
 	for failures, had := 0, int64(-1); ; {
 		size, err := out.Seek(0, io.SeekEnd)
@@ -128,7 +129,7 @@ func (s Job) complete(ctx context.Context, out *os.File, sum io.Writer, f model.
 	}
 }
 
-// receive copies up to most bytes. A connection that breaks is no error.
+// receive copies at most `most` bytes of a download to out. A broken connection is not an error.
 func receive(ctx context.Context, d uplink.Delivery, out io.Writer, most int64) error {
 	defer d.Conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = d.Conn.Close() })()
@@ -152,11 +153,10 @@ func isBlob(rev model.Revision, f model.File) bool {
 	return rev.Service.Image != "" && strings.HasPrefix(f.Name, path.Join(rev.Service.Image, "blobs")+"/")
 }
 
-// linkFromPrior shares the layers that the last revision has too, so they cost neither time nor disk. It returns the
-// files that are still missing.
+// linkFromPrior hard-links the image layers that the prior revision has too, so they cost neither time nor disk. It returns the files that are still missing.
 //
-// Reading a large image takes seconds, and the runtime verifies each layer that it loads. So a layer is read here only
-// if it was written after its revision was staged, or if a revision's folder is being repaired.
+// Reading a large image takes seconds, and the runtime verifies each layer that it loads.
+// So a layer is read here only if it was written after its revision was staged, or if a revision's folder is being repaired.
 func (s Job) linkFromPrior(files []model.File, repair bool) []model.File {
 	staged, unknown := os.Stat(s.priorFile("."))
 	return slices.DeleteFunc(slices.Clone(files), func(f model.File) bool {
@@ -173,7 +173,7 @@ func (s Job) linkFromPrior(files []model.File, repair bool) []model.File {
 		}
 		found, _ := hashFile(filepath.Split(s.downloaded(f)))
 		if found.Digest != f.Digest {
-			_ = os.Remove(s.downloaded(f)) // the download must not write through the link
+			_ = os.Remove(s.downloaded(f)) // remove the hard link, or the download would overwrite the prior revision's file
 		}
 		return found.Digest == f.Digest
 	})

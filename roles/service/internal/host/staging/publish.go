@@ -1,4 +1,4 @@
-// This file makes a staged tree readable and durable before it gets its name.
+// This file makes a staged tree readable and durable before it is renamed into place.
 
 package staging
 
@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 )
 
-// fewFiles is the number up to which each file is synced by itself. A sync of the file system is one wait for any
-// number of files, but it also waits for what others have written.
+// fewFiles is the largest number of files that are synced one by one. For more, the whole file system is synced.
+// That takes a single wait, but also waits for the writes of other programs.
 const fewFiles = 100
 
 // publish syncs a tree and lets everybody read it, because the service may run as another user than the keeper.

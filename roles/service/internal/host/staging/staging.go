@@ -54,7 +54,7 @@ func (s Job) openPrior(name string) (*os.File, error) {
 	return openIn(filepath.Join(s.Revisions, s.Prior.ID), name)
 }
 
-// openIn opens a file for reading. It follows no link out of dir, and a pipe in the file's place does not block it.
+// openIn opens a file for reading. It follows no symlink out of dir, and a pipe in the file's place does not block it.
 func openIn(dir, name string) (*os.File, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -75,7 +75,7 @@ func (s Job) Stage(ctx context.Context) (err error) {
 		}
 	}
 	defer func() {
-		if ctx.Err() == nil { // else the next keeper resumes the downloads, or pruning removes them
+		if ctx.Err() == nil { // after a cancellation the downloads stay, for the next keeper to resume or for pruning to remove
 			err = errors.Join(err, os.RemoveAll(s.Scratch))
 		}
 	}()
@@ -180,8 +180,8 @@ func (s Job) place(tree string, files []model.File) error {
 	return nil
 }
 
-// moveInto renames a file relative to its new folder, which it opens first. By path, a link that a service has put in
-// that folder's place could lead out of the tree.
+// moveInto moves a file into the tree, relative to an open handle of the target folder.
+// A plain path could be redirected out of the tree by a symlink that the service has put in that folder's place.
 func moveInto(tree *os.Root, file, name string) error {
 	dir, err := tree.OpenFile(filepath.Dir(name), os.O_RDONLY|syscall.O_DIRECTORY, 0)
 	if err != nil {
@@ -191,7 +191,7 @@ func moveInto(tree *os.Root, file, name string) error {
 	return unix.Renameat(unix.AT_FDCWD, file, int(dir.Fd()), filepath.Base(name))
 }
 
-// damaged lists the files that are not on disk as the release has them, apart from those that may change.
+// damaged lists the files on disk that differ from the release or are missing. It ignores the files that the service may change.
 func damaged(ctx context.Context, dir string, rev model.Revision) (files []model.File) {
 	for _, f := range rev.Files {
 		if mayChange(rev, f.Name) {
@@ -199,7 +199,7 @@ func damaged(ctx context.Context, dir string, rev model.Revision) (files []model
 		}
 		var found model.File
 		if ctx.Err() == nil {
-			found, _ = hashFile(dir, f.Name) // one that cannot be read differs too
+			found, _ = hashFile(dir, f.Name) // an unreadable file counts as damaged
 		}
 		found.Name = f.Name
 		if found != f {
@@ -251,7 +251,8 @@ func (s Job) checkStatic(tree string) error {
 // Verify fails if a file that a process can see has changed since it was staged.
 func Verify(ctx context.Context, dir string, rev model.Revision) error {
 	used := rev
-	used.Files = slices.DeleteFunc(slices.Clone(rev.Files), func(f model.File) bool { return isBlob(rev, f) }) // the runtime has verified its own copy
+	// Skip the image's blobs, because the runtime has verified its own copy.
+	used.Files = slices.DeleteFunc(slices.Clone(rev.Files), func(f model.File) bool { return isBlob(rev, f) })
 	if changed := damaged(ctx, dir, used); changed != nil {
 		return fmt.Errorf("the file %s has changed since it was staged; a service writes to $FORGEYARD_DATA, or names the folder as writable", changed[0].Name)
 	}

@@ -34,7 +34,7 @@ func makeFolder(tree, name string) error {
 func (s Job) makeWritable(tree string) error {
 	for _, dir := range s.Revision.Service.Writable {
 		switch err := makeFolder(tree, dir); {
-		case errors.Is(err, folder.ErrLink) && s.WasLive: // a keeper before 0.5.0 accepted it
+		case errors.Is(err, folder.ErrLink) && s.WasLive: // keepers before 0.5.0 accepted such a symlink, and a revision that was live must still start
 		case errors.Is(err, folder.ErrLink):
 			return fmt.Errorf("writable: %s is a symbolic link, or passes through one; name the folder that the link leads to", dir)
 		case err != nil:
@@ -44,8 +44,8 @@ func (s Job) makeWritable(tree string) error {
 	return nil
 }
 
-// linkVolumes puts a link to each volume of a service without an image into a new tree. What the release has at that
-// path is set aside, as the content of a volume that does not exist yet.
+// linkVolumes creates a symlink to each volume in the new tree of a service without an image.
+// The release's own files at that path are moved aside, and later seed the volume if it does not exist yet.
 func (s Job) linkVolumes(tree string) error {
 	if s.Revision.Service.Image != "" {
 		return nil
@@ -56,7 +56,7 @@ func (s Job) linkVolumes(tree string) error {
 		if err == nil {
 			err = os.Rename(filepath.Join(tree, at), filepath.Join(tree, folder.VolumeSeed(name)))
 		}
-		if up := strings.Repeat("../", strings.Count(at, "/")+2); err == nil { // out of revisions/ID
+		if up := strings.Repeat("../", strings.Count(at, "/")+2); err == nil { // the relative path must also climb out of revisions/ID
 			err = os.Symlink(folder.Folder(up).Volumes(name), filepath.Join(tree, at))
 		}
 		if err != nil {

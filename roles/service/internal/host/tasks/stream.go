@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	streamBuffer = 1 << 20 // bytes in each direction; beyond them the writer waits
+	streamBuffer = 1 << 20 // buffered bytes in each direction; a writer blocks beyond that
 	streamWait   = time.Second
-	// chunkCost is what a chunk takes beside its data, in memory and in JSON, so that many small ones stay bounded too.
+	// chunkCost is the overhead that is charged for each chunk, in memory and in JSON, so that many small chunks cannot exceed the buffer's limit.
 	chunkCost = 64
 	// callerPatience is how long a caller may be silent before it counts as gone. It is longer than a failover.
 	callerPatience = time.Minute
@@ -37,7 +37,7 @@ type stream struct {
 	chunks  []model.Chunk
 	first   int64 // the number of chunks[0]
 	size    int   // the total size of chunks, including chunkCost for each
-	// outputLimit is the size beyond which the command waits. It is raised when the caller begins to use transfers.
+	// outputLimit is the amount of buffered output at which the command blocks. It is raised when the caller begins to use bulk transfers.
 	outputLimit int
 	ended       bool
 	input       bytes.Buffer
@@ -46,8 +46,8 @@ type stream struct {
 	serial      int   // the sequence number of the last signal
 }
 
-// newStream returns a stream that calls stop if the caller disconnects before the end of its input. The command would
-// otherwise wait for ever, or treat partial input as complete. In all other cases the command keeps running.
+// newStream returns a stream that calls the function stop if the caller disconnects before the end of its input.
+// The command would otherwise wait forever, or treat partial input as complete. In all other cases the command keeps running.
 func newStream(life context.Context, request model.ExecRequest, stop func(error)) *stream {
 	s := &stream{
 		life: life, request: request, controls: make(chan process.Control, 16), changed: make(chan struct{}), heard: time.Now(), closed: !request.Input,
@@ -84,8 +84,7 @@ func (s *stream) linger() {
 	}
 }
 
-// stopWaiting keeps a cancelled command from waiting for a caller that no longer reads. A caller that is still there
-// has a moment to show it.
+// stopWaiting keeps a cancelled command from waiting for a caller that no longer reads. A caller that is still connected gets a short time to read again.
 func (s *stream) stopWaiting() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,7 +157,7 @@ func (s *stream) forget(below int64) {
 	}
 }
 
-// hear notes that the caller is still there.
+// hear records that the caller has just been heard from.
 func (s *stream) hear() {
 	s.heard = time.Now()
 	if !s.ended {

@@ -31,7 +31,7 @@ const (
 	endsPerReport = 4
 )
 
-// Daemon grants a command to one claim.
+// Daemon grants a host's claim to run a command. It grants each command only once.
 type Daemon interface {
 	Claim(ctx context.Context, environment string, c wire.Claim) (wire.ClaimedCommand, error)
 }
@@ -108,8 +108,8 @@ func (s *Set) MayWrite() bool {
 	return false
 }
 
-// Sync claims the commands that an order names, to run them with the live instance, and forgets those that the
-// coordinator is done with. stopped says that the instance is only the one that was live last.
+// Sync claims the commands that an order lists, and runs them with the instance live.
+// It forgets those that the coordinator is done with. stopped is true if the environment is stopped, so that live is only the instance that was live last.
 func (s *Set) Sync(named []string, live *wire.Instance, stopped bool) {
 	s.ended = slices.DeleteFunc(s.ended, func(r wire.CommandReport) bool { return !slices.Contains(named, r.ID) })
 	maps.DeleteFunc(s.commands, func(id string, c *command) bool { return c.revision == nil && !slices.Contains(named, id) })
@@ -136,7 +136,7 @@ func (s *Set) attempt(id string, c *command, i wire.Instance, stopped bool) {
 	end := wire.CommandReport{ID: id, State: model.CommandLost, Reason: "the host or its keeper restarted while it ran"}
 	switch {
 	case err == nil:
-		s.cfg.Loop.Post(func() { c.claimed = &wire.ClaimedCommand{Task: claimed.Task} }) // without the secrets of a backup
+		s.cfg.Loop.Post(func() { c.claimed = &wire.ClaimedCommand{Task: claimed.Task} }) // keep a copy without the backup's secrets
 		end = s.run(id, claimed, i.Revision, stopped, asked.Add(time.Duration(claimed.Timeout)))
 	case !uplink.IsPermanent(err):
 		s.cfg.Loop.Post(func() {
@@ -145,12 +145,12 @@ func (s *Set) attempt(id string, c *command, i wire.Instance, stopped bool) {
 		})
 		return
 	}
-	if s.cfg.Loop.Context().Err() == nil { // otherwise the next keeper reports the command as lost
+	if s.cfg.Loop.Context().Err() == nil { // if the keeper is stopping, the next keeper reports the command as lost
 		s.cfg.Loop.Post(func() { delete(s.commands, id); s.ended = append(s.ended, end) })
 	}
 }
 
-// run runs a command, which gets SIGTERM at until.
+// run runs a command, and sends it SIGTERM at the deadline until.
 func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, stopped bool, until time.Time) wire.CommandReport {
 	ctx, cancel := context.WithDeadlineCause(s.cfg.Loop.Context(), until, fmt.Errorf("it did not end within %s", time.Duration(g.Timeout)))
 	defer cancel()
@@ -213,7 +213,7 @@ func (s *Set) Answer(ctx context.Context, r wire.StreamRequest) *wire.StreamAnsw
 	return &wire.StreamAnswer{Unknown: true}
 }
 
-// cancel reports whether the command is running. It then gets SIGTERM, and SIGKILL after the service's drain.
+// cancel stops a running command with SIGTERM, and with SIGKILL after the service's drain time. It reports whether the command was running.
 func (s *Set) cancel(id, by string) bool {
 	stop, running := s.stops.Load(id)
 	if running {
@@ -229,7 +229,7 @@ func (s *Set) cancel(id, by string) bool {
 func (s *Set) StopAll(why error) {
 	for _, c := range s.commands {
 		if c.revision != nil {
-			s.cfg.Loop.WakeAt(time.Now().Add(100 * time.Millisecond)) // it may be between its claim and its start
+			s.cfg.Loop.WakeAt(time.Now().Add(100 * time.Millisecond)) // check again soon, because the command may be claimed but not started yet
 		}
 	}
 	s.stops.Range(func(id, stop any) bool {

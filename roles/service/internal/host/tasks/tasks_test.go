@@ -1,5 +1,4 @@
-// This file tests that a command is claimed, runs at most once, and its end is reported until the order no longer names
-// it.
+// This file tests that a command is claimed and runs at most once, and that its result is reported until the order no longer lists it.
 
 package tasks
 
@@ -19,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// world is a daemon that fails with each of its errors in turn before it grants a task, and a machine that runs the task.
+// world is a fake daemon and a fake machine. The daemon returns each of its errors in turn before it grants a task, and the machine runs the task.
 type world struct {
 	claims []error
 	takes  time.Duration

@@ -32,13 +32,13 @@ func (s *Set) Transfer(ctx context.Context, t wire.Transfer, conn io.ReadWriter)
 	return found.(*stream).sendOutput(ctx, t.After, conn)
 }
 
-// receiveInput gives the command input for as long as it keeps up, and then says how much it has taken.
+// receiveInput passes input to the command for as long as the command keeps reading, and then reports how many bytes it accepted.
 func (s *stream) receiveInput(ctx context.Context, t wire.Transfer, conn io.ReadWriter) error {
 	in, piece := io.LimitReader(conn, t.Size), make([]byte, pieceSize)
 	answer, until := wire.Transferred{Offset: t.Offset}, time.Now().Add(streamWait)
 	for taking := true; ; {
 		n, err := in.Read(piece)
-		if taking && n > 0 { // the rest is read all the same, because the caller reads the answer only after sending it
+		if taking && n > 0 { // input that the command does not accept is still read, because the caller reads the reply only after sending everything
 			s.mu.Lock()
 			s.hear()
 			if taking = s.take(ctx, model.CommandInput{Offset: answer.Offset, Data: piece[:n]}, until); taking {
@@ -54,8 +54,8 @@ func (s *stream) receiveInput(ctx context.Context, t wire.Transfer, conn io.Read
 	}
 }
 
-// sendOutput writes the chunks from a number on, until the buffer is full, the output pauses, or a second has passed.
-// They stay in the buffer until the caller's next request confirms them.
+// sendOutput writes the chunks from number next on. It stops when the buffer is full, the output pauses, or a second has passed.
+// The chunks stay in the buffer until the caller's next request confirms them.
 func (s *stream) sendOutput(ctx context.Context, next int64, conn io.Writer) error {
 	s.mu.Lock()
 	s.hear()
@@ -80,7 +80,7 @@ func (s *stream) sendOutput(ctx context.Context, next int64, conn io.Writer) err
 	return nil
 }
 
-// awaitChunks returns the chunks from a number on. It returns none if that one was dropped, or does not come at once.
+// awaitChunks returns the output chunks starting with the number from. It returns none if that chunk was dropped, or does not arrive promptly.
 func (s *stream) awaitChunks(ctx context.Context, from int64) []model.Chunk {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -60,7 +60,7 @@ func (l *Link) Repository(ctx context.Context, environment, rollout string) (wir
 	return request[wire.Repository](ctx, l, wire.FetchRepository(environment, rollout), maxSecrets)
 }
 
-// request waits for a link, for as long as ctx allows.
+// request sends a request to the daemon and decodes the answer. If the link is down, it waits until ctx is done.
 func request[T any](ctx context.Context, l *Link, f wire.Fetch, limit int64) (T, error) {
 	var answer, none T
 	d, err := l.Fetch(ctx, f)

@@ -25,11 +25,11 @@ type Link struct {
 	reports   map[string]wire.Report
 	session   *Session      // nil without a link
 	connected chan struct{} // closed and replaced when a session begins
-	lastNeed  uint64        // starts at random, so that a late answer to an earlier keeper matches nothing
+	lastNeed  uint64        // starts at a random value, so that a late answer to an earlier keeper's request matches no request of this one
 	needs     map[uint64]chan Delivery
 }
 
-// Session is a connection of a link that has a daemon. Link.mu guards unsent and queue.
+// Session is one connection from the link process while that is connected to a daemon. Link.mu guards unsent and queue.
 type Session struct {
 	ended  <-chan struct{}
 	end    func()
@@ -50,11 +50,11 @@ func New() *Link {
 }
 
 func toDaemon(m wire.FromHost) local.FromKeeper {
-	raw, _ := json.Marshal(m) // strings and integers
+	raw, _ := json.Marshal(m) // Marshal cannot fail for strings and integers
 	return local.FromKeeper{Daemon: raw}
 }
 
-// Begin starts a session that lasts until ctx is done, and ends the previous session. end must cancel ctx.
+// Begin starts a session that lasts until ctx is done, and ends the previous session. The function end must cancel ctx.
 func (l *Link) Begin(ctx context.Context, end func(), first wire.FromHost) *Session {
 	s := &Session{ended: ctx.Done(), end: end, wake: make(chan struct{}, 1), queue: []local.FromKeeper{toDaemon(first)}}
 	l.mu.Lock()

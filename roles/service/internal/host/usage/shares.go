@@ -1,9 +1,9 @@
-// This file divides shared pages among their users, so that the workers of a forking server do not each count them.
+// This file divides shared memory pages among the processes that map them, so that the workers of a forking server do not each count them in full.
 
 package usage
 
-// sharesEvery is the number of measurements after which a process's share is read again. The kernel walks the process's page
-// tables for that, which is by far the most costly part of a measurement.
+// sharesEvery is the number of measurements after which a process's share of shared memory is read again.
+// The kernel walks the process's page tables for that, which is by far the most costly part of a measurement.
 const sharesEvery = 8
 
 type processKey struct {
@@ -11,11 +11,11 @@ type processKey struct {
 	started uint64
 }
 
-// share is the last reading of one process.
+// share is the last memory reading of one process.
 type share struct {
 	resident int64
 	others   int64 // the part of resident that is charged to other processes, or to /dev/shm
-	age      int   // counted in measurements
+	age      int   // the number of measurements since this reading
 }
 
 // outdated reports whether the process must be read again. A process that has shrunk may have dropped the shared pages.
@@ -26,7 +26,7 @@ func (s share) outdated(resident int64) bool {
 // shares remembers the readings from one measurement to the next.
 type shares struct{ last, current map[processKey]share }
 
-// begin starts a measurement, and forgets the processes that the last one has not seen.
+// begin starts a new measurement, and forgets the processes that the previous measurement did not see.
 func (s *shares) begin() { s.last, s.current = s.current, map[processKey]share{} }
 
 // memory returns a process's proportional set size, or its resident size if the keeper may not read that.

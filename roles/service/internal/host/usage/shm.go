@@ -17,7 +17,7 @@ func privateShm(pid int) int64 {
 	const tmpfsMagic = 0x01021994
 	path := fmt.Sprintf("/proc/%d/root%s", pid, shmPath)
 	theirs, err := os.Stat(path)
-	if ours, _ := os.Stat(shmPath); err != nil || os.SameFile(ours, theirs) { // The host may have none.
+	if ours, _ := os.Stat(shmPath); err != nil || os.SameFile(ours, theirs) { // The host may have no /dev/shm.
 		return 0
 	}
 	var stat syscall.Statfs_t
@@ -37,7 +37,7 @@ func mappedShm(pid int) (size int64) {
 			fields := strings.Fields(rest)
 			inShm = len(fields) >= 5 && strings.HasSuffix(fields[0], "s") && strings.HasPrefix(fields[4], shmPath+"/")
 		case inShm && key == "Pss:":
-			kib, _ := strconv.ParseInt(strings.Trim(rest, " kB\n"), 10, 64) // The kernel has written it.
+			kib, _ := strconv.ParseInt(strings.Trim(rest, " kB\n"), 10, 64) // The kernel wrote the number, so it is valid.
 			size += kib << 10
 		}
 	}

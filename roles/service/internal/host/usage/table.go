@@ -26,7 +26,7 @@ func readTable(fs procfs.FS) (table, error) {
 	for _, p := range all {
 		stat, err := p.Stat()
 		if err != nil {
-			continue // It has just ended.
+			continue // The process has just exited.
 		}
 		ticks := int64(stat.UTime) + int64(stat.STime) + int64(stat.CUTime) + int64(stat.CSTime)
 		t.byID[p.PID] = process{p, stat.Starttime, ticks, int64(stat.ResidentMemory())}

@@ -140,6 +140,6 @@ func (t *tracked) cores(ticks int64, now time.Time) float64 {
 		}
 	}
 	t.ticks, t.measured = ticks, now
-	// The total falls when a process ends whose parent has declined to wait for its children.
+	// Clamp at 0, because the total CPU time falls when a process exits and its parent does not wait for it.
 	return float64(max(0, used)) / ticksPerSecond / max(now.Sub(since), time.Second).Seconds()
 }

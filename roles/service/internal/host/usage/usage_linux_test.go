@@ -1,4 +1,4 @@
-// This file compares the figures with those of the kernel, for real processes.
+// This file compares the measured CPU and memory of real processes with the kernel's own numbers.
 
 package usage
 
@@ -131,7 +131,7 @@ func TestSharedMemoryIsMeasuredAgainWhenStaleOrAfterALargeChange(t *testing.T) {
 	require.True(t, share{resident: 1000, age: sharesEvery}.outdated(1000))
 }
 
-// BenchmarkMeasure reports the share of one core that measuring 30 services takes. Each has 128 MiB, and four processes that share them.
+// BenchmarkMeasure reports the fraction of one core that it takes to measure 30 services. Each service has four processes, which share 128 MiB.
 func BenchmarkMeasure(b *testing.B) {
 	var m Meter
 	for i := range 30 {

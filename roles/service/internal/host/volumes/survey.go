@@ -1,4 +1,4 @@
-// This file lists volumes, measures their sizes and finds recent changes, without following a link out of them.
+// This file lists volumes, measures their sizes and finds recent changes, without following a symlink out of them.
 
 package volumes
 
@@ -34,7 +34,7 @@ func Inode(dir string) uint64 {
 	return info.Sys().(*syscall.Stat_t).Ino
 }
 
-// Inventory identifies the present contents of the files that are not empty.
+// Inventory is a fingerprint of the non-empty files below some folders, used to detect later writes.
 type Inventory struct {
 	Incomplete bool // some folder could not be read
 	files      map[fileState]bool
@@ -43,7 +43,7 @@ type Inventory struct {
 type fileState struct {
 	inode          uint64
 	size, modified int64
-	changed        int64 // `cp -p` keeps the other fields
+	changed        int64 // the ctime, which changes even when `cp -p` preserves the other fields
 }
 
 // TakeInventory looks at the files below some folders, which are relative to the environment's folder.
@@ -71,7 +71,7 @@ func (i Inventory) HasNewContent(earlier Inventory) bool {
 	return false
 }
 
-// Space returns a lower bound of the disk space that a copy of a folder needs. Holes and further links to a file take none.
+// Space returns a lower bound of the disk space that a copy of a folder needs. Holes in sparse files and additional hard links count as nothing.
 func Space(dir string) (bytes int64) {
 	_ = eachFile(dir, func(_ *os.Root, _ string, info fs.FileInfo) error {
 		stat := info.Sys().(*syscall.Stat_t)
@@ -81,8 +81,8 @@ func Space(dir string) (bytes int64) {
 	return bytes
 }
 
-// SetAside returns the folders that restores have replaced. With all it also returns the present volumes and data
-// folder, unless they are empty, as on a host that is no longer the home.
+// SetAside returns the folders that restores have replaced.
+// If the parameter all is true, it also returns the present volumes and data folder, unless they are empty, as on a host that is no longer the home.
 func SetAside(f folder.Folder, all bool) (paths []string) {
 	for _, dir := range []string{f.Volumes(), f.Data()} {
 		if entries, _ := os.ReadDir(dir); all && len(entries) > 0 {
@@ -102,8 +102,8 @@ func Size(dir string) (bytes int64) {
 	return bytes
 }
 
-// MarkRecent makes restic read again each file below a folder that was modified after a time. restic skips a file whose
-// times are those of the last snapshot, but a write through mmap, or within one tick of the clock, does not change them.
+// MarkRecent makes restic read again each file below a folder that was modified after a time. That is needed because restic skips a file whose
+// times match the last snapshot, and a write through mmap, or within one tick of the clock, does not change them.
 func MarkRecent(dir string, after time.Time) error {
 	return eachFile(dir, func(root *os.Root, path string, info fs.FileInfo) error {
 		if info.ModTime().Before(after) {

@@ -24,7 +24,7 @@ var parts = []string{folder.VolumesName, folder.DataName}
 // journal is the content of swap.json, which is a stored format.
 type journal struct {
 	Rollout string `json:"rollout"`
-	// Aside says that all old folders are set aside, so whatever is in their place is new.
+	// Aside is set once all old folders have been moved away. Any folder at their paths is then a new one.
 	Aside bool `json:"aside,omitempty"`
 }
 
@@ -40,7 +40,7 @@ func readJournal(f folder.Folder) (j journal, err error) {
 }
 
 func (j journal) write(f folder.Folder) error {
-	text, _ := json.Marshal(j) // a string and a boolean
+	text, _ := json.Marshal(j) // Marshal cannot fail for a string and a boolean
 	return atomicfile.Write(f.Swap(), text, 0o600)
 }
 
@@ -71,8 +71,8 @@ func CheckSwap(f folder.Folder) error {
 
 func device(info fs.FileInfo) uint64 { return uint64(info.Sys().(*syscall.Stat_t).Dev) }
 
-// CheckFetched fails unless the parts of a fetched snapshot, and its volumes, are folders. The keeper and the container
-// runtime would follow a link. It returns the names of the volumes.
+// CheckFetched checks that the data folder and the volumes of a downloaded snapshot are real folders, because the keeper
+// and the container runtime would follow a symlink. It returns the names of the volumes.
 func CheckFetched(dir string) (names []string, err error) {
 	paths := []string{filepath.Join(dir, folder.DataName), filepath.Join(dir, folder.VolumesName)}
 	entries, _ := os.ReadDir(paths[1]) // a snapshot need not have volumes
@@ -133,8 +133,8 @@ func Undo(f folder.Folder) error {
 	return finish(f, j.Rollout)
 }
 
-// discard deletes the new folders, because a disk that the restore has filled could not take the journal. A keeper that is not
-// root may be unable to delete a container's files, so what remains goes back to the folder into which it was fetched.
+// discard deletes the new folders instead of moving them, because the restore may have filled the disk, leaving no room to write the journal.
+// A keeper that is not root may be unable to delete a container's files, so whatever remains is moved back to the download folder.
 func discard(f folder.Folder, rollout string) (err error) {
 	for _, part := range parts {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(string(f), part)))
@@ -168,7 +168,7 @@ func moveParts(from, to string) error {
 	return errors.Join(atomicfile.SyncDir(to), atomicfile.SyncDir(from))
 }
 
-// Leftovers returns the folders that rollouts other than active have fetched. Nothing has served from them.
+// Leftovers returns the download folders of all restores except the rollout active. No service has ever used them.
 func Leftovers(f folder.Folder, active string) (paths []string) {
 	entries, _ := os.ReadDir(f.Restoring()) // A missing folder counts as empty.
 	for _, entry := range entries {

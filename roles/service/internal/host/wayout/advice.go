@@ -17,14 +17,15 @@ import (
 
 const (
 	cutOff = wire.Blocked + ": containers reach no other machine"
-	// keepRules follows the commands whose effect ends with a reboot.
+	// keepRules is appended to advice whose commands last only until a reboot.
 	keepRules        = "; docs/hosts.md says how to keep a rule after a reboot"
 	forwardingAdvice = cutOff + ", because the kernel forwards no packets; remove ip_forward=0 from /etc/sysctl.conf, /etc/sysctl.d " +
 		"and /etc/ufw/sysctl.conf, and run: sudo sysctl -w net.ipv4.ip_forward=1"
 )
 
 func (n network) ipv6Advice() string {
-	needs, create := "", "podman network create --ipv6 --disable-dns" // A firewall would keep containers from Podman's name server.
+	// Disable DNS, because a firewall would block the containers' access to Podman's name server.
+	needs, create := "", "podman network create --ipv6 --disable-dns"
 	if n.docker {
 		needs, create = "install Docker 27 or later, ", "docker network create --ipv6"
 	}
@@ -89,8 +90,8 @@ func (f firewall) explainDrop(n network) Finding {
 		"sudo iptables -I FORWARD -o %[2]s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"+keepRules, cause, n.bridge)
 }
 
-// explainSource names the rule that a runtime does not write if it is told to leave the firewall alone. Reverting that setting
-// would be bad advice, because Docker would then open the published ports of other containers to the world.
+// explainSource names the missing masquerading rule, which a runtime does not write if it is configured to leave the firewall alone.
+// Reverting that setting would be bad advice, because Docker would then open the published ports of other containers to the world.
 func (f firewall) explainSource(n network) Finding {
 	if hasUplinkRule(f.nat+f.nftables, translates, n) {
 		return Finding{}
@@ -109,8 +110,8 @@ var (
 	onlyKnown  = regexp.MustCompile(`(?i)state (related|established)(,(related|established))?\s`)
 )
 
-// hasUplinkRule reports whether a rule with the given action applies to the container's packets, but only to those that leave through
-// the uplink. The probe leaves through its tunnel, so its failure then proves nothing.
+// hasUplinkRule reports whether a rule with the given action applies to the container's packets, but only to those that leave through the uplink.
+// The probe's packets leave through the test tunnel instead, so a failed probe then proves nothing.
 func hasUplinkRule(rules string, action *regexp.Regexp, n network) bool {
 	for rule := range strings.Lines(rules) {
 		output, input, source := outputs.FindStringSubmatch(rule), inputs.FindStringSubmatch(rule), sources.FindStringSubmatch(rule)
@@ -150,7 +151,7 @@ var (
 	acceptsKnown = regexp.MustCompile(`ct state .*established.*accept`)
 )
 
-// passes reports whether the chain accepts all that comes from an interface, and the answers.
+// passes reports whether the chain accepts all packets from an interface, and the replies to them.
 func (c chain) passes(name string) bool {
 	return slices.Contains(c.rules, `iifname "`+name+`" accept`) && slices.ContainsFunc(c.rules, acceptsKnown.MatchString)
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// probePort is that of HTTPS, which a firewall that admits only some ports is the most likely to admit.
+// probePort is the HTTPS port, because a firewall that allows only some ports most likely allows that one.
 const probePort = 443
 
 const (
@@ -19,7 +19,7 @@ const (
 	flagSYN, flagRST, flagACK = 0x02, 0x04, 0x10
 )
 
-// refuse returns the source of a packet that opens a TCP connection, and the packet that refuses it. For other packets, answer is nil.
+// refuse parses a TCP SYN packet. It returns the packet's source address, and the RST packet that refuses the connection. For other packets, answer is nil.
 func refuse(packet []byte) (source netip.Addr, answer []byte) {
 	if len(packet) < 2*headerSize || packet[0] != versionIPv4 || packet[9] != protocolTCP || packet[headerSize+13]&(flagSYN|flagACK) != flagSYN {
 		return source, nil
@@ -30,7 +30,7 @@ func refuse(packet []byte) (source netip.Addr, answer []byte) {
 	binary.BigEndian.PutUint16(ip[10:], checksum(ip))
 
 	tcp := make([]byte, headerSize)
-	copy(tcp, slices.Concat(request[2:4], request[0:2])) // the ports
+	copy(tcp, slices.Concat(request[2:4], request[0:2])) // swap the source and destination ports
 	binary.BigEndian.PutUint32(tcp[8:], binary.BigEndian.Uint32(request[4:])+1)
 	tcp[12], tcp[13] = dataOffset, flagRST|flagACK
 	binary.BigEndian.PutUint16(tcp[16:], checksum(slices.Concat(to, from, []byte{0, protocolTCP, 0, headerSize}, tcp)))

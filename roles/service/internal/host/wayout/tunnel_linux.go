@@ -1,4 +1,4 @@
-// This file creates the tunnel device that stands for another machine, and connects to it from a container.
+// This file creates the tunnel device that simulates another machine, and connects to it from a container.
 
 package wayout
 
@@ -62,7 +62,7 @@ func (t *tunnel) configure() error {
 	return errors.Join(err, unix.IoctlIfreq(control, unix.SIOCSIFFLAGS, request))
 }
 
-// close accepts a nil tunnel.
+// close removes the tunnel. It does nothing if the tunnel is nil.
 func (t *tunnel) close() {
 	if t != nil {
 		_ = unix.Close(t.fd)
@@ -104,7 +104,7 @@ func (t *tunnel) probe(pid int) (seen netip.Addr, answered bool, err error) {
 	return seen, false, nil
 }
 
-// ignoreRejection returns nil for the errors with which a firewall's rejection can end a connect at once.
+// ignoreRejection returns nil for the errors that connect returns at once when a firewall rejects the connection.
 func ignoreRejection(err error) error {
 	if errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, unix.EHOSTUNREACH) {
 		return nil

@@ -1,6 +1,6 @@
 // Package wayout finds out whether a container can connect to other machines, and names the rule that is missing if it cannot.
 //
-// No packet leaves the machine. A tunnel device stands for another machine: the container connects to an address behind it, so the
+// No packet leaves the machine. A tunnel device simulates another machine: the container connects to an address behind it, so the
 // connection and its answer pass the host's forwarding, firewall and masquerading as real ones do.
 package wayout
 
@@ -19,7 +19,7 @@ import (
 // Fault is the reason why a container reaches no other machine.
 type Fault int
 
-// These are the faults. None is also the result if the way out cannot be tested.
+// These are the faults. None is also the result if outbound connectivity cannot be tested.
 const (
 	None           Fault = iota
 	NoIPv6               // The host has only IPv6, and the container only IPv4.
@@ -35,7 +35,7 @@ type Finding struct {
 	Advice string
 }
 
-// Container is a running container of a runtime with root.
+// Container is a running container of a runtime that runs as root.
 type Container struct {
 	PID    int
 	Docker bool
@@ -69,9 +69,9 @@ func (c *Checker) Close() {
 	c.tunnel = nil
 }
 
-// Check tests a container's way out. It finds no fault if the host itself has no default route, or is not the container's gateway.
+// Check tests a container's outbound connectivity. It finds no fault if the host itself has no default route, or is not the container's gateway.
 func (c *Checker) Check(ctx context.Context, container Container) Finding {
-	routes, _ := os.ReadFile("/proc/" + strconv.Itoa(container.PID) + "/net/route") // A container that has exited has none.
+	routes, _ := os.ReadFile("/proc/" + strconv.Itoa(container.PID) + "/net/route") // A container that has exited has no route table.
 	gateway := defaultGateway(string(routes))
 	n := network{docker: container.Docker}
 	var ownAddress netip.Prefix
@@ -110,7 +110,7 @@ func (c *Checker) Check(ctx context.Context, container Container) Finding {
 func (c *Checker) probe(pid int) (seen netip.Addr, answered bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.tunnel == nil || !c.tunnel.isRouted() { // A restart of the host's network can remove its address.
+	if c.tunnel == nil || !c.tunnel.isRouted() { // A restart of the host's network can remove the tunnel's address.
 		c.tunnel.close()
 		if c.tunnel, err = openTunnel(); err != nil {
 			return seen, false, err
@@ -126,7 +126,7 @@ func (c *Checker) probe(pid int) (seen netip.Addr, answered bool, err error) {
 }
 
 func isForwarding() bool {
-	setting, _ := os.ReadFile("/proc/sys/net/ipv4/ip_forward") // If it is unknown, the firewall is the likelier cause.
+	setting, _ := os.ReadFile("/proc/sys/net/ipv4/ip_forward") // If the setting cannot be read, assume that the firewall is the cause.
 	return strings.TrimSpace(string(setting)) != "0"
 }
 
@@ -139,7 +139,7 @@ func defaultGateway(routes string) netip.Addr {
 			continue
 		}
 		if word, err := hex.DecodeString(fields[gateway]); err == nil && len(word) == 4 {
-			binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word)) // The kernel prints it in the machine's byte order.
+			binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word)) // The kernel prints the address in the machine's byte order.
 			return netip.AddrFrom4([4]byte(word))
 		}
 	}
@@ -160,7 +160,7 @@ func SourceFor(address netip.Addr) netip.Addr {
 // InterfaceOf returns the host's interface in whose network an address lies, and that interface's own address. It prefers an
 // interface that has the address itself. The name is "" if there is none.
 func InterfaceOf(address netip.Addr) (name string, own netip.Prefix) {
-	interfaces, _ := net.Interfaces() // The result is then that there is none.
+	interfaces, _ := net.Interfaces() // After an error, no interface is found.
 	for _, i := range interfaces {
 		networks, _ := i.Addrs()
 		for _, network := range networks {

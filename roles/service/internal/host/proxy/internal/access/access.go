@@ -58,7 +58,7 @@ type guard struct {
 	admitted, exempt []netip.Prefix // the addresses that the access rule admits, and those exempt from maintenance
 	replaced         chan struct{}
 
-	// verifying has room for one slow verification, so that wrong passwords cannot occupy more than one core.
+	// verifying is a semaphore that allows one slow password verification at a time, so that wrong passwords cannot occupy more than one core.
 	verifying chan struct{}
 	// verified is a quick hash of the password, once a visitor has given it. It exists only in memory.
 	verified atomic.Pointer[[sha256.Size]byte]
@@ -105,7 +105,7 @@ func (gate *Gate) knownGuard(ctx context.Context) *guard {
 	return g
 }
 
-// admit reports whether a request may continue. Otherwise it has answered it.
+// admit reports whether a request may continue. If not, admit has already sent the response.
 func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor client) bool {
 	switch a, m := g.Access, g.Maintenance; {
 	case g.Unknown:
@@ -125,7 +125,7 @@ func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor client) b
 		w.Header().Set("Retry-After", strconv.Itoa(int(max(time.Second, m.RetryAfter)/time.Second)))
 		refuse(w, http.StatusServiceUnavailable, "text/html", cmp.Or(m.Page, defaultMaintenancePage))
 	default:
-		if a != nil && a.Password != nil { // a browser sends the password from a listed address too
+		if a != nil && a.Password != nil { // remove the password here too, because a browser also sends it from a listed address
 			dropBasicCredentials(req.Header)
 		}
 		w.Private = true
@@ -171,7 +171,8 @@ func (g *guard) hasPassword(req *http.Request) bool {
 		case <-req.Context().Done():
 			return false
 		}
-		// HMAC pads its key with zeros, so a password with a NUL at its end would match too, and then lock the right one out.
+		// Never cache a password that contains a NUL.
+		// HMAC pads its key with zeros, so the password with a trailing NUL would match too, and once cached it would lock out the right one.
 		if g.verified.Load() == nil && !strings.ContainsRune(password, 0) && g.Access.Password.Matches(password) {
 			g.verified.Store(&quick)
 		}

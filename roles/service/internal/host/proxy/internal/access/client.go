@@ -1,4 +1,4 @@
-// This file finds the addresses by which an address list can match a client.
+// This file determines the client addresses that are compared with an access rule's address list.
 
 package access
 
@@ -21,7 +21,7 @@ type Host interface {
 
 // client is the sender of a request, or the peer of a connection.
 type client struct {
-	address netip.Addr // the zero value if it is in doubt
+	address netip.Addr // the zero value if the address cannot be trusted
 	// host is this host's address if the client is a container on it, and has connected to the private port.
 	host    netip.Addr
 	private bool // it has connected to the private port
@@ -41,7 +41,7 @@ func newClient(h Host, address netip.Addr, local net.Addr, route *routes.Route) 
 func clientOf(h Host, req *http.Request, route *routes.Route) client {
 	local, _ := req.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	c := newClient(h, h.Trust().VisitorOf(req), local, route)
-	if req.Header["X-Forwarded-For"] != nil { // The address is from another network.
+	if req.Header["X-Forwarded-For"] != nil { // A forwarded address belongs to another network, even if it looks like that of a local container.
 		c.host = netip.Addr{}
 	}
 	return c

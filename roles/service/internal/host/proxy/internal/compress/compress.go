@@ -29,7 +29,9 @@ func Handler(next http.Handler) http.Handler {
 		defer c.release()
 		x.ResponseWriter = c
 		next.ServeHTTP(w, req)
-		if c.encoder != nil && x.Truncated() { // A file has shrunk or cannot be read, and the client has no length that would show it.
+		// Abort the response if the file has shrunk or cannot be read.
+		// A compressed response has no Content-Length, so the client would not notice the truncation.
+		if c.encoder != nil && x.Truncated() {
 			panic(http.ErrAbortHandler)
 		}
 		c.finish()
@@ -37,11 +39,11 @@ func Handler(next http.Handler) http.Handler {
 }
 
 const (
-	// minCompressed is the length below which an answer fits into one packet anyway.
+	// minCompressed is the minimum length of a response that is compressed. A shorter one fits into one packet anyway.
 	minCompressed = 1024
 	// maxEncoders bounds the memory that slow clients can hold, at about 2 MB each. Further answers are sent uncompressed.
 	maxEncoders = 128
-	// compressedTag ends the weak ETag that stands for a strong one in a compressed answer.
+	// compressedTag is the suffix of the weak ETag that replaces a strong ETag in a compressed response.
 	compressedTag = `-compressed"`
 	bufferSize    = 32 << 10
 )
@@ -150,7 +152,7 @@ func restoreTags(h http.Header, name string) (sent string) {
 	return sent
 }
 
-// compressor decides from an answer's header alone, so it never holds a header back to see the body.
+// compressor is a ResponseWriter that decides from the response's header alone whether to compress. It never delays the header to inspect the body.
 type compressor struct {
 	http.ResponseWriter
 	encoding encoding
@@ -236,7 +238,7 @@ func (c *compressor) FlushError() error {
 	return http.NewResponseController(c.ResponseWriter).Flush()
 }
 
-// finish ends the encoding. It must not be called for an answer that broke off, which would then look complete.
+// finish flushes and closes the encoder. It must not be called for a response that was aborted, which would then look complete.
 func (c *compressor) finish() {
 	if e := c.encoder; e != nil && e.Close() == nil {
 		_ = e.out.Flush() // the client may have gone

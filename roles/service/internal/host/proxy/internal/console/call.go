@@ -23,7 +23,7 @@ const quickConnect, patientConnect = time.Second, 10 * time.Second
 // call is one request on its way to the daemons.
 type call struct {
 	daemons *daemons
-	visitor netip.Addr // the zero value if it is in doubt
+	visitor netip.Addr // the zero value if the address cannot be trusted
 	// repeatable says that body holds the request's whole body. Otherwise the request can be sent only once.
 	repeatable bool
 	body       []byte
@@ -32,10 +32,10 @@ type call struct {
 // try is an attempt at one target.
 type try struct {
 	*target
-	last bool // the target gets more time, and may not decline
+	last bool // the last attempt, in which the daemon gets more time and may not decline the request
 }
 
-// RoundTrip sends the request to one daemon after another, for as long as that cannot carry out a change twice.
+// RoundTrip tries one daemon after another. It stops as soon as a retry could apply a change twice.
 func (c *call) RoundTrip(req *http.Request) (*http.Response, error) {
 	var queue []try
 	for _, t := range c.daemons.inOrder() {
@@ -98,7 +98,7 @@ func (c *call) send(req *http.Request, t try) (resp *http.Response, sent bool, e
 	if c.repeatable && len(c.body) > 0 {
 		out.Body = io.NopCloser(bytes.NewReader(c.body))
 	}
-	context.AfterFunc(req.Context(), func() { _ = conn.Close() }) // The server cancels that context after the answer.
+	context.AfterFunc(req.Context(), func() { _ = conn.Close() }) // The server cancels the request's context after the response, which closes the connection.
 	resp, err = conn.RoundTrip(out)
 	return resp, true, err
 }
@@ -109,7 +109,7 @@ func refusalOf(resp *http.Response) (_ access.Problem, didNothing bool) {
 	if resp == nil || resp.StatusCode != http.StatusServiceUnavailable || !strings.HasPrefix(resp.Header.Get("Content-Type"), "application/json") {
 		return access.Problem{}, false
 	}
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxBuffered)) // An error recurs when the rest is read.
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxBuffered)) // A read error is ignored here, because it recurs when the caller reads the rest.
 	resp.Body = struct {
 		io.Reader
 		io.Closer

@@ -65,7 +65,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		}
 		call.body = body.Bytes()
 	} else {
-		// Without this the server closes the body at the answer's first byte, and the transport then cuts the answer off.
+		// Without full duplex, the server closes the request's body at the first byte of the response, and the transport then aborts the response.
 		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 is always full duplex
 	}
 	forwarder := httputil.ReverseProxy{

@@ -38,7 +38,7 @@ func newDaemons(list []wire.Daemon) *daemons {
 	var local, remote []*target
 	for _, daemon := range list {
 		transport, err := transportFor(daemon)
-		if err != nil { // The daemon has loaded the same certificates, so its row is damaged. The others can still serve.
+		if err != nil { // Skip this daemon. It loaded the same certificates itself, so its database row must be damaged. The others can still serve.
 			continue
 		}
 		for _, address := range daemon.Addresses {
@@ -68,7 +68,7 @@ func (d *daemons) inOrder() []*target {
 	return slices.Concat(d.targets[first:], d.targets[:first])
 }
 
-// avoid makes later requests begin after a target, if they would begin with it.
+// avoid makes later requests try the next target first, if t is the preferred one now.
 func (d *daemons) avoid(t *target) {
 	d.first.CompareAndSwap(t.index, (t.index+1)%int32(len(d.targets)))
 }
@@ -100,8 +100,8 @@ func transportFor(daemon wire.Daemon) (*http.Transport, error) {
 	return transport, nil
 }
 
-// connect opens a connection for one request. The handshake shows that the daemon is alive now, whereas a pooled connection
-// would accept a request for a daemon that has frozen, and the request could then not go to another one.
+// connect opens a new connection for one request. The handshake proves that the daemon is alive.
+// A pooled connection would accept the request even for a frozen daemon, and the request could then not be retried on another one.
 func (t *target) connect(ctx context.Context, limit time.Duration) (*http.ClientConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -113,7 +113,7 @@ func (t *target) connect(ctx context.Context, limit time.Duration) (*http.Client
 	return t.transport.NewClientConn(ctx, t.scheme, t.address)
 }
 
-// probe replaces the handshake for a daemon without TLS. Any answer will do.
+// probe checks that a daemon without TLS is alive, since there is no handshake to prove that. Any response counts.
 func (t *target) probe(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodHead, "http://"+t.address+"/livez", nil)
 	if err != nil {

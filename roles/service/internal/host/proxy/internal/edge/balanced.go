@@ -40,7 +40,7 @@ func (l balancedListener) Accept() (net.Conn, error) {
 type proxiedConn struct {
 	net.Conn
 	host     *Host
-	relayed  bool // the header has named a visitor
+	relayed  bool // the PROXY header has supplied a client's address
 	once     sync.Once
 	visitor  net.Addr
 	buffered *bufio.Reader // holds the bytes that were read beyond the header
@@ -53,7 +53,7 @@ func (c *proxiedConn) readHeader() {
 	c.visitor, c.buffered = c.Conn.RemoteAddr(), bufio.NewReaderSize(c.Conn, bufferSize)
 	_ = c.SetReadDeadline(time.Now().Add(headerTimeout)) // it fails only if the read below does
 	_, err := c.buffered.Peek(1)
-	began := err == nil // A check of the TCP port sends nothing.
+	began := err == nil // A balancer's TCP health check sends nothing.
 	header, err := proxyproto.Read(c.buffered)
 	_ = c.SetReadDeadline(time.Time{})
 	switch {
@@ -77,7 +77,7 @@ func (c *proxiedConn) RemoteAddr() net.Addr {
 	return c.visitor
 }
 
-// LocalAddr returns no address for a visitor whom a balancer has relayed, because that visitor has connected to the balancer.
+// LocalAddr returns no address for a connection that a load balancer has relayed, because the client connected to the balancer and not to this port.
 func (c *proxiedConn) LocalAddr() net.Addr {
 	if c.once.Do(c.readHeader); c.relayed {
 		return &net.TCPAddr{}

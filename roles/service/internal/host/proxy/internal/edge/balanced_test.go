@@ -1,4 +1,4 @@
-// This file tests the time limit of a PROXY header.
+// This file tests the timeout for reading a PROXY protocol header.
 
 package edge
 

@@ -1,4 +1,4 @@
-// This file lets the answers of an HTTP/2 connection share their writes.
+// This file combines the small writes of concurrent HTTP/2 responses on one connection into fewer system calls.
 
 package edge
 

@@ -24,13 +24,13 @@ type bridges struct {
 func (b *bridges) contain(ip netip.Addr) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if time.Since(b.readAt) > 250*time.Millisecond { // A bridge appears with its first container.
+	if time.Since(b.readAt) > 250*time.Millisecond { // Read the interfaces again, because a bridge appears only when its first container starts.
 		b.readAt, b.ranges = time.Now(), readBridges()
 	}
 	return Contains(b.ranges, ip)
 }
 
-// readBridges leaves out what it cannot read, so that an error admits nobody.
+// readBridges returns the address ranges of the container bridges. It omits those that it cannot read, so an error never grants access.
 func readBridges() (ranges []netip.Prefix) {
 	all, _ := net.Interfaces()
 	for _, device := range all {

@@ -28,7 +28,7 @@ type Host struct {
 	lastCheck time.Time
 }
 
-// NewHost returns a host that is ready, and has the default trust.
+// NewHost returns a host that is ready, and trusts the default peers (see Trust).
 func NewHost(pending journal.Pending) *Host {
 	h := &Host{pending: pending}
 	h.trust.Store(&Trust{})
@@ -58,7 +58,7 @@ func (h *Host) ShedsClients() bool {
 	return readiness == routes.Stopping || readiness != routes.Ready && h.balanced()
 }
 
-// LeftBalancer reports whether the host tells a balancer to use the better copies of other hosts.
+// LeftBalancer reports whether the host fails the load balancer's checks on purpose, because other hosts serve its environments better.
 func (h *Host) LeftBalancer() bool {
 	return h.answer() == routes.Degraded && h.balanced()
 }
@@ -70,7 +70,7 @@ func (h *Host) balanced() bool {
 	return time.Since(h.lastCheck) <= routes.BalancedFor
 }
 
-// serveReadiness accepts every method, because HAProxy checks with OPTIONS by default.
+// serveReadiness answers a load balancer's readiness check. It accepts every method, because HAProxy uses OPTIONS by default.
 func (h *Host) serveReadiness(w http.ResponseWriter) {
 	h.addVisits(routes.Visits{Checks: 1})
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -71,13 +71,13 @@ func newServer(listener net.Listener, host *Host, handler http.Handler) *Server 
 			s.requests.Add(1)
 			defer s.requests.Add(-1)
 			if (s.leaving.Load() || host.ShedsClients()) && req.Header.Get("Upgrade") == "" {
-				w.Header().Set("Connection", "close") // HTTP/2 sends GOAWAY for it
+				w.Header().Set("Connection", "close") // over HTTP/2, net/http turns this header into a GOAWAY
 			}
 			handler.ServeHTTP(w, req)
 		}),
 		ConnState: s.countConnection, ReadHeaderTimeout: time.Minute,
 		ErrorLog:                     log.New(io.Discard, "", 0), // the errors come from scanners and from clients that disconnect
-		DisableGeneralOptionsHandler: true,                       // the service answers OPTIONS *
+		DisableGeneralOptionsHandler: true,                       // pass "OPTIONS *" on to the service
 		IdleTimeout:                  15 * time.Minute,           // longer than a balancer's idle timeout, so that the balancer closes first
 	}
 	return s
@@ -118,8 +118,8 @@ func (s *Server) Close() {
 	<-s.served
 }
 
-// Drain follows Close. It returns when the last request has ended, and cuts those off that outlast ctx. Idle connections
-// stay for the time of grace, because closing one fails a request that is just on its way.
+// Drain waits for open requests after Close, and aborts those that still run when ctx is done.
+// Idle connections stay open for the duration grace, because closing one would fail a request that the client has just sent.
 func (s *Server) Drain(ctx context.Context, grace time.Duration) {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
@@ -136,8 +136,8 @@ func (s *Server) Drain(ctx context.Context, grace time.Duration) {
 	await(func() bool { return s.requests.Load() == 0 })
 }
 
-// sortingListener gives an HTTP server only the connections that arrive while the service speaks HTTP. A port stays open
-// from one revision to the next, and the protocol may change between them.
+// sortingListener passes a connection to the HTTP server if the service currently speaks HTTP, and otherwise forwards it as plain TCP.
+// A port stays open from one revision to the next, and the protocol may change between them.
 type sortingListener struct {
 	net.Listener
 	service Service

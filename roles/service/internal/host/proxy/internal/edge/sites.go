@@ -64,7 +64,7 @@ func (ss *Sites) Replace(list []Site) {
 
 // find returns the site of a Host header or a server name, or nil if there is none.
 func (n names) find(host string) *Site {
-	name, _, _ := strings.Cut(host, ":") // an IPv6 address is no domain either way
+	name, _, _ := strings.Cut(host, ":") // this mangles an IPv6 address, but that matches no domain anyway
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
 	if s := n[name]; s != nil {
 		return s
@@ -101,7 +101,8 @@ func (ss *Sites) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	if req.TLS != nil {
-		// A browser reuses a connection for every name of its certificate, and opens another one after this answer.
+		// A browser reuses a connection for all names in its certificate.
+		// If the connection belongs to another site, the status 421 makes the browser open a new one.
 		if asked := all.find(req.TLS.ServerName); asked == nil || asked.Environment != s.Environment {
 			http.Error(w, "this connection was opened for another name", http.StatusMisdirectedRequest)
 			return
@@ -129,7 +130,8 @@ func (ss *Sites) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// redirect names a port only if the request did. Otherwise something in front maps the usual ports to this host's.
+// redirect sends a redirect to host. The target includes a port only if the request did.
+// Otherwise a device in front of this host is assumed to map the standard ports.
 func (ss *Sites) redirect(w http.ResponseWriter, req *http.Request, host string, secure bool) {
 	_, port, _ := strings.Cut(req.Host, ":")
 	scheme := "http://"

@@ -25,7 +25,7 @@ type Trust struct {
 // newTrust returns the trust that b describes, or an error for an invalid entry.
 func newTrust(b model.Balancers) (t Trust, err error) {
 	t = Trust{explicit: len(b.TrustedProxies) > 0}
-	// With the PROXY protocol a private address may be that of a visitor, so it is not trusted by default.
+	// With the PROXY protocol, a private address may be that of a visitor, so private addresses are not trusted by default.
 	t.notPrivate = (t.explicit || len(b.ProxyProtocol) > 0) && !slices.Contains(b.TrustedProxies, "private")
 	if t.ranges, err = b.TrustedRanges(); err != nil {
 		return t, err
@@ -53,13 +53,15 @@ func Contains(ranges []netip.Prefix, ip netip.Addr) bool {
 // DropForged removes the headers about a request's origin that a visitor may have written.
 func (t *Trust) DropForged(req *http.Request) {
 	trustAddress := t.fromBalancer(req)
-	// A TCP balancer has a private address too, and cannot write into a TLS connection that ends here.
+	// Over TLS, trust the other forwarding headers only from explicitly listed peers.
+	// A TCP balancer has a private address too, but cannot edit encrypted requests, so the visitor wrote those headers.
 	trustRest := trustAddress && (req.TLS == nil || t.explicit)
 	for name := range req.Header {
 		if !strings.HasPrefix(name, "X") && !strings.HasPrefix(name, "F") { // net/http has made the first letter a capital
 			continue
 		}
-		// CGI, WSGI and Rack read an underscore as a hyphen. No balancer writes one, and most pass it on.
+		// CGI, WSGI and Rack treat an underscore in a header name as a hyphen, so a visitor could forge a header that way.
+		// No balancer writes such names, and most pass them on.
 		spelled := strings.ReplaceAll(name, "_", "-")
 		var trusted bool
 		switch canonical := http.CanonicalHeaderKey(spelled); {
@@ -76,7 +78,7 @@ func (t *Trust) DropForged(req *http.Request) {
 	}
 }
 
-// ClientOf returns the last address on the request's way that is not a trusted balancer's. Forged headers have been dropped.
+// ClientOf returns the last address in the request's forwarding chain that is not a trusted balancer's. DropForged must already have run.
 func (t *Trust) ClientOf(req *http.Request) string {
 	client, _, _ := net.SplitHostPort(req.RemoteAddr)
 	for hops := strings.Join(req.Header["X-Forwarded-For"], ","); hops != ""; {
@@ -89,8 +91,8 @@ func (t *Trust) ClientOf(req *http.Request) string {
 	return client
 }
 
-// VisitorOf returns the address that rules apply to, or the zero value if it is in doubt. Unlike ClientOf, it believes
-// X-Forwarded-For only from peers that an operator has named, because a TCP balancer with a private address passes a forged one on.
+// VisitorOf returns the address that access rules apply to, or the zero value if it cannot be trusted. Unlike ClientOf, it believes X-Forwarded-For
+// only from peers that an operator has named, because a TCP balancer with a private address passes a forged one on.
 func (t *Trust) VisitorOf(req *http.Request) netip.Addr {
 	if req.Header["X-Forwarded-For"] == nil {
 		return AddressOf(req.RemoteAddr)

@@ -59,7 +59,7 @@ func Begin(w http.ResponseWriter, req *http.Request, route *routes.Route, j *jou
 	x := &Exchange{ResponseWriter: w, Journal: j, Began: time.Now(), Route: route, status: statusClientGone}
 	x.http1, x.http10, x.closing = req.ProtoMajor == 1, !req.ProtoAtLeast(1, 1), w.Header()["Connection"] != nil
 	if req.ContentLength != 0 {
-		// Without this the server closes the body at the answer's first byte, and the transport then cuts the answer.
+		// Without full duplex, the server closes the request's body at the first byte of the response, and the transport then aborts the response.
 		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 is always full duplex
 		x.upload = &upload{body: req.Body}
 		req = req.WithContext(req.Context())
@@ -92,7 +92,7 @@ func (x *Exchange) Truncated() bool { return x.written < x.length }
 // Note records a line for the environment's output.
 func (x *Exchange) Note(text string) { x.Journal.Note(x.Route.Version, text) }
 
-// Waited returns for how long a process has had the whole request, if forwarding began at sent.
+// Waited returns how long the process has had the complete request without answering. sent is when forwarding began.
 func (x *Exchange) Waited(sent, now time.Time) time.Duration {
 	switch u := x.upload; {
 	case u == nil:
@@ -116,13 +116,13 @@ func (x *Exchange) CountOnce(status int) {
 
 // WriteHeader counts the answer, and sends its header.
 func (x *Exchange) WriteHeader(status int) {
-	if status < http.StatusOK && x.http10 { // Such a client would take it for the final answer (RFC 9110, section 15.2).
+	if status < http.StatusOK && x.http10 { // An HTTP/1.0 client would mistake a 1xx response for the final one (RFC 9110, section 15.2).
 		return
 	}
 	if h := x.Header(); status >= http.StatusOK {
 		x.CountOnce(status)
 		x.status, x.length = status, -1
-		if status == http.StatusNoContent { // frameworks send a length with it, which is an error in HTTP/2
+		if status == http.StatusNoContent { // some frameworks send a Content-Length with a 204, which is an error in HTTP/2
 			delete(h, "Content-Length")
 		} else if length := h["Content-Length"]; len(length) == 1 {
 			x.length, _ = strconv.ParseInt(length[0], 10, 64) // the transport has checked it
@@ -135,18 +135,18 @@ func (x *Exchange) WriteHeader(status int) {
 		if x.Private {
 			keepFromSharedCaches(h)
 		}
-		// The rest of the upload may never be read, and must not be taken for the next request.
+		// Close the connection if the upload is unfinished, so that its unread rest is not parsed as the next request.
 		if x.closing || x.http1 && x.upload != nil && !x.upload.ended.Load() {
 			h.Set("Connection", "close")
 		}
 	} else {
-		delete(h, "Connection") // HTTP/2 forbids it, and net/http removes it only from the final answer
+		delete(h, "Connection") // HTTP/2 forbids this header, and net/http removes it only from the final response
 	}
 	x.ResponseWriter.WriteHeader(status)
 }
 
-// Write sends at once, because a slow answer may have a Content-Length too. The last bytes of such an answer are left to
-// the handler's end, which follows at once and saves HTTP/2 a frame.
+// Write flushes each write, because even a response with a Content-Length may be streamed slowly. It does not flush the last bytes of such a response.
+// The handler returns right afterwards and sends them, which saves an HTTP/2 frame.
 func (x *Exchange) Write(p []byte) (int, error) {
 	n, err := x.ResponseWriter.Write(p)
 	if x.written += int64(n); err == nil && !x.Local && x.written != x.length {

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Describe returns the method and the path of a request, for a note.
+// Describe returns the method and the path of a request, for a line in the environment's log.
 func Describe(req *http.Request) string {
 	return fmt.Sprintf("%s %s", AppendSafe(nil, req.Method, 32), AppendSafe(nil, PathOf(req), 2048))
 }
@@ -22,8 +22,8 @@ func PathOf(req *http.Request) string {
 	return path
 }
 
-// AppendSafe appends up to limit bytes of a text. It writes a quote, a backslash and every byte that is not printable ASCII
-// as a URL does, so a visitor can put nothing into a log that a terminal or a parser would act on.
+// AppendSafe appends up to limit bytes of a text. It percent-encodes quotes, backslashes and all bytes that are not printable
+// ASCII, so a visitor can put nothing into a log that a terminal or a parser would act on.
 func AppendSafe(to []byte, text string, limit int) []byte {
 	const digits = "0123456789ABCDEF"
 	for i := range min(len(text), limit) {

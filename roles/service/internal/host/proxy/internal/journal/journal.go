@@ -92,7 +92,7 @@ func (j *Journal) CountRefusal(peer netip.Addr) {
 	j.Signal()
 }
 
-// TakeRefusals returns those refusals and resets them.
+// TakeRefusals returns the refusals that CountRefusal has recorded, and resets them.
 func (j *Journal) TakeRefusals() (r routes.Refusals) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

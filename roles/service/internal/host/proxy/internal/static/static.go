@@ -45,7 +45,7 @@ func isPrivate(m routes.Mount, name string) bool {
 	})
 }
 
-// open follows no link out of the mount's folder. The caller closes the file.
+// open opens a file of a static mount, and follows no symlink out of the mount's folder. The caller closes the file.
 func (files Files) open(m routes.Mount, revision, name string) (*os.File, fs.FileInfo, error) {
 	tree, err := files.OpenRoot(revision)
 	if err != nil {
@@ -57,7 +57,7 @@ func (files Files) open(m routes.Mount, revision, name string) (*os.File, fs.Fil
 		return nil, nil, err
 	}
 	defer folder.Close()
-	f, err := folder.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe in its place must not block
+	f, err := folder.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // O_NONBLOCK, so that a named pipe in the file's place cannot block
 	if err != nil {
 		return nil, nil, err
 	}
@@ -109,7 +109,7 @@ func (files Files) serve(w http.ResponseWriter, req *http.Request, route *routes
 	return false
 }
 
-// asksForPage reports whether a browser navigates to a route of an application, and does not ask for a file that is missing.
+// asksForPage reports whether a request is a browser's navigation to a route of a single-page application, rather than a request for a missing file.
 func asksForPage(req *http.Request) bool {
 	return strings.Contains(req.Header.Get("Accept"), "text/html") && mime.TypeByExtension(path.Ext(req.URL.Path)) == ""
 }

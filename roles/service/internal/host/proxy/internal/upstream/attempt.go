@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/journal"
 )
 
-// unanswered is an error before the response's header.
+// unanswered wraps an error that occurred before the response's header arrived.
 type unanswered struct{ error }
 
 func (u unanswered) Unwrap() error { return u.error }
@@ -61,19 +61,20 @@ func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 	case awaitsStatus(res):
 		res.Body = &grpcBody{res.Body, res, func(failed bool) {
 			a.count(failed)
-			a.exchange.Journal.Signal() // the call may end long after its header was reported
+			a.exchange.Journal.Signal() // a gRPC call may finish long after its header was reported
 		}}
 	default:
 		a.count(res.StatusCode >= 500 || isServerFault(res.Header.Get(grpcStatus)))
 	}
-	// A process that hangs may still answer a balancer's health checks and a crawler's wrong paths.
+	// Only a successful response to a real request shows that the process works.
+	// A process that hangs may still answer health checks, and requests for unknown paths.
 	if res.StatusCode < http.StatusBadRequest && a.request.RequestURI != a.exchange.Route.HealthPath {
 		a.noteSuccess()
 	}
 	return res, nil
 }
 
-// count leaves out a client that has left early, and a request that was already counted as hanging.
+// count records the request's outcome. It skips a request whose client disconnected early, or that was already counted as hanging.
 func (a *attempt) count(failed bool) {
 	if a.request.Context().Err() == nil && a.verdict != waitHangs {
 		a.backend.count(failed)

@@ -16,10 +16,10 @@ import (
 type backend struct {
 	address   string
 	transport http.RoundTripper
-	proxy     httputil.ReverseProxy // each attempt completes a copy
+	proxy     httputil.ReverseProxy // a template, which each attempt copies and fills in
 
 	answered, failed atomic.Int64 // counted since the last TakeOutcomes
-	suspects         atomic.Int64 // the change in the number of open requests with the verdict waitSuspect, since then
+	suspects         atomic.Int64 // the change in the number of open requests that may be hanging (waitSuspect), since the last TakeOutcomes
 
 	started     time.Time
 	lastSuccess atomic.Int64 // nanoseconds from started until the last successful answer

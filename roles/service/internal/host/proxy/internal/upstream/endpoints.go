@@ -12,13 +12,15 @@ import (
 )
 
 const (
-	// slowMemory is how long an endpoint counts as slow after a late answer. A stalled database also causes late answers, so it is short.
+	// slowMemory is how long an endpoint counts as slow after a late answer. The period is short, because a stalled database also causes late answers.
 	slowMemory = 10 * time.Minute
-	// outlierAfter is the number of quick answers in a row that end slowMemory early. A busy endpoint always has some late answers.
+	// outlierAfter is the number of quick responses in a row after which an endpoint stops counting as slow, even within slowMemory.
+	// A busy endpoint always has a few late responses.
 	outlierAfter = 100
 	// quickAfter is how long an endpoint must have answered without delay to count as quick.
 	quickAfter = 5 * time.Minute
-	// mixedMemory is how long a late answer keeps an endpoint from counting as quick. A long poll answers at once while it has news.
+	// mixedMemory is how long a late answer keeps an endpoint from counting as quick.
+	// The period is long, because a long poll also answers at once while it has data to deliver.
 	mixedMemory  = 24 * time.Hour
 	maxEndpoints = 4096
 )
@@ -71,7 +73,7 @@ type lateAnswer struct {
 	quickSince int // the number of quick answers since then, up to outlierAfter
 }
 
-// sightings has at most maxEndpoints entries.
+// sightings holds a record for each endpoint that has been seen, for at most maxEndpoints endpoints.
 type sightings[T any] map[endpoint]T
 
 func (s *sightings[T]) set(e endpoint, value T) {
@@ -103,7 +105,7 @@ func (h *endpoints) note(e endpoint, p pace, now time.Time) {
 	}
 }
 
-// paceOf judges an endpoint for a process that began to serve at started.
+// paceOf classifies an endpoint as quick, slow or unknown. started is when the current process began to serve.
 func (h *endpoints) paceOf(e endpoint, started, now time.Time) pace {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -1,4 +1,4 @@
-// This file answers in place of a process that gives no answer.
+// This file sends the proxy's own error response when a process gives no answer.
 
 package upstream
 
@@ -27,8 +27,8 @@ func timedOut(err error) bool {
 	return errors.As(err, &timeout) && timeout.Timeout() && !neverSent(err)
 }
 
-// explain returns the status and the cause for an error of forwarding, which is nil if there was no process to ask. It
-// quotes nothing that the process has sent, since a cut-off secret could not be masked.
+// explain returns the HTTP status and the cause for a forwarding error. err is nil if there was no process to forward to.
+// The cause quotes nothing that the process sent, because a truncated secret could not be masked.
 func explain(err error, r *routes.Route) (status int, cause string) {
 	switch {
 	case err == nil && r.Hold:
@@ -55,7 +55,7 @@ func explain(err error, r *routes.Route) (status int, cause string) {
 // fail answers in place of the process, and records why.
 func (u *Upstream) fail(x *exchange.Exchange, req *http.Request, err error) {
 	if req.Context().Err() != nil {
-		return // nobody is waiting
+		return // the client has disconnected
 	}
 	status, cause := explain(err, x.Route)
 	x.Note(fmt.Sprintf("%d for %s: %s", status, journal.Describe(req), cause))

@@ -40,8 +40,8 @@ func (t h2cTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 // CloseIdleConnections is called when the backend has been drained.
 func (t h2cTransport) CloseIdleConnections() { t.streams.CloseIdleConnections() }
 
-// interruptible is a request body whose Close ends a waiting Read. When the process ends a stream or dies, the transport
-// closes the body and waits for that Read, which a client that has nothing to send would never end.
+// interruptible is a request body whose Close interrupts a blocked Read. When the process finishes a stream or dies, the transport closes the
+// body and waits for that Read. If the client has nothing to send, the wait would otherwise last forever.
 type interruptible struct {
 	*io.PipeReader
 	start func() // called no earlier than the first Read, so that another process can get the body if this one is unreachable
@@ -81,7 +81,7 @@ func awaitsStatus(res *http.Response) bool {
 	return res.StatusCode == http.StatusOK && strings.HasPrefix(res.Header.Get("Content-Type"), "application/grpc") && res.Header.Get(grpcStatus) == ""
 }
 
-// grpcBody calls ended when the body of a call has been read to its end, or has broken off.
+// grpcBody wraps the response body of a gRPC call. It calls the function ended when the body has been read completely, or has failed.
 type grpcBody struct {
 	io.ReadCloser
 	res   *http.Response

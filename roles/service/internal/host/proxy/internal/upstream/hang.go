@@ -1,5 +1,5 @@
-// This file tells a request that hangs from a long poll. Both wait for the header of their answer, so the decision rests on what
-// the endpoint and the process do otherwise. A request that hangs is counted as an error, and is never cut off.
+// This file distinguishes a hung request from a long poll. Both wait for the response's header, so the decision depends on how the
+// endpoint and the process behave otherwise. A hung request is counted as an error, but is never aborted.
 
 package upstream
 
@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// longWait is the shortest wait that says something about the process. A visitor who leaves sooner is not counted.
+	// longWait is the shortest wait that can count against the process. A request whose client disconnects sooner is ignored.
 	longWait = 5 * time.Second
-	// hangAfter is how long an open request to a quick endpoint may wait.
+	// hangAfter is how long an open request to a quick endpoint may wait before it counts as hung.
 	hangAfter = 10 * time.Second
-	// slowestPage is how long a browser may wait for a page that is known to be slow.
+	// slowestPage is how long a browser may wait for a page that is known to be slow, before the request counts as hung.
 	slowestPage = 30 * time.Second
 )
 

@@ -68,7 +68,7 @@ func (b slowBody) Read([]byte) (int, error) {
 	return 0, io.EOF
 }
 
-// visit has its times in seconds.
+// visit is one simulated request. Its times are in seconds.
 type visit struct {
 	path, accept                  string
 	after, uploads, takes, leaves time.Duration

@@ -1,7 +1,7 @@
 // This file decides when a connection to a process is used for another request.
 //
-// Some servers close each connection after one answer without saying so. A POST that is sent on such a connection is lost,
-// since it must not be repeated. So only requests that may be repeated try a used connection, until one has been answered.
+// Some servers close each connection after one answer without saying so. A POST that is sent on such a connection is lost, since it must not be repeated.
+// So until reuse has worked once, only requests that are safe to retry are sent on used connections.
 
 package upstream
 

@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
-// idleAfterSwitch is how long a connection to a process that no longer serves may be silent before it is closed. Some
-// servers would otherwise wait for their clients' pools before they stop.
+// idleAfterSwitch is how long a connection to a process that no longer serves may be silent before it is closed.
+// Some servers would otherwise delay their shutdown until their clients' connection pools disconnect.
 const idleAfterSwitch = time.Second
 
 // ServeTCP forwards a connection, which the caller closes. It sends nothing if no process takes it within routes.HoldLimit.
@@ -37,7 +37,7 @@ func (u *Upstream) ServeTCP(client net.Conn) {
 	}
 }
 
-// join copies in both directions until both have ended, or until the connection is idle and b no longer serves.
+// join copies bytes in both directions until both are closed. It also returns when the connection is idle and the backend b has been replaced.
 func (u *Upstream) join(client, service net.Conn, b *backend) {
 	var moved atomic.Bool
 	var copying sync.WaitGroup

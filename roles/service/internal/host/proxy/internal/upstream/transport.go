@@ -29,8 +29,8 @@ func NewTransport(protocol model.Protocol) *http.Transport {
 		},
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: 1024,
-		// Below the keep-alive of common servers (gunicorn: 2 s). A POST that is sent just as the server closes the
-		// connection cannot be repeated.
+		// This timeout is below the keep-alive of common servers (gunicorn: 2 s), so the proxy closes first.
+		// A POST that is sent just as the server closes the connection could not be retried.
 		IdleConnTimeout:       1500 * time.Millisecond,
 		ExpectContinueTimeout: time.Second,
 	}
@@ -62,8 +62,8 @@ type serviceConn struct {
 	once   sync.Once
 }
 
-// Write reports its error only once the transport has closed the connection, which it does when reading ends. An
-// earlier error would make it drop an answer that has arrived.
+// Write delays a write error until the transport has closed the connection, which it does once it has finished reading.
+// An earlier error would make the transport discard a response that has already arrived.
 func (c *serviceConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if err != nil {

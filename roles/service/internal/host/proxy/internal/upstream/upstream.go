@@ -106,7 +106,7 @@ func (u *Upstream) Busy() (addresses []string) {
 // TakeOutcomes returns the counts of the current backend, and resets them.
 func (u *Upstream) TakeOutcomes() (o routes.Outcomes) {
 	if b := u.route.Load().backend; b != nil {
-		o.Suspects = b.suspects.Swap(0) // first, so that a request which has just failed is never missing from both counts
+		o.Suspects = b.suspects.Swap(0) // read this first, so that a request which has just failed is never missing from both counts
 		o.Backend, o.Answered, o.Failed = b.address, b.answered.Swap(0), b.failed.Swap(0)
 	}
 	return o
@@ -133,7 +133,8 @@ func (u *Upstream) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case now.Static != nil && now.backend == nil && !now.Hold: // a site without a process
 		http.Error(w, http.StatusText(http.StatusNotFound), http.StatusNotFound)
 	case now.Unresponsive && u.cfg.Host.LeftBalancer():
-		// Only an answer can ask a client to reconnect, so a request that hangs would keep its client on this host.
+		// Do not forward to the unresponsive process.
+		// Only a response can tell the client to reconnect, so a hanging request would keep the client on this host.
 		u.hold(x, req, now, nil)
 	case now.backend != nil:
 		u.forward(x, req, now)
@@ -145,7 +146,7 @@ func (u *Upstream) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 }
 
 func (u *Upstream) forward(x *exchange.Exchange, req *http.Request, now *route) {
-	// Count first and look again, or a drain could miss a request that has already chosen this backend.
+	// Count the request as open, and then check the route again. Otherwise a drain could miss a request that has already chosen this backend.
 	b := now.backend
 	b.open.Add(1)
 	if u.route.Load() != now {
@@ -167,7 +168,7 @@ func (u *Upstream) forward(x *exchange.Exchange, req *http.Request, now *route) 
 	}
 }
 
-// hold waits for the next route. If none comes in time, it fails the request with cause.
+// hold makes a request wait for the route to change, as when a process restarts. If that does not happen in time, it fails the request with the error cause.
 func (u *Upstream) hold(x *exchange.Exchange, req *http.Request, now *route, cause error) {
 	if x.Retry.Limit == nil {
 		x.Retry.Limit = time.After(routes.HoldLimit)
@@ -181,7 +182,7 @@ func (u *Upstream) hold(x *exchange.Exchange, req *http.Request, now *route, cau
 	}
 }
 
-// isSafe reports whether a request may reach the service twice.
+// isSafe reports whether a request is safe to retry, so that it may reach the service twice.
 func isSafe(req *http.Request) bool {
 	return req.ContentLength == 0 && (req.Method == http.MethodGet || req.Method == http.MethodHead || req.Method == http.MethodOptions)
 }
