@@ -64,7 +64,8 @@ func sharedLayers(layout fs.FS, m v1.Manifest, earlier []Image) (most int) {
 	return most
 }
 
-// writeDockerArchive leaves out the layers that the earlier images begin with. Docker does not open those that it has.
+// writeDockerArchive writes an image as an archive for `docker load`.
+// It omits the base layers that the images in earlier share with it, because Docker does not read layers that it already has.
 func writeDockerArchive(out io.Writer, dir, tag string, earlier []Image) error {
 	layout := os.DirFS(dir)
 	m, err := findManifest(layout)

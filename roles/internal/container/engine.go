@@ -43,7 +43,7 @@ type engine struct {
 	rootless        bool
 	oldPodman       bool // whether Podman is older than version 4
 	containerdStore bool // Docker keeps its images in containerd
-	oneUser         bool // it has no subordinate ids
+	oneUser         bool // the runtime's user has no subordinate ids, so a container has only one user
 	stacksProfiles  bool // see Runtime.NeedsLauncher
 	unenforced      []Controller
 	why             string // why the limits are not enforced
@@ -72,7 +72,7 @@ func podmanEngine(text string, ownParent bool) engine {
 	var info struct {
 		Host struct {
 			CgroupVersion, CgroupManager string
-			CgroupControllers            *[]Controller // the first releases of Podman 3 do not list them
+			CgroupControllers            *[]Controller // early releases of Podman 3 do not list the controllers
 			Security                     struct{ Rootless, AppArmorEnabled bool }
 			OCIRuntime                   struct{ Name string }
 			IDMappings                   struct{ UIDMap []struct{} }
@@ -128,13 +128,13 @@ func isCrun(ociRuntime string) bool { return strings.Contains(ociRuntime, "crun"
 // profile denies every signal to a peer with that stacked name. A Launcher sets the same restriction without the option.
 func (r *Runtime) NeedsLauncher() bool { return r.engine.stacksProfiles }
 
-// Enforces reports whether a kind of limit holds in this runtime's containers.
+// Enforces reports whether the runtime can enforce a kind of resource limit on its containers.
 func (r *Runtime) Enforces(c Controller) bool { return !slices.Contains(r.engine.unenforced, c) }
 
-// WhyUnenforced says what the machine lacks for the limits that do not hold, and how to add it.
+// WhyUnenforced explains why the runtime cannot enforce some resource limits on this machine, and how to fix that.
 func (r *Runtime) WhyUnenforced() string { return r.engine.why }
 
-// CheckOperatorLimits names the first of the operator's limits that would not hold.
+// CheckOperatorLimits returns an error for the first resource limit in the operator's run options that the runtime cannot enforce.
 func (r *Runtime) CheckOperatorLimits() error {
 	for _, arg := range r.runArgs {
 		if !r.Enforces(controllerOf(arg)) {

@@ -17,10 +17,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// RuleSet is one place in the firewall where a runtime with root keeps rules.
+// RuleSet is one place in the firewall where a runtime that runs as root keeps its rules.
 type RuleSet struct {
 	list []string       // list is the command that prints the rules.
-	mark *regexp.Regexp // mark matches one that belongs to the runtime.
+	mark *regexp.Regexp // mark matches a rule that belongs to the runtime.
 }
 
 var (
@@ -107,11 +107,11 @@ func (r *Runtime) RestartEngine(ctx context.Context, rules []RuleSet) error {
 	return fmt.Errorf("the rules were not back %s after a restart of Docker", askTimeout)
 }
 
-// Arrivals counts the TCP connections that have arrived in the network of a process, including those that a full queue has
-// dropped, and those that a server such as Apache accepts only once they send data. It returns false if the process has exited.
+// Arrivals counts the TCP connections that have arrived in a process's network namespace, including those that a full queue has dropped, and
+// those that a server such as Apache accepts only once they send data. It returns false if the process has exited.
 func Arrivals(pid int) (count uint64, ok bool) {
 	snmp, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "snmp"))
-	netstat, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "netstat")) // It exists if the first does.
+	netstat, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "netstat")) // This file exists whenever the first one does.
 	return arrivals(string(snmp), string(netstat)), err == nil
 }
 
@@ -125,7 +125,7 @@ func counter(table, name string) uint64 {
 	for i := 0; i+1 < len(lines); i += 2 {
 		values := strings.Fields(lines[i+1])
 		if at := slices.Index(strings.Fields(lines[i]), name); at >= 0 && at < len(values) {
-			n, _ := strconv.ParseUint(values[at], 10, 64) // The kernel has written it.
+			n, _ := strconv.ParseUint(values[at], 10, 64) // The kernel wrote the number, so it is valid.
 			return n
 		}
 	}

@@ -24,9 +24,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Image is what `image inspect` says, in Podman and in Docker. Keepers store it as JSON, and what a release before 0.5.0
-// has stored has only Entrypoint, Cmd and Env in its Config, and no Architecture, Size or RootFS. Load may leave out
-// the size and the digests.
+// Image is the result of `image inspect` in Podman and in Docker. Keepers store it as JSON.
+// Records from before 0.5.0 have only Entrypoint, Cmd and Env in Config, and no Architecture, Size or RootFS. Load may omit the size and the digests.
 type Image struct {
 	ID                    string
 	Digest                string // Only Podman reports a digest.
@@ -87,12 +86,12 @@ func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
 	return err
 }
 
-// Load loads the image of an OCI layout for this machine's architecture, under a name like localhost/NAME. Layers that
-// the store has are not read. With Docker, that applies only to the layers of the images in earlier. Podman does not
-// always give the name, so the caller must tag an image whose RepoTags lack it.
+// Load loads the image of an OCI layout for this machine's architecture, under a name like localhost/NAME. Layers that the store has are not read. With Docker,
+// that applies only to the layers of the images in earlier. Podman does not always apply the name, so the caller must tag an image whose RepoTags lack it.
 func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image) (Image, error) {
 	if r.engine.docker {
-		// Leaving layers out fails if those images have been removed. The image store of containerd needs all of them.
+		// Fall back to loading all layers.
+		// Omitting shared layers fails if the earlier images have been removed, and containerd's image store always needs all layers.
 		if len(earlier) == 0 || r.engine.containerdStore || r.loadArchive(ctx, layout, name, earlier) != nil {
 			if err := r.loadArchive(ctx, layout, name, nil); err != nil {
 				return Image{}, err
@@ -131,7 +130,7 @@ func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image
 	return image, err
 }
 
-// loads tells Load when it need not ask Podman for an image's names.
+// loads tracks the image loads in progress, so that Load knows when it can skip asking Podman for an image's names.
 type loads struct {
 	running atomic.Int32
 	named   atomic.Bool // the last image that was inspected had the name of its layout
@@ -199,7 +198,7 @@ func repository(name string) string {
 
 var imageID = regexp.MustCompile(`^(sha256:)?[0-9a-f]{64}$`)
 
-// Qualified puts docker.io before a name without a host. Debian's Podman knows no registry to look for one in.
+// Qualified prefixes an image name that has no registry with docker.io, because Debian's Podman has no default registry.
 func Qualified(image string) string {
 	switch first, _, hasPath := strings.Cut(image, "/"); {
 	case imageID.MatchString(image):
@@ -212,7 +211,7 @@ func Qualified(image string) string {
 	return image
 }
 
-// Entrypoint returns an image's ENTRYPOINT. A Dockerfile clears that of its base image with ENTRYPOINT [""].
+// Entrypoint returns an image's ENTRYPOINT. It treats [""] as none, because that is how a Dockerfile clears the ENTRYPOINT of its base image.
 func Entrypoint(image v1.ImageConfig) []string {
 	if slices.Equal(image.Entrypoint, []string{""}) {
 		return nil

@@ -42,7 +42,7 @@ type Launchers struct {
 	prepared Launcher
 }
 
-// launcherDir is a folder of its own for each build, since the containers of an earlier one may still run.
+// launcherDir returns the launcher folder of this build. Each build has its own, because containers of an earlier build may still be running.
 func launcherDir(parent string) (string, error) {
 	info, err := os.Stat(self)
 	if err != nil {
@@ -87,8 +87,8 @@ func (l *Launchers) Prepare(parent string) (Launcher, error) {
 	return l.prepared, nil
 }
 
-// trimLaunchers removes the folders beside own, except the newest. A keeper that only ever replaces itself always has
-// containers running, and would never remove any. A container that runs has its files open, and does not miss them.
+// trimLaunchers removes the launcher folders of other builds, except the newest. Otherwise they would pile up under a keeper that is only ever upgraded in
+// place, because it always has running containers. Those containers are unaffected, because they already have their files open.
 func trimLaunchers(own string) error {
 	entries, err := os.ReadDir(filepath.Dir(own))
 	var others []os.FileInfo
@@ -106,8 +106,8 @@ func trimLaunchers(own string) error {
 
 var mappedLibrary = regexp.MustCompile(`(?m)\s(/\S+\.so[.0-9]*)( \(deleted\))?$`)
 
-// launcherFiles returns the sources of the launcher's files by their names, and its command. A build that uses the C
-// library takes that along, since an image may have another one or none.
+// launcherFiles returns the sources of the launcher's files by their names, and its command.
+// A dynamically linked build includes its C library, because an image may have a different one or none.
 func launcherFiles() (files map[string]string, argv []string, err error) {
 	files, argv = map[string]string{"forgeyard": self}, []string{insideLauncher + "/forgeyard"}
 	program, err := elf.Open(self)

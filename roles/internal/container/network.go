@@ -17,8 +17,8 @@ import (
 	"strings"
 )
 
-// NeedsOwnNetwork reports whether a container must be given a network to be kept apart from others. That is so on
-// Docker's default bridge. An operator who names a network has decided otherwise.
+// NeedsOwnNetwork reports whether a container needs a network of its own to be isolated from other containers.
+// That is the case on Docker's default bridge, unless the operator has named a network.
 func (r *Runtime) NeedsOwnNetwork() bool { return r.engine.docker && !r.operatorNamesNetwork() }
 
 // EnsureNetwork creates a bridge network with a label, unless it exists.
@@ -27,7 +27,7 @@ func (r *Runtime) EnsureNetwork(ctx context.Context, name, label, value string) 
 		return nil
 	}
 	args := []string{"network", "create", "--label", label + "=" + value}
-	// The engine's --mtu applies only to the default bridge, and packets that are too large for the machine's link get lost.
+	// Copy the MTU to the new network. The engine's --mtu applies only to the default bridge, and packets that are too large for the machine's link get lost.
 	const mtuOption = "com.docker.network.driver.mtu"
 	if mtu, err := r.ask(ctx, "network", "inspect", "--format", `{{index .Options "`+mtuOption+`"}}`, "bridge"); err == nil && mtu != "" {
 		args = append(args, "--opt", mtuOption+"="+mtu)
@@ -58,7 +58,7 @@ func (r *Runtime) PublishedPort(ctx context.Context, name string, port int) (int
 
 // PID returns the id of a container's first process on this machine, or 0 if the container does not run.
 func (r *Runtime) PID(ctx context.Context, name string) int {
-	text, _ := r.ask(ctx, "container", "inspect", "--format", "{{if .State.Running}}{{.State.Pid}}{{end}}", name) // it may not exist yet
+	text, _ := r.ask(ctx, "container", "inspect", "--format", "{{if .State.Running}}{{.State.Pid}}{{end}}", name) // the container may not exist yet
 	pid, _ := strconv.Atoi(text)
 	return pid
 }
@@ -66,15 +66,15 @@ func (r *Runtime) PID(ctx context.Context, name string) int {
 // Listening says on which addresses a container accepts connections to a port.
 type Listening int
 
-// The values are ordered by reach.
+// The values are ordered from the least reachable to the most reachable.
 const (
 	NotListening Listening = iota
 	OnLoopback             // only on the container's own loopback, which a published port does not reach
 	Reachable
 )
 
-// Listens looks at the sockets of a process's network. Connecting would prove nothing, because the forwarder of a
-// published port accepts before the container does.
+// Listens reports on which addresses a port is open in a process's network namespace.
+// It reads the socket tables, because connecting would prove nothing: the forwarder of a published port accepts connections before the container does.
 func Listens(pid, port int) Listening { return listening(socketTables(pid), port) }
 
 // Listeners returns the TCP addresses on which anything listens in a process's network, in ascending order.

@@ -32,7 +32,7 @@ type Spec struct {
 	Env     []string
 	EnvFile string
 	Mounts  []Mount
-	// AsCaller runs the container as whichever user makes its files belong to this process's user.
+	// AsCaller runs the container as the user that maps to this process's user, so that this process owns the files that the container writes.
 	AsCaller  bool
 	AsRoot    bool
 	Namespace *UserNamespace // needs Runtime.MapsUsers
@@ -42,7 +42,7 @@ type Spec struct {
 
 	// SharedMemory is the size of /dev/shm in bytes; 0: the operator's choice, or else Memory, but at least 1 GiB.
 	SharedMemory int64
-	// Hostname is left out where the operator's options give the container the name of the machine or of another container.
+	// Hostname is the container's host name. It is ignored if the operator's options share the host name of the machine or of another container.
 	Hostname string
 	// HideVolumes leaves out the anonymous volumes for the image's VOLUME folders. Only Podman can do that.
 	HideVolumes bool
@@ -66,8 +66,8 @@ type Spec struct {
 // minSharedMemory replaces the runtimes' 64 MB, which are too few for PostgreSQL and browsers. Only used pages take memory.
 const minSharedMemory = 1 << 30
 
-// UserNamespace maps each user and group id n of a container to First+n. It is one range, because with several Podman
-// copies the whole image, and Podman 4.3 then fails to mount the copy.
+// UserNamespace maps each user and group id n of a container to First+n. It is a single range.
+// With several ranges, Podman copies the whole image, and Podman 4.3 then fails to mount the copy.
 type UserNamespace struct {
 	First, Size uint32
 }
@@ -77,8 +77,8 @@ func (n UserNamespace) options() []string {
 	return []string{"--uidmap", ids, "--gidmap", ids}
 }
 
-// MapsUsers reports whether each container can have a UserNamespace of its own. Docker has at most one for all containers,
-// and an operator who passes such an option has decided otherwise.
+// MapsUsers reports whether each container can have a UserNamespace of its own.
+// Docker has at most one for all containers, and the operator's own user namespace option takes precedence.
 func (r *Runtime) MapsUsers() bool {
 	return !r.engine.docker && !r.engine.rootless && !r.operatorSets("--userns", "--uidmap", "--gidmap", "--subuidname", "--subgidname")
 }
@@ -114,8 +114,8 @@ func (p Port) option() string {
 	return fmt.Sprintf("127.0.0.1:%d:%d", p.Outside, p.Inside)
 }
 
-// untypableKeys is a detach sequence for Docker, which cannot do without one. Docker holds back a key that begins the
-// sequence, and the default begins with Ctrl-P. These bytes never occur in UTF-8.
+// untypableKeys is a detach key sequence that nobody can type, because its bytes never occur in UTF-8.
+// Docker requires some sequence, and delays any key that begins it. The default would delay Ctrl-P.
 const untypableKeys = "\xff,\xfe,\xc0,\xfd,\xc1,\xfc,\xf8,\xfb"
 
 // RunCommand returns the command that runs a container in the foreground.
@@ -171,15 +171,15 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	add(!r.engine.docker, "--http-proxy=false", "--detach-keys=")
 	add(r.engine.oldPodman, "--stop-timeout", "0") // Old Podman's rm has no --time, and uses this timeout.
 	args = append(args, r.operatorArgs(s)...)
-	// These come after the operator's options, which are then the defaults for containers without a limit.
+	// These limits come after the operator's options, and so override them. The operator's limits thus act as defaults for containers without their own.
 	add(s.Memory != 0, "--memory", strconv.FormatInt(s.Memory, 10), "--memory-swap", strconv.FormatInt(s.Memory, 10))
 	add(s.SharedMemory != 0 && !r.operatorSets("--ipc"), "--shm-size", strconv.FormatInt(s.SharedMemory, 10))
 	add(s.CPUs != 0, "--cpus", strconv.FormatFloat(min(s.CPUs, float64(runtime.NumCPU())), 'f', -1, 64)) // Docker rejects more CPUs than exist.
 	return slices.Concat(r.argv, args, []string{Qualified(s.Image)}, s.Args)
 }
 
-// AsRootOfContainers returns the command that runs a program of this machine with the ids that containers see, or nil if
-// that needs no command. Only rootless Podman has one.
+// AsRootOfContainers returns a command prefix that runs a host program in the containers' user namespace, or nil if none is needed.
+// Only rootless Podman needs one.
 func (r *Runtime) AsRootOfContainers() []string {
 	if r.engine.docker || !r.engine.rootless {
 		return nil

@@ -23,7 +23,7 @@ const askTimeout = time.Minute
 // ErrNotInstalled says that the runtime's program was not found.
 var ErrNotInstalled = errors.New("it is not installed")
 
-// Runtime is a Podman or a Docker that has answered. It may be used by many goroutines.
+// Runtime is a Podman or Docker installation that has responded to a first query. It is safe for concurrent use.
 type Runtime struct {
 	argv    []string // the program and its global options
 	runArgs []string
@@ -43,8 +43,8 @@ func Installed(program string) bool {
 	return err == nil
 }
 
-// Open returns a runtime once it has answered. command is podman or docker with its global options. runArgs are the
-// operator's options of the run command, which override all others.
+// Open checks that a runtime responds, and returns it. command is podman or docker with its global options.
+// runArgs are the operator's options of the run command, which override all others.
 func Open(ctx context.Context, command, runArgs []string) (*Runtime, error) {
 	if len(command) == 0 {
 		return nil, errors.New("no container runtime is named")
@@ -59,7 +59,7 @@ func Open(ctx context.Context, command, runArgs []string) (*Runtime, error) {
 	r := &Runtime{argv: append([]string{program}, command[1:]...), runArgs: runArgs, loads: &loads{}}
 	version, err := r.ask(ctx, "--version")
 	if err == nil {
-		_, err = r.ask(ctx, "ps", "--quiet") // docker info succeeds without an engine
+		_, err = r.ask(ctx, "ps", "--quiet") // use ps, because docker info succeeds even without an engine
 	}
 	if err != nil {
 		return nil, err
@@ -96,7 +96,7 @@ func (r *Runtime) call(ctx context.Context, c client.Command) (string, error) {
 func (r *Runtime) RemoveCommand(name string) []string {
 	args := []string{"rm", "--force", "--volumes"}
 	if !r.engine.docker && !r.engine.oldPodman {
-		args = append(args, "--time", "0", "--depend") // containers that have joined its network go with it
+		args = append(args, "--time", "0", "--depend") // also remove the containers that have joined its network
 	}
 	return slices.Concat(r.argv, args, []string{name})
 }

@@ -63,8 +63,8 @@ func (r *Runtime) RemoveUntagged(ctx context.Context, age time.Duration) error {
 	return err
 }
 
-// InStore calls work with a Podman that has another store, which nothing else uses now. The store may have moved since
-// its last use. Call ForgetPlace before it moves again.
+// InStore calls the function work with a Podman that uses the given image store, which nothing else may be using.
+// The store may have been moved since its last use. Call ForgetPlace before moving it again.
 func (r *Runtime) InStore(store string, work func(*Runtime) error) error {
 	driver := "overlay"
 	if _, err := os.Stat(filepath.Join(store, "vfs-images")); err == nil {
@@ -79,8 +79,8 @@ func (r *Runtime) InStore(store string, work func(*Runtime) error) error {
 	return errors.Join(err, os.RemoveAll(scratch))
 }
 
-// ForgetPlace lets a store of Podman move. It removes the database of containers, which records the store's own path
-// and its temporary folders. The images stay.
+// ForgetPlace prepares a Podman store for being moved to another path.
+// It removes the container database, which records the store's path and its temporary folders. The images stay.
 func ForgetPlace(store string) error {
 	return errors.Join(os.RemoveAll(filepath.Join(store, "libpod")), os.RemoveAll(filepath.Join(store, "db.sql")))
 }
@@ -91,7 +91,7 @@ func (r *Runtime) RemoveTree(ctx context.Context, dir string) error {
 	return err
 }
 
-// Reclaim gives a tree back to this process's user, who cannot remove the files of subordinate users.
+// Reclaim makes this process's user the owner of a tree, because that user cannot remove files that belong to subordinate user ids.
 func (r *Runtime) Reclaim(ctx context.Context, dir string) error {
 	if r.engine.docker || os.Getuid() == 0 {
 		return nil

@@ -1,6 +1,6 @@
-// Names for the temporary volumes that an image declares. Podman's client creates an anonymous volume before it records the
-// container, and deletes the volume after the container. If the client is killed in between, nothing says whose volume it is.
-// Docker's engine does both itself, whatever happens to its client.
+// This file names the temporary volumes that an image declares.
+// Podman's client creates an anonymous volume before it records the container, and deletes the volume after the container.
+// If the client is killed in between, the volume leaks, because nothing records its owner. Docker's engine does both itself, whatever happens to its client.
 
 package container
 

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"time"
-	_ "time/tzdata" // every daemon must know every zone, also on a host without the database
+	_ "time/tzdata" // embed the time zones, because a daemon's machine may lack the zone database
 
 	cron "github.com/netresearch/go-cron"
 )
@@ -15,8 +15,8 @@ import (
 // Schedule is a five-field cron expression with a time zone, which defaults to UTC.
 type Schedule struct{ Cron, Zone string }
 
-// Next returns the first due time after t. A time that a change to daylight saving skips is due right after the
-// change. One that the change back repeats is due once, unless the schedule has every hour.
+// Next returns the first due time after t. A time that is skipped when daylight saving begins is due right after the change.
+// A time that occurs twice when daylight saving ends is due once, unless the schedule runs every hour.
 func (s Schedule) Next(t time.Time) (time.Time, error) {
 	zone, err := time.LoadLocation(cmp.Or(s.Zone, "UTC"))
 	if err != nil || s.Zone == "Local" {
@@ -31,7 +31,7 @@ func (s Schedule) Next(t time.Time) (time.Time, error) {
 	}
 	const everyHour = 1<<24 - 1
 	fields, _ := times.(*cron.SpecSchedule)
-	// As in crontab(5), either day counts if neither field begins with a star.
+	// As in crontab(5), if neither the day of the month nor the day of the week begins with a star, a match of either is enough.
 	if f := strings.Fields(s.Cron); fields != nil && len(f) == 5 && !strings.ContainsAny(f[2][:1]+f[4][:1], "*?") {
 		either := *fields // Copy it, because the library shares parsed values.
 		either.DowOrDom = true

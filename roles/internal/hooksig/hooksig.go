@@ -14,7 +14,7 @@ import (
 	"strings"
 )
 
-// Proof is what a request presents. It is zero if the request presents nothing.
+// Proof is the signature or token with which a webhook request authenticates. It is zero if the request has neither.
 type Proof struct {
 	Signature string // the hexadecimal HMAC-SHA256
 	Token     string // the secret itself; it counts only without a signature
@@ -43,7 +43,7 @@ func (p Proof) Verify(secret []byte, body io.Reader) (valid bool, err error) {
 		err = copyUnescaped(ofPayload, r)
 	} else {
 		_, err = io.Copy(io.Discard, r)
-		ofPayload = ofBody // Otherwise the signature of an empty payload would match every body.
+		ofPayload = ofBody // Without a form payload, compare only with the body's hash. Otherwise the signature of an empty payload would match every body.
 	}
 	given, notHex := hex.DecodeString(p.Signature)
 	return err == nil && notHex == nil && (hmac.Equal(given, ofBody.Sum(nil)) || hmac.Equal(given, ofPayload.Sum(nil))), err

@@ -19,21 +19,21 @@ import (
 // maxFailures is how often in a row a step may fail before its loop ends and the supervisor restarts it.
 const maxFailures = 5
 
-// Outage is how long this node may be unable to write before a failed step gives the role up. Otherwise only a write of
-// unknown outcome would release the role. A writable server that refuses one statement is no reason to move the role.
+// Outage is how long PostgreSQL may be unwritable for this node before a failed step releases the role.
+// Without this limit, only a write with an unknown outcome would release it. A writable server that rejects one statement is no reason to move the role.
 const Outage = 5 * time.Second
 
 // stepPatience is how long a step may take before its loop counts as stalled, unless Config.Patience says otherwise.
 const stepPatience = 2 * time.Minute
 
-// burstRefill is how many times Config.Rest it takes to earn one step of Config.Burst back.
+// burstRefill sets how fast Config.Burst refills: one wake-up for every burstRefill periods of Config.Rest.
 const burstRefill = 10
 
-// A Step does one bounded piece of work and returns when the next one is due at the latest; 0 means at once.
+// A Step does one bounded piece of work. It returns the longest time to wait before the next step; 0 means no wait.
 type Step func(context.Context, cluster.RoleGuard) (next time.Duration, err error)
 
-// Tolerated marks a step's error as no reason to restart the loop or to move the role. The error is reported to the loop's row,
-// and the next step is due when the step says.
+// Tolerated wraps a step's error so that it neither restarts the loop nor moves the role.
+// The error is shown in the loop's status, and the next step runs after the delay that the step returned.
 func Tolerated(err error) error {
 	if err == nil {
 		return nil
@@ -50,8 +50,8 @@ type Config struct {
 	Name     string
 	Step     Step
 	Wake     *Wake                                 // runs the step early; if nil, the step runs only when it is due
-	Rest     time.Duration                         // least time before the first step, and between a step and a wake-up
-	Burst    int                                   // this many wake-ups after a quiet time do not wait for Rest
+	Rest     time.Duration                         // minimum pause before the first step, and after a step before a wake-up takes effect
+	Burst    int                                   // the number of wake-ups that may skip Rest after a quiet period
 	Retry    time.Duration                         // pause after a failed step
 	Patience time.Duration                         // a step that takes longer is reported as stalled; 0: two minutes
 	Writable func() (ok bool, since time.Duration) // as store.Store.Writable
@@ -117,7 +117,7 @@ func (c Config) newBurst() *rate.Limiter {
 	return rate.NewLimiter(rate.Every(burstRefill*c.Rest), c.Burst)
 }
 
-// aligned shortens a pause of whole seconds so that it ends on a second, when the daemon's other timers wake it anyway.
+// aligned shortens a pause of whole seconds so that it ends on a full second. The daemon's other timers fire then too, which saves wake-ups.
 func aligned(next time.Duration) time.Duration {
 	if next <= 0 || next%time.Second != 0 {
 		return next
@@ -125,7 +125,7 @@ func aligned(next time.Duration) time.Duration {
 	return min(next, next-time.Second+tasks.Aligned(time.Second))
 }
 
-// wait returns after next, or after Rest if a wake-up has arrived by then, or soon after PostgreSQL is lost.
+// wait waits for the duration next. It returns earlier if a wake-up arrives, though not before Rest, and soon after PostgreSQL becomes unavailable.
 func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 	rested := time.Now().Add(min(c.Rest, next))
 	for left := next; ; {
@@ -154,7 +154,7 @@ func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 			return
 		}
 		if ok, _ := c.Writable(); !ok {
-			return // the step fails, so an idle role does not stay active without PostgreSQL
+			return // run a step now; it fails, so an idle role does not stay active without PostgreSQL
 		}
 	}
 }

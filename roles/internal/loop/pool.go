@@ -21,7 +21,7 @@ const (
 	maxBackoff   = 30 * time.Second
 )
 
-// forgetAfter is how long after its pause a failed worker stays in the tree, if the loop does not start it again.
+// forgetAfter is how long a failed worker stays in the actor tree after its backoff has expired, if the loop does not start it again.
 const forgetAfter = 2 * time.Minute
 
 // workerPatience is how long a worker may run before it counts as stalled, unless Pool.Patience says otherwise.
@@ -36,8 +36,8 @@ type Pool[K comparable] struct {
 
 	entry   actors.Entry // the loop's entry in the actor tree
 	wake    *Wake
-	workers map[K]*worker // those that run, those that have failed, and those that Plan keeps in the tree
-	stepAt  time.Time     // one time for a whole step, so that a pause cannot end between two calls of Start
+	workers map[K]*worker // the workers that are running, have failed, or are kept in the actor tree by Plan
+	stepAt  time.Time     // the current time, fixed for a whole step, so that a backoff cannot expire between two calls of Start
 	slots   slots
 	cancel  context.CancelFunc // ends the workers' transactions
 	ctx     context.Context    // for the loop's steps, and so for its workers
@@ -47,7 +47,7 @@ type Pool[K comparable] struct {
 type worker struct {
 	entry    actors.Entry
 	attempt  *attempt // nil between attempts
-	inFlight bool     // its row stays after a success
+	inFlight bool     // the worker stays in the actor tree after a success
 	err      error    // the error of the last attempt
 	failures int
 	retryAt  time.Time
@@ -61,15 +61,14 @@ type attempt struct {
 	err       error // valid once done
 }
 
-// Work is a worker's function. The context calls is also canceled by Interrupt, and is meant for external calls.
-// Transactions must use ctx, because a canceled transaction has an unknown outcome and makes the role give up its
-// epoch.
+// Work is a worker's function. Its second context, named calls, is also canceled by Interrupt, and is meant for external calls.
+// Transactions must use ctx, because a canceled transaction has an unknown outcome and makes the role give up its epoch.
 type Work func(ctx, calls context.Context) error
 
-// WithPool returns a loop whose step hands work to a pool. newStep is called for each run of the loop. The keys of
-// finished workers are freed before each step, so what the step reads includes what they have committed.
+// WithPool returns a loop whose step hands work to a pool. newStep is called for each run of the loop.
+// The keys of finished workers are freed before each step, so what the step reads includes what they have committed.
 //
-// A restart of the loop interrupts the workers' outside calls. Their transactions continue, and their keys stay busy.
+// A restart of the loop interrupts the workers' external calls. Their transactions continue, and their keys stay busy.
 func WithPool[K comparable](c Config, newStep func(*Pool[K]) Step) actors.Loop {
 	return actors.Loop{Name: c.Name, Run: func(ctx context.Context, g cluster.RoleGuard) error {
 		retained, release := actors.EntryOf(ctx).Retain(func() actors.Retained { return newPool[K](ctx, c.Wake) })
@@ -121,19 +120,19 @@ func (p *Pool[K]) Await(key K) bool {
 	return true
 }
 
-// ready reports whether the key is neither busy nor pauses after a failure.
+// ready reports whether the key's worker is neither running nor backing off after a failure.
 func (p *Pool[K]) ready(key K) bool {
 	w := p.workers[key]
 	return w == nil || !p.Await(key) && !p.stepAt.Before(w.retryAt)
 }
 
-// Start gives work to the key's worker and reports true, unless the key is busy or pauses after a failure. If the key is
-// busy, the loop is woken when it becomes free. A worker may have to wait for its turn; see slots.go.
+// Start gives work to the key's worker and reports true, unless the key is busy or backing off after a failure.
+// If the key is busy, the loop is woken when it becomes free. A worker may have to wait for its turn; see slots.go.
 func (p *Pool[K]) Start(ctx context.Context, key K, work Work) bool {
 	return p.StartNamed(ctx, key, fmt.Sprint(key), work)
 }
 
-// StartNamed is Start for a key that means nothing to people. The tree shows the name instead.
+// StartNamed is like Start, but shows name in the actor tree instead of a key that is not readable.
 func (p *Pool[K]) StartNamed(ctx context.Context, key K, name string, work Work) bool {
 	if !p.ready(key) {
 		return false
@@ -142,9 +141,8 @@ func (p *Pool[K]) StartNamed(ctx context.Context, key K, name string, work Work)
 	return true
 }
 
-// Plan calls plan on the loop's goroutine, unless the key is busy or pauses, and starts the work that plan returns. A
-// key without work costs no goroutine, and has a row in the tree only while it is in flight. A panic of plan is a failure
-// of the key's worker.
+// Plan calls the function plan on the loop's goroutine, and starts the work that it returns. It does nothing if the key is busy or backing off.
+// A key without work costs no goroutine, and appears in the actor tree only while inFlight is true. A panic in plan counts as a failure of the key's worker.
 func (p *Pool[K]) Plan(ctx context.Context, key K, inFlight bool, plan func() Work) {
 	if !p.ready(key) {
 		return
@@ -163,7 +161,7 @@ func (p *Pool[K]) Plan(ctx context.Context, key K, inFlight bool, plan func() Wo
 		p.launch(ctx, w, work)
 		return
 	}
-	if w.err != nil { // what failed is no longer needed
+	if w.err != nil { // the work that failed is no longer needed
 		_ = w.entry.Run(ctx, func(context.Context) error { return nil })
 	}
 	w.err, w.failures, w.retryAt = nil, 0, p.stepAt
@@ -226,19 +224,19 @@ func (p *Pool[K]) Failures() map[K]error {
 	return failures
 }
 
-// Interrupt ends the outside calls of the key's work, if any runs.
+// Interrupt cancels the external calls of the key's work, if any is running.
 func (p *Pool[K]) Interrupt(key K) {
 	if p.Busy(key) {
 		p.workers[key].attempt.interrupt()
 	}
 }
 
-// reap frees the keys of finished workers, and begins the pauses of those that have failed.
+// reap frees the keys of finished workers, and starts the backoff of those that have failed.
 func (p *Pool[K]) reap() {
 	p.stepAt = time.Now()
 	for key, w := range p.workers {
 		switch a := w.attempt; {
-		case a == nil && p.stepAt.Sub(w.retryAt) > forgetAfter: // its work has gone away
+		case a == nil && p.stepAt.Sub(w.retryAt) > forgetAfter: // the loop no longer has work for this key
 			p.remove(key)
 		case a == nil || !a.done.Load():
 		case a.err == nil && w.inFlight:

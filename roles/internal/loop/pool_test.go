@@ -74,7 +74,8 @@ func TestInterruptedWorkDoesNotBackOff(t *testing.T) {
 	})
 }
 
-// The release coordinator relies on this: what it offers first for a key must not lose its turn to a later offer.
+// The release coordinator relies on this.
+// If a backoff expired in the middle of a step, later work for a key could start ahead of the work that was offered first.
 func TestBackoffExpiresOnlyBetweenLoopSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool[int](t.Context(), NewWake())

@@ -1,4 +1,4 @@
-// Spans for a role's units of work.
+// This file creates tracing spans for a role's units of work.
 
 package loop
 

@@ -14,10 +14,10 @@ import (
 
 const (
 	mask = "***"
-	// minMaskedLine is the shortest line of a multi-line secret that is masked by itself. Shorter ones,
-	// such as the braces of a JSON key file, would blot out much of the log.
+	// minMaskedLine is the shortest line of a multi-line secret that is masked by itself.
+	// Shorter ones, such as the braces of a JSON key file, would mask much of the log.
 	minMaskedLine = 8
-	// minMasked is the shortest value that is masked. The masks of a shorter one would give it away.
+	// minMasked is the length of the shortest value that is masked. A shorter value occurs in ordinary text so often that the masks would reveal it.
 	minMasked = 4
 )
 
@@ -79,7 +79,7 @@ func (m *Masker) Write(p []byte) (int, error) {
 func (m *Masker) Flush() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	_ = m.pass(len(m.held)) // a log never fails a write; it drops output and says so
+	_ = m.pass(len(m.held)) // writing to a log never fails; the log drops output and notes that itself
 }
 
 // Hide masks a complete text.
@@ -90,7 +90,7 @@ func (m *Masker) Hide(text string) string {
 	return out.String()
 }
 
-// decided is the number of held bytes before the first that may begin an incomplete secret.
+// decided returns how many held-back bytes can be written now. The bytes after those may be the start of a secret.
 func (m *Masker) decided() int {
 	n := len(m.held)
 	for _, s := range m.secrets {

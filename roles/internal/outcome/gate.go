@@ -1,4 +1,5 @@
-// This file decides at a channel's gate whether a promotion may continue, must wait, or must fail.
+// This file evaluates a channel's gate, which requires a version to have run successfully in another environment first.
+// It decides whether a promotion may continue, must wait, or must fail.
 
 package outcome
 
@@ -13,15 +14,15 @@ import (
 // GateSQL selects the *Gate for a row p of forge.promotions.
 const GateSQL = `(forge.gate_facts(p.project, p.channel, p.action, p.version) || jsonb_build_object('maintenance', ` + maintenanceSQL + `))`
 
-// silenceLimit is how long after a rollout its absent hosts may hold a gate before people are notified.
+// silenceLimit is how long after a rollout absent hosts may delay a gated promotion before people are notified.
 const silenceLimit = 10 * time.Minute
 
 // Gate is what the database knows about a promotion to a channel with a gate. A channel without one has nil.
 type Gate struct {
-	After             string `json:"after"` // the environment that the version must pass
+	After             string `json:"after"` // the environment in which the version must succeed first
 	Version           string `json:"version"`
 	Rollback          bool   `json:"rollback"`            // whether the promotion is a rollback
-	ChannelVersion    string `json:"channel_version"`     // what the promotion's channel has now
+	ChannelVersion    string `json:"channel_version"`     // the version that the promotion's channel points to now
 	Facts             *Facts `json:"facts"`               // nil: the environment has been deleted
 	Promoted          bool   `json:"promoted"`            // the version has been promoted to the environment's channel, or is about to be
 	ChannelRolledBack bool   `json:"channel_rolled_back"` // the environment's channel has rolled the version back
@@ -32,7 +33,7 @@ type Gate struct {
 // State is what a gate does with a promotion.
 type State int
 
-// The states.
+// These are the values of State.
 const (
 	Waiting State = iota
 	Open
@@ -42,9 +43,9 @@ const (
 // Verdict is a gate's decision.
 type Verdict struct {
 	State State
-	// Why says what a promotion waits for, as the words that follow "waits for", or else why it must fail.
+	// Why is the reason for a failure, or what the promotion waits for. In the latter case it completes the phrase "waits for".
 	Why string
-	// Silent lists the absent hosts that it waits for. Overdue says that they have held it for too long.
+	// Silent lists the absent hosts that the promotion waits for. Overdue is true if they have delayed it for too long.
 	Silent  []string
 	Overdue bool
 }
@@ -63,7 +64,7 @@ func (g *Gate) Decide() Verdict {
 	f, version := g.Facts, g.Version
 	deploy := fmt.Sprintf("forgeyard env deploy %s %s", g.After, version)
 	switch o := f.Outcome(); {
-	case g.ChannelRolledBack: // the environment may still serve the version, if it cannot go where its channel went
+	case g.ChannelRolledBack: // refuse even if the environment still serves the version, because it may be unable to follow its channel's rollback
 		return Verdict{State: Shut, Why: fmt.Sprintf("the channel %s has rolled %s back", f.Follows, version)}
 	case o.Watched && g.hiddenByMaintenance() && f.Next != nil:
 		return say(Waiting, ", where maintenance kept visitors from %s; to try it again: %s", version, deploy)

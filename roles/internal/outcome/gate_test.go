@@ -13,7 +13,7 @@ import (
 
 var decidedAt = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// passed is a gate whose version 2 has been live on two hosts through a watch of 30 s, a minute after its decision.
+// passed returns a gate that is open: version 2 went live on two hosts a minute ago, and has passed its watch period of 30 s.
 func passed() *Gate {
 	host := func(name string) Host {
 		return Host{Name: name, Present: true, Capabilities: []string{firstWatch}, Number: 7, Serving: "i2", Healthy: true}
@@ -41,7 +41,7 @@ func watchFails(switchedBack bool) change {
 	}
 }
 
-// replacedBy makes the next decision, which the present hosts adopt.
+// replacedBy returns a change in which the rollout next replaces the version on all present hosts.
 func replacedBy(next Next, since time.Duration) change {
 	return func(_ *Gate, f *Facts) {
 		next.Number, next.FinishedAt, next.RequestedBy = max(next.Number, 8), decidedAt.Add(since), "alice"
@@ -54,7 +54,7 @@ func replacedBy(next Next, since time.Duration) change {
 	}
 }
 
-// again makes another decision for the same version, which the present hosts adopt.
+// again returns a change in which another rollout of the same version goes live on all present hosts.
 func again(action service.Action, since time.Duration) change {
 	return func(_ *Gate, f *Facts) {
 		r := f.Rollout

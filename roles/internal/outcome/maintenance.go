@@ -1,10 +1,10 @@
-// This file keeps a gate shut for a version whose watch fell into a maintenance, when no visitor could reach it.
+// This file blocks the promotion of a version whose watch period fell into a maintenance, when no visitor could reach it.
 
 package outcome
 
 import "time"
 
-// maintenanceSQL is the []Period of the environment that the gate of a row p of forge.promotions names, the oldest first.
+// maintenanceSQL selects the maintenance periods, oldest first, of the environment that gates the row p of forge.promotions. The result is a []Period.
 const maintenanceSQL = `(
   SELECT coalesce(ge.past_maintenance, '[]') || CASE WHEN ge.maintenance IS NULL THEN '[]' ELSE jsonb_build_array(ge.maintenance) END
     FROM forge.channels gc JOIN forge.environments ge ON ge.name = gc.after WHERE (gc.project, gc.name) = (p.project, p.channel))`

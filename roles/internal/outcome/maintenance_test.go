@@ -1,4 +1,4 @@
-// This file tests which periods of maintenance keep a gate shut.
+// This file tests which maintenance periods block a gated promotion.
 
 package outcome
 

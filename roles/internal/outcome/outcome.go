@@ -14,7 +14,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// switchTime is how long after a decision its hosts may take to serve it.
+// switchTime is how long after a rollout goes live its hosts may take to serve it.
 const switchTime = 2 * time.Minute
 
 // Facts is what the database knows about one version in one environment.
@@ -23,12 +23,12 @@ type Facts struct {
 	Version        string     `json:"version"`
 	Now            time.Time  `json:"now"`
 	Follows        string     `json:"follows"`         // the environment's channel
-	ChannelVersion string     `json:"channel_version"` // what that channel has now
+	ChannelVersion string     `json:"channel_version"` // the version that this channel points to now
 	Published      bool       `json:"published"`       // that channel has published the version at some time
 	Stopped        bool       `json:"stopped"`         // the environment is stopped now
-	RollingBack    bool       `json:"rolling_back"`    // a rollback has been requested and not decided
+	RollingBack    bool       `json:"rolling_back"`    // a rollback has been requested, but is not live yet
 	Rollout        *Rollout   `json:"rollout"`         // the version's live rollout, or else its newest
-	Next           *Next      `json:"next"`            // the decision after Rollout, or the one that rolls it back after a stop
+	Next           *Next      `json:"next"`            // the rollout that went live after Rollout, or the one that rolls it back after a stop
 	Decisions      []Decision `json:"decisions"`       // every rollout of the version that went live, the oldest first
 	Hosts          []Host     `json:"hosts"`           // the environment's hosts now, present or not
 
@@ -51,7 +51,7 @@ type Rollout struct {
 	Overruled   bool           `json:"overruled"` // a person has requested something else since
 }
 
-// Next is the decision that has replaced the version.
+// Next describes the rollout that has replaced the version.
 type Next struct {
 	Action      service.Action `json:"action"`
 	Number      uint64         `json:"number"`
@@ -86,12 +86,12 @@ type Host struct {
 	Restarts     int      `json:"restarts"` // within the last ten minutes
 }
 
-// Result is an outcome with what it still depends on.
+// Result is a version's outcome, together with what could still change it.
 type Result struct {
 	service.Outcome
-	// Silent lists the absent hosts that took part in a watch and have not reported its end.
+	// Silent lists the absent hosts that took part in a post-deployment watch and have not reported its result.
 	Silent []string
-	// Settled is false while the outcome can change although no rollout does.
+	// Settled is false while the outcome can still change without a new rollout, for example through a host's report.
 	Settled bool
 }
 
@@ -127,8 +127,8 @@ func (f Facts) Outcome() Result {
 	return o
 }
 
-// age returns how long ago the rollout was decided. A decision that a wrong clock has left far in the future counts as old,
-// so the hosts' reports alone decide; they time the watch themselves.
+// age returns how long ago the rollout went live. If a wrong clock has left that time far in the future, the rollout counts as old.
+// The hosts' reports alone then decide, because hosts time the watch period themselves.
 func (f Facts) age() time.Duration { return f.Now.Sub(f.Rollout.FinishedAt).Abs() }
 
 func (f Facts) judgeLive(o *Result) {
@@ -148,7 +148,7 @@ func (f Facts) judgeLive(o *Result) {
 	}
 	pending := f.pendingWatches(o)
 	switch {
-	case failed != nil && (!failed.SwitchedBack || overdue || failed.Number != r.Number): // otherwise its rollback is about to be decided
+	case failed != nil && (!failed.SwitchedBack || overdue || failed.Number != r.Number): // otherwise a rollback of the version is about to go live
 		o.Fate, o.Reason = service.FateFailed, failed.Failure
 		return
 	case failed == nil && present > 0 && behind == nil:
@@ -180,14 +180,14 @@ func (f Facts) judgeReplaced(o *Result) {
 	}
 }
 
-// lostDecision reports whether a restore has lost the decision that followed the version, which may have been its rollback.
-// A decision is numbered one above the highest that its hosts have seen.
+// lostDecision reports whether a database restore has lost the rollout that followed the version, which may have been its rollback.
+// A gap in the numbers shows that, because each live rollout is numbered one above the highest that its hosts have seen.
 func (f Facts) lostDecision() bool { return f.Next != nil && f.Next.Number > f.Rollout.Number+1 }
 
 // failedWatch returns the decision whose failed watch still counts against the version, or nil. Only a later deployment
 // or restart that is watched clears the failure. A rollback to the version is never watched.
 func (f Facts) failedWatch() (failed *Decision) {
-	var provenAt time.Time // when the last watch without a failure was to end
+	var provenAt time.Time // the scheduled end of the last watch period that had no failure
 	for i, d := range f.Decisions {
 		switch {
 		case d.Action == service.Rollback, failed != nil && d.Policy.WatchTime() == 0:
@@ -207,7 +207,7 @@ func (f Facts) failedWatch() (failed *Decision) {
 func (f Facts) pendingWatches(o *Result) (pending bool) {
 	for _, h := range f.Hosts {
 		unreported := func(d Decision) bool {
-			lost := f.Next == nil && h.Number > f.Rollout.Number // it has a decision that a restored database lacks
+			lost := f.Next == nil && h.Number > f.Rollout.Number // the host runs a rollout that a restored database has lost
 			return d.Policy.WatchTime() > 0 && slices.Contains(d.Hosts, h.Name) && (h.Number < d.Number || h.Number == d.Number && h.Watching || lost)
 		}
 		if slices.ContainsFunc(f.Decisions, unreported) {
@@ -220,11 +220,12 @@ func (f Facts) pendingWatches(o *Result) (pending bool) {
 	return pending
 }
 
-// crashesUnwatched reports whether the version crashes on a keeper before 0.5.0, which watches nothing unless it can switch back.
+// crashesUnwatched reports whether the version crashes on a keeper before 0.5.0, which runs no
+// watch period unless it has an earlier instance to switch back to.
 func (f Facts) crashesUnwatched(h Host) bool {
 	r := f.Rollout
 	return h.Restarts > 0 && (r.Replaced == "" || r.Replaced == f.Version) && r.Policy.WatchTime() > 0 && !slices.Contains(h.Capabilities, firstWatch)
 }
 
-// firstWatch is the capability wire.CanWatchFirst of roles/service.
+// firstWatch duplicates the capability wire.CanWatchFirst of roles/service.
 const firstWatch = "first-watch"

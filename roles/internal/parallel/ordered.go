@@ -11,8 +11,8 @@ import (
 
 var errPanicked = errors.New("the call has panicked")
 
-// InOrder calls fetch for every index below n, and passes each result to deliver as soon as it and those before it are ready.
-// It starts the call for an index beyond the one that it waits for only if mayStart allows that. It stops when deliver fails.
+// InOrder calls the function fetch concurrently for every index below n, and passes the results to the function deliver in order, as soon as they are ready.
+// It fetches ahead of the next needed index only while the function mayStart allows that. It stops when deliver fails.
 func InOrder[T any](
 	ctx context.Context, n int, mayStart func(awaited, i int) bool, fetch func(context.Context, int) (T, error), deliver func(int, T, error) error,
 ) error {

@@ -1,4 +1,4 @@
-// This file tests the limit and of failures, in virtual time.
+// This file tests the concurrency limit and the handling of failures, in virtual time.
 
 package parallel
 

@@ -1,5 +1,4 @@
-// Package query queues statements in a batch, each with the place for its result. The results count only once the
-// batch has committed.
+// Package query queues statements in a batch, each with a destination for its result. The results are valid only once the batch has committed.
 package query
 
 import (
@@ -9,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Rows queues a query whose rows scan turns into the list.
+// Rows queues a query, and stores its rows in list. The function scan converts each row.
 func Rows[T any](b *pgx.Batch, list *[]T, scan pgx.RowToFunc[T], sql string, args ...any) {
 	b.Queue(sql, args...).Query(func(rows pgx.Rows) (err error) {
 		*list, err = pgx.CollectRows(rows, scan)

@@ -14,10 +14,12 @@ import (
 )
 
 const (
-	// firstAsk leaves the start of a link undisturbed, and is well within the time for which an unready daemon holds a greeting.
+	// firstAsk is the delay before a new link first asks for its daemon's condition.
+	// It leaves the link's start undisturbed, and is well below the time for which an unready daemon delays its greeting.
 	firstAsk = time.Second
 	askEvery = 5 * time.Second
-	// moveRest is the least time between two moves. A daemon that calls itself fit may still fail to serve a link.
+	// moveRest is the minimum time between two moves to another daemon.
+	// It prevents flapping, because a daemon that reports itself as healthy may still fail to serve a link.
 	moveRest = time.Minute
 )
 
@@ -28,7 +30,7 @@ type chooser struct {
 	movedAt time.Time
 }
 
-// serve runs a link to address, and then to each fitter daemon that it moves to. It reports whether any was established.
+// serve runs a link to address, and then to each healthier daemon that it moves to. It reports whether any link was established.
 func (c *chooser) serve(ctx context.Context, address string) (served bool) {
 	for address != "" && ctx.Err() == nil {
 		link, end := context.WithCancel(ctx)
@@ -56,7 +58,7 @@ func (c *chooser) serve(ctx context.Context, address string) (served bool) {
 	return served
 }
 
-// awaitFitter returns the address of a daemon that is fitter than the current one, or "" when ctx ends.
+// awaitFitter waits until some daemon is healthier than the current one, and returns its address. It returns "" when ctx is cancelled.
 func (c *chooser) awaitFitter(ctx context.Context, current string) string {
 	pause := max(firstAsk, time.Until(c.movedAt.Add(moveRest)))
 	for ; backoff.Sleep(ctx, pause) == nil; pause = askEvery {
@@ -73,7 +75,8 @@ func (c *chooser) awaitFitter(ctx context.Context, current string) string {
 	return ""
 }
 
-// fittest asks the other daemons in a random order, which spreads the links over them. It returns "" if none is fitter.
+// fittest returns the address of the healthiest other daemon, or "" if none is healthier than fitness.
+// It asks them in random order, which spreads the links evenly.
 func (c *chooser) fittest(ctx context.Context, current string, fitness transport.Fitness) (best string) {
 	all := Expand(ctx, c.Endpoints, c.Resolve)
 	for _, i := range rand.Perm(len(all)) {

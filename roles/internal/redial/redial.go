@@ -24,10 +24,10 @@ const (
 // Resolver returns the addresses of a name; nil is the system's.
 type Resolver func(ctx context.Context, host string) ([]string, error)
 
-// Remembering returns a Resolver that falls back on the last answer of resolve while the name servers are slow or down.
+// Remembering returns a Resolver that falls back on the last answer of the function resolve while the name servers are slow or down.
 func Remembering(resolve Resolver) Resolver { return (&lookup.Cache{Resolve: resolve}).Host }
 
-// Config says which daemons there are.
+// Config lists the daemons that Keep may connect to.
 type Config struct {
 	Endpoints []string
 	Resolve   Resolver
@@ -39,12 +39,12 @@ type Config struct {
 // Connect serves a link until it breaks or ctx ends, and reports whether it had been established.
 type Connect func(ctx context.Context, address string) (served bool, err error)
 
-// Moved ends a link whose daemon is gone. It names the daemon that said so, which is tried next.
+// Moved is the error that closes a link because another daemon has reported that the link's daemon is gone. It names the reporting daemon, which is tried next.
 type Moved struct{ To string }
 
 func (e *Moved) Error() string { return "the daemon is silent, and " + e.To + " has lost it too" }
 
-// Keep calls connect for one endpoint after the other until ctx ends.
+// Keep maintains a link until ctx is cancelled. It calls the function connect for one endpoint after the other.
 func Keep(ctx context.Context, cfg Config, connect Connect) {
 	links := &chooser{Config: cfg, connect: connect}
 	pause := backoff.Pause{First: backoffFirst, Limit: backoffMax}

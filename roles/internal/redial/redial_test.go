@@ -1,4 +1,4 @@
-// Endpoint discovery.
+// This file tests how configured endpoints are resolved to addresses.
 
 package redial
 

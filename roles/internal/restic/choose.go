@@ -19,11 +19,10 @@ type Expectation struct {
 // ErrNoSnapshot says that there is nothing to restore.
 var ErrNoSnapshot = errors.New("the repository has no complete snapshot")
 
-// ErrForked says that a person must choose between histories.
+// ErrForked means that the repository has several rival histories of snapshots, and an operator must choose one.
 var ErrForked = errors.New("the snapshots have more than one history, as after a rehearsal or when a lost server has run again")
 
-// Choose returns the newest snapshot of the fleet's history. It fails if that may not be the snapshot that a person means, who
-// must then name one.
+// Choose returns the newest snapshot of the fleet's history. It fails if the choice is ambiguous, and the operator must then name a snapshot.
 func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	last, found := l.Find(e.Last)
 	switch {
@@ -52,7 +51,7 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	}
 	newest, rivals := own[0], l.rivals(history)
 	if !e.Restored {
-		// A running fleet knows its history. Only during an upgrade can a move have left a snapshot of its own outside that history.
+		// A running fleet knows its own history. The only snapshot of its own that can lie outside that history is one that a move took during an upgrade.
 		rivals = matching(rivals, func(s Snapshot) bool {
 			upgrading := s.Origin.History == 0 || history.History == 0
 			return upgrading && s.Origin.Generation == e.Origin.Generation && s.Origin.Number > newest.Origin.Number
@@ -68,8 +67,8 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	return confirmed(newest, last)
 }
 
-// confirmed refuses a snapshot that is newer than the last recorded one, because its host may have died before it could mark
-// the snapshot as incomplete.
+// confirmed returns the snapshot newest, unless that is newer than the last one that the fleet has recorded.
+// An unrecorded snapshot is refused, because its host may have died before it could tag the snapshot as incomplete.
 func confirmed(newest, last Snapshot) (Snapshot, error) {
 	if newest.ID != last.ID && newest.Move == 0 && newest.Origin.Fleet != "" {
 		return Snapshot{}, fmt.Errorf("the backup of the newest snapshot, %s, did not finish, so files may be missing; the last one that finished is %s",
@@ -78,12 +77,12 @@ func confirmed(newest, last Snapshot) (Snapshot, error) {
 	return newest, nil
 }
 
-// chooseWithoutHistory chooses for a fleet that has no snapshot of its own. history is zero unless the fleet knows its history.
+// chooseWithoutHistory chooses a snapshot for a fleet that has none of its own. The parameter history is zero unless the fleet knows its history.
 func (l Listing) chooseWithoutHistory(now, history Origin) (Snapshot, error) {
 	candidates := l.heads()
 	ofThisFleet := matching(l.Complete, func(s Snapshot) bool { return now.Fleet != "" && s.Origin.Fleet == now.Fleet })
 	byCopy := false
-	if len(ofThisFleet) > 0 { // the fleet cannot tell whether it descends from the recoveries among them
+	if len(ofThisFleet) > 0 { // the fleet cannot tell whether it descends from the recovered fleets that took some of these snapshots
 		candidates = lastOfEachHistory(ofThisFleet)
 		byCopy = history.Fleet != "" || candidates[0].Origin.Generation >= now.Generation || len(candidates[0].Origin.After) > 0
 	}

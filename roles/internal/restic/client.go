@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	// openPatience bounds a command that only opens the repository. restic 0.17 and later retry for 15 minutes.
+	// openPatience is the timeout of a command that only opens the repository. Without it, restic 0.17 and later would retry for 15 minutes.
 	openPatience = time.Minute
-	// listPatience bounds the listing of years of snapshots without a cache. After an error, failingListPatience applies.
+	// listPatience is the timeout for listing snapshots. It allows for years of snapshots without a cache. After an error, failingListPatience applies.
 	listPatience, failingListPatience = time.Hour, 5 * time.Minute
 	// stallPatience is how long an urgent backup may make no progress.
 	stallPatience = time.Minute
 	// incomplete is the exit status of a backup that has left files out.
 	incomplete = 3
-	// idsPerCall keeps a command line short enough to be passed on as one argument.
+	// idsPerCall limits the snapshot ids in one call of restic, so that the whole command line can be passed on as one argument.
 	idsPerCall = 1000
 )
 
@@ -48,7 +48,7 @@ type Client struct {
 	Dir     string // an existing folder for the client's own records
 	// Run starts restic and waits for its end. If restic fails, the error has the method ExitCode, as exec.ExitError does.
 	Run func(context.Context, Call) error
-	// Hostname is the name in the locks that Run leaves, if no other client has that name. Otherwise it is "".
+	// Hostname is the host name that restic writes into its locks, provided that no other client uses that name. Otherwise it is "".
 	Hostname string
 	// LockPatience is how long a command waits for the locks of others. By default it waits until a stale lock has expired.
 	LockPatience time.Duration
@@ -92,7 +92,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	switch leftOut := output.id != "" && (exitCode(err) == incomplete || said.problem != ""); {
 	case leftOut && (contents.Partial || said.onlyVanished()):
 	case leftOut:
-		if !contents.Urgent { // an urgent backup may only record the snapshot, and leave its tag to the next one
+		if !contents.Urgent { // an urgent backup only records the incomplete snapshot's id, and leaves the retagging to the next backup
 			ctx = context.WithoutCancel(ctx)
 		}
 		return Snapshot{}, errors.Join(err, c.markIncomplete(ctx, output.id))
@@ -109,7 +109,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 // List implements Repository.
 func (c Client) List(ctx context.Context) (Listing, error) {
 	l, err := c.listByTags(ctx)
-	if err == nil && l.Unreadable != "" { // the listing takes no lock, so the snapshot may just have been deleted
+	if err == nil && l.Unreadable != "" { // list again, because listing takes no lock, and the unreadable snapshot may just have been deleted
 		l, err = c.listByTags(ctx)
 	}
 	if err != nil {
@@ -134,7 +134,7 @@ func (c Client) listByTags(ctx context.Context) (l Listing, err error) {
 	reading.Go(func() {
 		defer answer.Close()
 		l, unread = readListing(answer)
-		_, _ = io.Copy(io.Discard, answer) // restic must be able to finish
+		_, _ = io.Copy(io.Discard, answer) // drain the output, or restic would block on the pipe
 	})
 	said, err := c.once(ctx, Call{
 		Args:   []string{"snapshots", "--no-lock", "--host", c.Of, "--tag", completeTag, "--tag", partialTag, "--json", "--quiet"},
@@ -154,7 +154,8 @@ func (c Client) Size(ctx context.Context, id string) (int64, error) {
 	return c.measure(ctx, id, "restore-size")
 }
 
-// LeastSpace implements Repository. A snapshot does not say how much of a file is holes, but holes take no space in the repository.
+// LeastSpace implements Repository.
+// It uses the snapshot's size in the repository, where holes of sparse files take no space, because a snapshot does not record holes.
 func (c Client) LeastSpace(ctx context.Context, id string, size int64) (int64, error) {
 	if !c.Version.has(sparseRestores) {
 		return size, nil
@@ -175,7 +176,7 @@ func (c Client) measure(ctx context.Context, id, mode string) (int64, error) {
 
 // Forget implements Repository.
 func (c Client) Forget(ctx context.Context, snapshots []Snapshot) error {
-	if err := c.retagIncomplete(ctx); err != nil { // another host would take an incomplete snapshot for the deleted one's successor
+	if err := c.retagIncomplete(ctx); err != nil { // retag first, or another host could mistake an incomplete snapshot for the deleted one's replacement
 		return err
 	}
 	for batch := range slices.Chunk(snapshots, idsPerCall) {
@@ -192,7 +193,7 @@ func (c Client) Forget(ctx context.Context, snapshots []Snapshot) error {
 
 // Check implements Repository.
 func (c Client) Check(ctx context.Context, readAll bool) error {
-	retagErr := c.retagIncomplete(ctx) // the repository is checked all the same
+	retagErr := c.retagIncomplete(ctx) // check the repository even if retagging fails
 	listing, err := c.List(ctx)
 	if err != nil {
 		return err

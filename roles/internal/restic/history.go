@@ -18,7 +18,7 @@ import (
 // MaxPoints bounds each list of points in an Origin.
 const MaxPoints = 64
 
-// Point is a place in one of a fleet's histories.
+// Point is a position in one of a fleet's histories of snapshots.
 type Point struct {
 	Generation uint64 `json:"generation"`
 	History    uint32 `json:"history,omitempty"`
@@ -29,7 +29,7 @@ func (p Point) sameHistory(other Point) bool {
 	return p.Generation == other.Generation && p.History == other.History
 }
 
-// Points has at most one point of each history, which stands for that history up to the point.
+// Points has at most one point for each history. A point represents all snapshots of that history up to it.
 type Points []Point
 
 func (ps Points) include(p Point) bool {
@@ -46,8 +46,8 @@ func (ps Points) With(more ...Point) Points {
 	return all[:min(len(all), MaxPoints)]
 }
 
-// Origin says which fleet takes a snapshot, and gives the snapshot a place in a sequence that no clock decides. It is zero
-// before feature version 7.
+// Origin identifies the fleet that takes a snapshot, and the snapshot's position in a sequence that does not depend on any clock.
+// It is zero before feature version 7.
 type Origin struct {
 	Fleet      string `json:"fleet"`
 	Generation uint64 `json:"generation"` // rises with each recovery of the fleet
@@ -58,7 +58,7 @@ type Origin struct {
 	History uint32 `json:"history,omitempty"`
 	// After has the points at which this history and its ancestors branched off.
 	After Points `json:"after,omitempty"`
-	// Overrules has the other histories to which a person has preferred this one.
+	// Overrules lists the rival histories that an operator has rejected in favour of this one.
 	Overrules Points `json:"overrules,omitempty"`
 }
 
@@ -77,8 +77,8 @@ type Past struct {
 	Restored Origin // the origin of the snapshot from which the host has its files
 }
 
-// Continue completes an origin that has only a fleet, a generation and a number. The branch points of a history are fixed by
-// its first snapshot, so a later restore of another history's snapshot gives no right to delete there.
+// Continue completes an origin that has only a fleet, a generation and a number. The branch points of a history are fixed by its first
+// snapshot, so restoring another history's snapshot later does not allow deleting that history's snapshots.
 func (o Origin) Continue(past Past) Origin {
 	var after Points
 	for _, earlier := range []Origin{past.Recorded, past.Taken, past.Restored} {
@@ -103,15 +103,15 @@ func (o Origin) Continue(past Past) Origin {
 	return o
 }
 
-// Owns reports whether a snapshot is in this history, or in the past that this history continues. Snapshots from before
-// feature version 7 name no fleet, and belong to every past.
+// Owns reports whether a snapshot belongs to this history or to one of its ancestors.
+// Snapshots from before feature version 7 name no fleet, and count as ancestors of every history.
 func (o Origin) Owns(s Snapshot) bool {
 	p := s.Origin.point()
 	return s.Origin.Fleet == "" || s.Origin.Fleet == o.Fleet && (p.sameHistory(o.point()) || o.After.include(p))
 }
 
-// mayDescendFrom reports whether a snapshot is older than all that this history knows of its past. Recoveries before feature
-// version 8 have recorded no branch point, so such a snapshot is listed, but never deleted.
+// mayDescendFrom reports whether a snapshot is older than the earliest known ancestor of this history, and so may be an ancestor too.
+// Recoveries before feature version 8 recorded no branch point, so such a snapshot is listed, but never deleted.
 func (o Origin) mayDescendFrom(s Snapshot) bool {
 	known := o.After.With(o.point())
 	return s.Origin.Fleet == o.Fleet && s.Origin.Generation < known[len(known)-1].Generation
@@ -161,13 +161,13 @@ func (l Listing) rivals(o Origin) []Snapshot {
 	return matching(l.heads(), func(s Snapshot) bool { return s.Origin.Fleet == o.Fleet && !o.Owns(s) && !o.supersedes(s) })
 }
 
-// Fork says that other histories of a fleet have gone on. It is zero if none has.
+// Fork describes rival histories of a fleet that have continued to take snapshots. It is zero if there are none.
 type Fork struct {
 	Description string `json:"description,omitempty"`
 	Heads       Points `json:"heads,omitempty"` // adding them to Origin.Overrules ends the fork
 }
 
-// ForkOf returns the fork that a history sees in the repository.
+// ForkOf returns the rival histories in the repository, as seen from the history o.
 func (l Listing) ForkOf(o Origin) (f Fork) {
 	rivals := l.rivals(o)
 	for _, s := range rivals {

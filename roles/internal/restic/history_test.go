@@ -24,7 +24,7 @@ type world struct {
 	taken    int
 	takenBy  map[string]*fleetCopy
 	pastOf   map[string]map[string]bool // the snapshots from which a snapshot descends, itself included
-	decided  map[string]bool            // the snapshots against which a person has decided
+	decided  map[string]bool            // the snapshots whose history an operator has rejected
 	deleting *fleetCopy
 	seen     map[string]int // counts the situations that the test must reach
 }
@@ -84,7 +84,7 @@ func (w *world) backUp(c *fleetCopy, size int64, keep Keep) Outcome {
 	return outcome
 }
 
-// restore makes a new copy from a saved database. If the rules do not choose a snapshot, a person names any.
+// restore makes a new copy of the fleet from a saved database. If Choose refuses to pick a snapshot, a random one is used, as if an operator had named it.
 func (w *world) restore(saved fleetCopy, generation uint64, anyOf func(int) int) *fleetCopy {
 	c := &fleetCopy{database: saved.database, released: saved.released, past: maps.Clone(w.pastOf[saved.database.Last])}
 	c.database.Origin.Generation, c.database.Restored = generation, true

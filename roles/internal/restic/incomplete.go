@@ -1,6 +1,6 @@
-// Snapshots that have left files out. restic tags a snapshot before it knows that, and changing the tag can fail, so the
-// host keeps their ids until the repository shows the change. Tagging complete snapshots afterwards instead would make
-// every backup wait for an exclusive lock, also while its service is stopped.
+// This file handles incomplete snapshots, which lack some files. restic tags a snapshot as complete before it knows the result, and
+// changing the tag can fail, so the host keeps their ids until the repository shows the change. Tagging complete snapshots afterwards
+// instead would make every backup wait for an exclusive lock, also while its service is stopped.
 
 package restic
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// incompleteFile has one id on each line.
+// incompleteFile returns the path of the file that lists the ids of incomplete snapshots, one on each line.
 func (c Client) incompleteFile() string { return filepath.Join(c.Dir, "incomplete") }
 
 // incompleteIDs returns the incomplete snapshots that may still be tagged as complete.
@@ -29,19 +29,19 @@ func (c Client) incompleteIDs() ([]string, error) {
 	return strings.Fields(string(text)), err
 }
 
-// markIncomplete keeps a snapshot from counting as the newest one, or towards those that are kept.
+// markIncomplete records a snapshot as incomplete, so that it counts neither as the newest one nor towards retention.
 func (c Client) markIncomplete(ctx context.Context, id string) error {
 	ids, err := c.incompleteIDs()
 	if err == nil {
 		err = atomicfile.Write(c.incompleteFile(), []byte(strings.Join(append(ids, id), "\n")+"\n"), 0o600)
 	}
-	if err != nil { // a full disk must not prevent the attempt
+	if err != nil { // try to retag anyway, even if a full disk prevented the record
 		return errors.Join(err, c.retag(ctx, []string{id}))
 	}
 	return c.retagIncomplete(ctx)
 }
 
-// retagIncomplete returns nil once no snapshot that is known to be incomplete is tagged as complete.
+// retagIncomplete corrects the tags of all snapshots that are known to be incomplete. It returns nil once none of them is tagged as complete.
 func (c Client) retagIncomplete(ctx context.Context) error {
 	ids, err := c.incompleteIDs()
 	if err != nil || len(ids) == 0 {
@@ -53,7 +53,7 @@ func (c Client) retagIncomplete(ctx context.Context) error {
 	return os.Remove(c.incompleteFile())
 }
 
-// retag checks the result, because restic only warns of a snapshot that it cannot change or find.
+// retag tags snapshots as incomplete, and verifies the result. restic only prints a warning for a snapshot that it cannot change or find.
 func (c Client) retag(ctx context.Context, ids []string) error {
 	said, err := c.run(ctx, Call{Args: append([]string{"tag", "--remove", completeTag, "--add", partialTag}, ids...)})
 	if err != nil {

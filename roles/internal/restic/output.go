@@ -114,7 +114,7 @@ func messageOf(line string) string {
 	return line
 }
 
-// onlyLabels reports whether a restore has failed only to set labels, which restic 0.17 cannot leave out.
+// onlyLabels reports whether a restore has failed only to set security labels, such as those of SELinux, which restic 0.17 cannot skip.
 func (m messages) onlyLabels() bool {
 	return m.labels > 0 && m.fatal == fmt.Sprintf("There were %d errors", m.labels)
 }
@@ -199,7 +199,7 @@ func (o *backupOutput) add(line string) {
 		n, _ := strconv.ParseFloat(m[1], 64) // the pattern admits only numbers
 		o.bytes = int64(n * map[string]float64{"": 1, "Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40}[m[2]])
 	}
-	if !strings.HasPrefix(line, "/") { // the files that are being read follow each line of progress
+	if !strings.HasPrefix(line, "/") { // skip the paths of the files being read, which follow each progress line
 		_, _ = fmt.Fprintln(o.log, line)
 	}
 }

@@ -1,4 +1,4 @@
-// Finding the installed restic, and what its version can do.
+// This file finds the installed restic, and knows which features each version has.
 
 package restic
 
@@ -54,7 +54,7 @@ func (p *Program) Find() (path string, v Version, err error) {
 	return path, v, nil
 }
 
-// versionOf runs the program only if its file has changed.
+// versionOf returns the version of the restic at path. It caches the result until the file changes.
 func (p *Program) versionOf(path string) (v Version, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,7 +91,7 @@ func (c Client) variables() map[string]string {
 	}
 	server, isREST := strings.CutPrefix(c.Address, "rest:")
 	if user := all["RESTIC_REST_USERNAME"]; isREST && user != "" && !c.Version.has(restVariables) {
-		if address, err := url.Parse(server); err == nil { // otherwise restic reports the address
+		if address, err := url.Parse(server); err == nil { // if the address is invalid, restic reports that
 			address.User = url.UserPassword(user, all["RESTIC_REST_PASSWORD"])
 			all["RESTIC_REPOSITORY"] = "rest:" + address.String()
 		}

@@ -62,7 +62,7 @@ type Contents struct {
 	Paths   []string // relative to the folder in which restic runs, such as volumes/uploads
 	Version string
 	Dump    bool   // a restore must load the snapshot
-	Partial bool   // the files may be changing, so the snapshot only makes the next one quicker
+	Partial bool   // the files may be changing, so the snapshot serves only to speed up the next one
 	Extra   bool   // see Snapshot.Extra
 	Move    int64  // see Snapshot.Move
 	Reread  bool   // the files' times cannot be trusted, so every file is read

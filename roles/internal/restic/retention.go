@@ -1,7 +1,7 @@
-// What follows a backup: confirming its snapshot, and deleting old ones unless anything is in doubt.
+// This file confirms a backup's snapshot, and then deletes old snapshots unless there is any sign of a problem.
 //
-// The options --keep-* of restic are not used. They order snapshots by the clock, so they delete the newest one after the clock
-// was set back, and they cannot leave out the snapshots of another fleet.
+// The options --keep-* of restic are not used.
+// They order snapshots by the clock, so they delete the newest one after the clock was set back, and they cannot leave out the snapshots of another fleet.
 
 package restic
 
@@ -20,9 +20,9 @@ type Keep struct{ Last, Hourly, Daily, Weekly, Monthly, Yearly int }
 // Retention says which snapshots a backup may delete.
 type Retention struct {
 	Keep Keep
-	// Baseline is the size of the last snapshot that was not in doubt. If it is nil, the previous snapshot is measured.
+	// Baseline is the size of the last snapshot whose size was not suspicious. If it is nil, the previous snapshot is measured.
 	Baseline *int64
-	Wait     bool // something is in doubt already, so nothing is deleted
+	Wait     bool // there is already a warning about the backups, so nothing is deleted
 }
 
 // Outcome is the state of a fleet's snapshots after a backup.
@@ -87,8 +87,8 @@ func (s Snapshot) ShrunkFrom(before int64) string {
 		s.ShortID(), units.Bytes(s.Bytes), units.Bytes(before))
 }
 
-// branchPointStays is how long a restored fleet keeps the snapshot from which it began. After a rehearsal that snapshot is
-// production's newest, until production takes another one.
+// branchPointStays is how long a restored fleet keeps the snapshot from which it was restored.
+// If the restore was only a rehearsal, that snapshot is still production's newest until production takes another one.
 const branchPointStays = 35 * 24 * time.Hour
 
 // mayBeNeededElsewhere reports whether another copy of the fleet may count on a snapshot.
@@ -125,8 +125,8 @@ func (k Keep) rules() []*rule {
 	}
 }
 
-// split divides snapshots, which are newest first. The first one always stays. So does the oldest one while a rule has
-// periods left, as with restic 0.16 and later, and so do those that are protected.
+// split divides snapshots, which are sorted newest first, into those to keep and those to delete. It always keeps the newest one, and those for which the
+// function protected returns true. Like restic 0.16 and later, it also keeps the oldest one while a rule has unused periods.
 func (k Keep) split(snapshots []Snapshot, protected func(Snapshot) bool) (kept, expired []Snapshot) {
 	ordinary, extra := k.rules(), k.rules()
 	for i, s := range snapshots {

@@ -1,4 +1,4 @@
-// Running restic, and the handling of its locks.
+// This file runs restic, and handles its locks.
 
 package restic
 
@@ -27,7 +27,7 @@ type Call struct {
 	Read           []string          // the folders that restic backs up
 	Target         string            // the folder that restic restores into; Client.Run adds the option
 	Output, Errors io.Writer
-	// Judge returns nil for a failure of restic that is harmless. A Run that has more to do after a success calls it first.
+	// Judge turns a harmless failure of restic into nil. An implementation of Run that has more to do after a success must call it first.
 	Judge func(error) error
 }
 
@@ -83,8 +83,8 @@ func (c Client) ask(ctx context.Context, args ...string) ([]byte, error) {
 	return answer.Bytes(), err
 }
 
-// removeStaleLocks removes the locks that restic considers stale, and this client's own. The client's user runs one restic
-// at a time, so a lock with its name was left by a killed process. If the removal fails, the caller finds the repository still locked.
+// removeStaleLocks removes the locks that restic considers stale, and this client's own. The client's caller runs only one restic at a time, so a lock with
+// the client's host name was left by a killed process. If the removal fails, the caller finds the repository still locked.
 func (c Client) removeStaleLocks(ctx context.Context) {
 	unlock := []string{"unlock"}
 	if c.Hostname != "" && c.ownsAllLocks(ctx) {

@@ -1,4 +1,4 @@
-// Snapshots, their tags and their order.
+// This file defines snapshots, their tags and their order.
 
 package restic
 
@@ -28,7 +28,7 @@ const (
 	overrulesTag = "overrules"
 )
 
-// pointFormat is a Point in a tag.
+// pointFormat is the format of a Point in a snapshot's tag.
 const pointFormat = "%d.%d@%x"
 
 // Snapshot is one backup in a repository.
@@ -38,11 +38,12 @@ type Snapshot struct {
 	Origin  Origin
 	Version string
 	Dump    bool
-	// Extra says that the caller who asked for the snapshot may not delete any. Retention counts such snapshots separately, so
-	// that they push no others out.
+	// Extra says that the caller who asked for the snapshot may not delete any.
+	// Retention counts such snapshots separately, so that they never cause others to be deleted.
 	Extra bool
 	Bytes int64 // the total size of its files, or 0 if unknown
-	// Move is above 0 for the snapshot of a move, which the fleet does not record. It is the size of the move's first copy.
+	// Move is positive if the snapshot was taken to move data to another host; the fleet does not record such snapshots.
+	// Its value is the size of the move's first copy.
 	Move int64
 }
 
@@ -54,8 +55,8 @@ func (s Snapshot) Is(id string) bool {
 	return id != "" && (strings.HasPrefix(s.ID, id) || strings.HasPrefix(id, s.ID))
 }
 
-// newestFirst orders the snapshots of one fleet. A history has more branch points than its ancestors, whatever their generations
-// are. The time decides only among snapshots without a sequence.
+// newestFirst compares two snapshots of one fleet, for sorting. A history sorts before its ancestors because it has more branch points,
+// whatever their generations are. Timestamps decide only among snapshots without a sequence number.
 func newestFirst(a, b Snapshot) int {
 	return cmp.Or(cmp.Compare(len(b.Origin.After), len(a.Origin.After)),
 		cmp.Compare(b.Origin.Generation, a.Origin.Generation), cmp.Compare(b.Origin.Number, a.Origin.Number), b.Time.Compare(a.Time))
@@ -64,7 +65,7 @@ func newestFirst(a, b Snapshot) int {
 // Listing is what a repository holds under one name, in no particular order.
 type Listing struct {
 	Complete, Partial []Snapshot
-	Unreadable        string // what restic said about a snapshot that it could not read, which may have any name
+	Unreadable        string // restic's message about a snapshot that it could not read, which may belong to any name
 }
 
 // Find returns the complete snapshot with an id.
@@ -82,7 +83,7 @@ func (ps Points) tags(name string) (tags []string) {
 	return tags
 }
 
-// withTag adds the point in a tag's value, unless that is malformed.
+// withTag returns the points plus the one that a tag's value encodes. It ignores a malformed value.
 func (ps Points) withTag(value string) Points {
 	var p Point
 	if _, err := fmt.Sscanf(value, pointFormat, &p.Generation, &p.Number, &p.History); err != nil {

@@ -8,7 +8,7 @@ import (
 	"io"
 )
 
-// ContentMD5 returns the header of that name for a body. Every S3 server knows it, unlike x-amz-checksum-sha256.
+// ContentMD5 returns the value of the Content-MD5 header for a body. Every S3 server supports that header, unlike x-amz-checksum-sha256.
 func ContentMD5(body io.Reader) (string, error) {
 	sum := md5.New()
 	_, err := io.Copy(sum, body)

@@ -32,8 +32,8 @@ func Credentials(endpoint, region string) *credentials.Credentials {
 	})
 }
 
-// roleOf returns the source of role credentials, or nil. The instance's metadata service is asked only for an endpoint of
-// AWS or where the environment names the service: elsewhere its address is somebody else's, or nobody's.
+// roleOf returns the source of role credentials, or nil. The instance's metadata service is asked only if the endpoint is at AWS, or if
+// an environment variable names the service. Elsewhere its address may belong to an unrelated machine.
 func roleOf(endpoint, region string) *credentials.IAM {
 	// No proxy may see the requests to a metadata service.
 	transport := &http.Transport{DisableKeepAlives: true}
@@ -53,8 +53,8 @@ func roleOf(endpoint, region string) *credentials.IAM {
 	return role
 }
 
-// ambient differs from the library's chain in that a role which cannot be fetched is an error. The chain would send an
-// anonymous request, and its AccessDenied would make a temporary failure look permanent.
+// ambient is a credentials provider like the library's default chain, except that it fails if a role's credentials cannot be fetched.
+// The chain would send an anonymous request instead, and the resulting AccessDenied would make a temporary failure look permanent.
 type ambient struct {
 	keys     *credentials.Chain
 	role     *credentials.IAM
@@ -84,7 +84,7 @@ func (a *ambient) IsExpired() bool {
 	return a.keys.IsExpired()
 }
 
-// From returns credentials that read supplies when they are first needed, and that never expire.
+// From returns credentials that never expire. It calls the function read to get them when they are first needed.
 func From(read func() (credentials.Value, error)) *credentials.Credentials {
 	return credentials.New(given(read))
 }

@@ -1,4 +1,4 @@
-// Region and role credentials. Every service is a mock on loopback, and every S3 endpoint that is used is one too.
+// This file tests how the region and role credentials are found. Every service is a mock on loopback, and every S3 endpoint that is used is one too.
 
 package s3client
 
@@ -53,7 +53,7 @@ func TestAWSRoleCredentialsAreFetchedUnlessKeysAreSet(t *testing.T) {
 	var down atomic.Bool
 	var issued atomic.Int64
 	mock := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		expired := time.Now().Add(-time.Minute).UTC().Format(time.RFC3339) // so that every use renews
+		expired := time.Now().Add(-time.Minute).UTC().Format(time.RFC3339) // already expired, so that every use fetches new credentials
 		const roles = "/latest/meta-data/iam/security-credentials/"
 		instance := r.Header.Get("X-aws-ec2-metadata-token") == "session"
 		switch path := r.URL.Path; {

@@ -1,4 +1,4 @@
-// Package scope holds an exclusive scope for a role whose operations leave all their state in PostgreSQL.
+// Package scope holds a cluster-wide lock (an exclusive scope) for a role whose operations leave all their state in PostgreSQL.
 package scope
 
 import (

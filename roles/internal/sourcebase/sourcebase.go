@@ -1,7 +1,7 @@
-// Package sourcebase is the format of a source that is stored as the changes to a base.
+// Package sourcebase defines the format of a source tree that is stored as the changes to an earlier tree, called the base.
 //
-// A base is an ordinary source: a tar in zstd. The changes are one too, but their first entry is a Header. That entry
-// has a type of its own, so code that expects a whole source rejects the changes, and so does an upload.
+// A base is an ordinary source archive: a tar compressed with zstd. The changes are such an archive too, but their first entry is a Header.
+// That entry has a type of its own, so code that expects a whole source rejects the changes, and so does an upload.
 package sourcebase
 
 import (
@@ -25,11 +25,12 @@ const (
 	headerType = 'B'
 	fixedSize  = len(artifact.Digest{}) + 8
 	maxHeader  = 128 << 20 // 100,000 paths of the greatest length fit
-	window     = 8 << 20   // the most that an agent unpacks
+	window     = 8 << 20   // the largest zstd window that an agent accepts
 	chunk      = 256 << 10
 )
 
-// Header says how the base becomes the tree. It is stored as the digest, the time in Unix seconds, and paths that each end with NUL.
+// Header names the base archive, and lists the entries to remove from it.
+// It is stored as the digest, the time in Unix seconds, and paths that each end with NUL.
 type Header struct {
 	Base    artifact.Digest
 	Time    time.Time // the modification time of every file from the base
@@ -61,7 +62,7 @@ func Decompress(r io.Reader) (*zstd.Decoder, error) {
 		zstd.WithDecoderMaxMemory(2*window), zstd.WithDecoderLowmem(false))
 }
 
-// ErrWhole says that an archive does not begin with a Header.
+// ErrWhole means that an archive is a whole source tree and not a set of changes, because it does not begin with a Header.
 var ErrWhole = errors.New("the archive is not a list of changes")
 
 // Changes is an archive of changes whose header has been read.
@@ -172,8 +173,8 @@ func (c *Changes) copyEntries(to *tar.Writer, from *tar.Reader, rest io.Reader, 
 	}
 }
 
-// Pipe connects the output of write to the input of read, and waits for both. An error from write takes precedence,
-// because read then sees only a truncated stream.
+// Pipe connects the output of the function write to the input of the function read, and waits for both.
+// An error from write takes precedence, because read then sees only a truncated stream.
 func Pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 	r, w := io.Pipe()
 	var failed error

@@ -1,4 +1,4 @@
-// This file tests what a base and its changes assemble to, and that nobody takes changes for a whole source.
+// This file tests the tree that results from a base archive and its changes, and that changes are never mistaken for a whole source tree.
 
 package sourcebase
 
@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// archive has empty files, after a header if there is one.
+// archive returns an archive of empty files with the given names. It begins with the header h, unless that is nil.
 func archive(t testing.TB, h *Header, names ...string) []byte {
 	var stored bytes.Buffer
 	z, err := Compress(&stored)

@@ -9,9 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-// AtInit is the last argument that turns a program that links this package into a supervisor, while Go
-// still initializes packages. Its main function never runs. Initializing the daemon's and the CLI's packages
-// would be most of what starting a supervisor costs.
+// AtInit, as the last argument, turns any program that links this package into a supervisor during package initialization.
+// The program's main function never runs. That saves initializing the daemon's and the CLI's packages, which would be most of a supervisor's start-up time.
 const AtInit = childmode.SuperviseArgument
 
 func init() {

@@ -30,10 +30,10 @@ const ContainAtInit = childmode.ContainArgument
 // command in the remaining arguments.
 const ExecAtInit = childmode.ExecArgument
 
-// ContainedDir is where a container has the folder with these two files.
+// ContainedDir is the folder inside a container that holds ContainedFile and LifelineFile.
 const (
 	ContainedDir  = "/forgeyard/run"
-	ContainedFile = "command.json" // a Contained; the first process locks it, see HasFirstProcess
+	ContainedFile = "command.json" // holds a Contained in JSON; the first process locks it, see HasFirstProcess
 	LifelineFile  = "lifeline"     // see Container.Lifeline
 )
 
@@ -42,10 +42,10 @@ type Contained struct {
 	Argv       []string `json:"argv"`
 	Env        []string `json:"env"`         // in addition to the image's
 	SignalMain bool     `json:"signal_main"` // see Task
-	// StopSignal goes to the command's own process in place of SIGTERM; 0: SIGTERM, as SignalMain says.
+	// StopSignal, if set, is sent to the command's own process instead of SIGTERM. If it is 0, SignalMain decides which processes get SIGTERM.
 	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
-	Copy       *ContainedCopy `json:"copy,omitempty"` // takes the place of the command
-	// Replace makes the command itself the first process. It then gets signals directly, and the lifeline does not end it.
+	Copy       *ContainedCopy `json:"copy,omitempty"` // if set, the container copies files instead of running a command
+	// Replace makes the command itself the first process. It then gets signals directly, and is not stopped automatically when the supervisor dies.
 	Replace bool `json:"replace,omitempty"`
 	// Volumes has the paths of the service's volumes, whose owners are checked for the ContainedReport.
 	Volumes []string `json:"volumes,omitempty"`
@@ -62,7 +62,7 @@ func contain() (int, error) {
 	command, err := os.Open(ContainedDir + "/" + ContainedFile)
 	if err == nil {
 		defer command.Close()
-		_ = syscall.Flock(int(command.Fd()), syscall.LOCK_SH) // without the lock, the keeper only begins to probe later
+		_ = syscall.Flock(int(command.Fd()), syscall.LOCK_SH) // without the lock, the keeper just starts probing later
 		err = json.NewDecoder(command).Decode(&c)
 	}
 	lifeline, noLifeline := os.Open(ContainedDir + "/" + LifelineFile)
@@ -83,14 +83,14 @@ func contain() (int, error) {
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
 	signal.Notify(children, syscall.SIGCHLD)
 	orphaned := make(chan struct{})
-	go func() { // ends with the process
+	go func() { // this goroutine runs until the process exits
 		for errors.Is(syscall.Flock(int(lifeline.Fd()), syscall.LOCK_SH), syscall.EINTR) {
 		}
 		close(orphaned)
 	}()
 	if c.Copy != nil {
 		copied := make(chan error, 1)
-		go func() { copied <- c.Copy.run(CopyTarget) }() // ends with the process
+		go func() { copied <- c.Copy.run(CopyTarget) }() // this goroutine stops at the latest when the process exits
 		select {
 		case err := <-copied:
 			if err != nil {
@@ -107,7 +107,7 @@ func contain() (int, error) {
 		return *startStatus(err), err
 	}
 	everybody := -pid
-	if os.Getpid() == 1 { // otherwise the container shares the machine's processes
+	if os.Getpid() == 1 { // signal all processes only as PID 1, because otherwise the container shares the machine's process namespace
 		everybody = -1
 	}
 	defer reports.end()
@@ -185,7 +185,7 @@ func startContained(argv []string) (int, error) {
 	return pid, nil
 }
 
-// reapContained collects exited children, passes each to reaped, and reports whether none is left.
+// reapContained collects exited children, passes each to the function reaped, and reports whether none is left.
 func reapContained(reaped func(pid, status int)) (childless bool) {
 	for {
 		var ws syscall.WaitStatus

@@ -11,15 +11,15 @@ import (
 	"time"
 )
 
-// Container says that a Task's only step is the client that runs a container.
+// Container describes the container of a Task whose only step is a runtime's client, such as `podman run`.
 type Container struct {
 	Input  string   `json:"input"`  // written to the client's standard input, which stays open
 	Stop   string   `json:"stop"`   // written after Input, in place of SIGTERM
 	Remove []string `json:"remove"` // kills and removes the container; succeeds if there is none
 	// Processes is the number of the tree's processes that belong to the runtime. They do not count against the limit.
 	Processes int `json:"processes"`
-	// Lifeline is a file that the supervisor locks, for a container whose first process is this program (contain.go).
-	// That container gets signals through the client, in place of Input and Stop.
+	// Lifeline is a file that the supervisor keeps locked, so that the container's first process (contain.go) notices the supervisor's death.
+	// Such a container gets signals through the client, instead of Input and Stop.
 	Lifeline string `json:"lifeline,omitempty"`
 	// StopSignal goes to the client of such a container in place of SIGTERM; see Contained.Replace.
 	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
@@ -37,7 +37,7 @@ type client struct {
 	*Container
 	input    *os.File      // the read end
 	lifeline *os.File      // locked until this process ends
-	stop     chan struct{} // closed to have Stop written
+	stop     chan struct{} // closing this channel makes the supervisor write Container.Stop
 	removed  bool          // the client has exited in good order, and has removed the container
 }
 
@@ -54,7 +54,7 @@ func newClient(c *Container) (*client, error) {
 		return nil, err
 	}
 	cl := &client{Container: c, input: r, stop: make(chan struct{})}
-	go func() { // ends with the process, and so closes the input also when the supervisor is killed
+	go func() { // this goroutine lives as long as the process, so the input also closes when the supervisor is killed
 		defer w.Close()
 		_, _ = w.WriteString(c.Input) // if the client is gone, its exit status says why
 		<-cl.stop
@@ -80,6 +80,6 @@ func excludes(file string, kind int) bool {
 	if syscall.Flock(int(f.Fd()), kind|syscall.LOCK_NB) != nil {
 		return true
 	}
-	_ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // closing is not enough while a child that is being forked has a copy
+	_ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // unlock explicitly, because a child that is being forked may hold a copy of the descriptor
 	return false
 }

@@ -48,7 +48,7 @@ type healthChecker struct {
 	report   HealthReport
 }
 
-// newHealthChecker returns a checker that is never due if command is nil.
+// newHealthChecker returns a checker for the command. If command is nil, the checker never runs anything.
 func newHealthChecker(command *HealthCommand, publish func(HealthReport)) *healthChecker {
 	h := &healthChecker{command: command, publish: publish}
 	if command != nil {
@@ -86,7 +86,8 @@ func (h *healthChecker) start() error {
 	go func() { // It ends when the run's processes have closed the pipe.
 		defer r.Close()
 		text, _ := io.ReadAll(io.LimitReader(r, maxHealthOutput))
-		if more, _ := io.Copy(io.Discard, r); more > 0 { // A secret that is cut in two would not be masked.
+		// Drop output that is too long instead of truncating it, because a secret that is cut in two would not be masked.
+		if more, _ := io.Copy(io.Discard, r); more > 0 {
 			text = []byte("(its output is too long to show)")
 		}
 		output <- string(text)
@@ -97,7 +98,7 @@ func (h *healthChecker) start() error {
 	return err
 }
 
-// reaped is told about every child that has ended.
+// reaped must be called for every child that has exited. It records the result if the child was the health command.
 func (h *healthChecker) reaped(pid, status int) {
 	if pid != h.pid {
 		return
@@ -111,7 +112,7 @@ func (h *healthChecker) reaped(pid, status int) {
 	}
 }
 
-// record schedules the next run. It logs the output of a failure when the failure is new, and then ever more rarely.
+// record schedules the next run. It logs the output of a failure when the failure is new, and then at growing intervals.
 func (h *healthChecker) record(status int, output string) {
 	if h.failures++; status == 0 {
 		h.failures = 0

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ReportPath is where a container has the file with its ContainedReport.
+// ReportPath is the path, inside a container, of the file that holds its ContainedReport.
 const ReportPath = "/forgeyard/report"
 
 const (
@@ -67,13 +67,13 @@ func ReadContainedReport(file string) (r ContainedReport) {
 // reporter keeps the report of the container in which it runs.
 type reporter struct {
 	report   ContainedReport
-	earlier  int // the kernel's count at the start, which is not 0 if the container has no cgroup of its own
+	earlier  int // the kernel's count of out-of-memory kills at the start; it may be above 0 if the container has no cgroup of its own
 	lastKill time.Time
 }
 
 func startReporting(volumes []string) *reporter {
 	r := new(reporter)
-	r.earlier, _ = containerMemoryKills() // end notices if there is no count
+	r.earlier, _ = containerMemoryKills() // if the count is unavailable, the method end notices that
 	for _, volume := range volumes {
 		if owner, found := foreignOwner(volume); found {
 			r.report.Unwritable = &UnwritableVolume{Path: volume, Owner: owner, User: uint32(os.Geteuid()), Group: uint32(os.Getegid())}
@@ -84,7 +84,7 @@ func startReporting(volumes []string) *reporter {
 	return r
 }
 
-// update reports whether the kernel's count could be read.
+// update refreshes the count of out-of-memory kills, and reports whether the kernel's count could be read.
 func (r *reporter) update() bool {
 	count, known := containerMemoryKills()
 	if count-r.earlier > r.report.MemoryKills {
@@ -113,13 +113,13 @@ func (r *reporter) write() {
 	}
 }
 
-// foreignOwner returns the other user who keeps this process from writing to a volume, or to one of its first entries.
-// Entries of root do not count, because an image may seed a volume with files that its user is only meant to read.
+// foreignOwner returns the owner of a volume, or of one of its first entries, if that is another user and this process cannot write there.
+// Entries that root owns do not count, because an image may seed a volume with files that its user is only meant to read.
 func foreignOwner(volume string) (owner uint32, found bool) {
 	const checkedEntries = 100
 	paths := []string{volume}
 	if dir, err := os.Open(volume); err == nil {
-		names, _ := dir.Readdirnames(checkedEntries) // an empty folder is an error here
+		names, _ := dir.Readdirnames(checkedEntries) // ignore the error, because Readdirnames returns one for an empty folder
 		for _, name := range names {
 			paths = append(paths, filepath.Join(volume, name))
 		}
@@ -138,7 +138,7 @@ func foreignOwner(volume string) (owner uint32, found bool) {
 	return 0, false
 }
 
-// containerMemoryKills returns the count of this process's cgroup, under cgroups v2 or v1.
+// containerMemoryKills returns the number of out-of-memory kills in this process's cgroup, under cgroups v2 or v1.
 func containerMemoryKills() (count int, known bool) {
 	own, _ := os.ReadFile("/proc/self/cgroup") // without it, the container's cgroup is taken to be the top one
 	_, path, _ := strings.Cut("\n"+string(own), "\n0::")

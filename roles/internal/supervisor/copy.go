@@ -12,15 +12,15 @@ import (
 	"syscall"
 )
 
-// CopyTarget is where the container of a ContainedCopy has the host's folder.
+// CopyTarget is the path at which the host's target folder is mounted in the container of a ContainedCopy.
 const CopyTarget = "/forgeyard/copy"
 
 // ContainedCopy replaces the content of CopyTarget by that of a folder of the image.
 type ContainedCopy struct {
 	From string `json:"from"`
-	// Public makes plain files that everybody can read, and follows links. Otherwise owners, modes and links are kept.
+	// Public makes the copy world-readable, and replaces symlinks by the files that they point to. Otherwise owners, modes and symlinks are preserved.
 	Public bool `json:"public,omitempty"`
-	// Group may write to the copy of a folder that the image lacks, so that the image's user can.
+	// Group is given write access to the empty folder that is created if the image lacks the source folder, so that the image's user can write there.
 	Group int `json:"group"`
 }
 
@@ -53,7 +53,7 @@ func CopyTree(from, to string) error {
 
 type copier struct{ public, owners bool }
 
-// maxDepth ends a walk that follows a link to one of its own parents.
+// maxDepth stops an endless copy through a symlink that points to one of its own parent folders.
 const maxDepth = 64
 
 // copy copies a file or folder. It skips devices, pipes and sockets.
@@ -79,7 +79,7 @@ func (c copier) copy(from, to string, info fs.FileInfo, depth int) (err error) {
 	if err != nil || info.Mode()&fs.ModeSymlink != 0 {
 		return err
 	}
-	mode := info.Mode() &^ fs.ModeSetuid // on the host, such a program would run as its owner there
+	mode := info.Mode() &^ fs.ModeSetuid // drop setuid, or the program would run as its owner on the host too
 	switch {
 	case c.public && info.IsDir():
 		mode = 0o755
@@ -109,7 +109,7 @@ func (c copier) copyFolder(from, to string, depth int) error {
 		if err == nil {
 			err = c.copy(filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name()), info, depth+1)
 		} else if errors.Is(err, fs.ErrNotExist) {
-			continue // a link that leads nowhere
+			continue // skip a dangling symlink
 		}
 		if err != nil {
 			return err

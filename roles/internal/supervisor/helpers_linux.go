@@ -22,16 +22,16 @@ func isSharedHelper(pid int) bool {
 	case "slirp4netns", "pasta":
 		args, _ := os.ReadFile(dir + "/cmdline")
 		if !strings.Contains(string(args), "rootless-netns") && !strings.Contains(string(args), "rootless-cni") {
-			return false // it serves one container
+			return false // this helper serves only one container
 		}
 	default:
 		return false
 	}
-	// A container's own processes may have any name, but they have an id in a further namespace.
+	// A container's own process can take a helper's name, but it lives in a deeper PID namespace.
 	return namespaceDepth(dir) == namespaceDepth("/proc/self")
 }
 
-// namespaceDepth returns in how many nested namespaces a process has an id, or 0 if it has ended.
+// namespaceDepth returns the number of nested PID namespaces in which a process has an id, or 0 if it has exited.
 func namespaceDepth(dir string) int {
 	status, _ := os.ReadFile(dir + "/status")
 	_, rest, _ := strings.Cut(string(status), "\nNSpid:")

@@ -26,12 +26,12 @@ const (
 	freeEvery  = 500 * time.Millisecond
 	walkEvery  = time.Second
 	walkMax    = time.Minute
-	walkIdle   = 10 * time.Minute // far from the limit
+	walkIdle   = 10 * time.Minute // the interval between directory walks while usage is far below the limit
 	watchShare = 20
 )
 
-// watch detects when the process tree exceeds a limit. Processes are counted by the supervisor's own loop, bytes by a
-// goroutine, since a walk may take long.
+// watch detects when the process tree exceeds a limit.
+// Processes are counted by the supervisor's own loop, bytes by a goroutine, since walking the job's directory may take long.
 type watch struct {
 	root   string
 	limits Limits
@@ -86,12 +86,11 @@ func (w *watch) check() string {
 	return ""
 }
 
-// nearLimit is the room, in bytes, below which the directory is walked regularly.
+// nearLimit is the remaining disk allowance, in bytes, below which the job's directory is measured regularly.
 const nearLimit = 1 << 30
 
-// watchDisk enforces the disk limits. A walk opens the job's directories, which file watchers see. So
-// while the job is far from its limit, only the file system's free space is watched, and a walk waits
-// until half of the job's room may be gone.
+// watchDisk enforces the disk limits. Measuring by walking opens the job's directories, which disturbs the job's own file watchers. So while the job is far
+// from its limit, only the file system's free space is watched, and a walk waits until half of the job's remaining allowance may be gone.
 func (w *watch) watchDisk(before int64) {
 	defer close(w.ended)
 	tick := time.NewTicker(freeEvery)
@@ -139,7 +138,7 @@ func (w *watch) enforce(used, free int64, err error) string {
 
 var errEnough = errors.New("enough was counted")
 
-// walk adds up what is below the root; it stops early once that is too much.
+// walk adds up the disk usage below the job's root. It stops early once the limit is exceeded.
 func (w *watch) walk() (int64, error) {
 	var used int64
 	shared := map[uint64]bool{}

@@ -1,8 +1,7 @@
-// This file lets a supervisor serve several tasks, because starting this binary costs several times the CPU of a short
-// job.
+// This file lets a supervisor serve several tasks, because starting this binary costs several times the CPU of a short job.
 //
-// A task must not be able to influence the next one through their supervisor. So the supervisor stays only when nothing
-// of the task is left and nothing that a step inherits has changed, and each task writes to a pipe of its own.
+// A task must not be able to influence the next one through their supervisor. So the supervisor is reused only if no process of the task
+// is left, and no setting that a step inherits has changed. Each task also writes to a pipe of its own.
 
 package supervisor
 
@@ -21,7 +20,7 @@ const (
 	maxTasks = 1000
 )
 
-// release gives up what the ended task held, and reports whether another task may follow.
+// release frees the resources of the finished task, and reports whether the supervisor may run another task.
 func (s *supervisor) release() bool {
 	if !s.task.Again || s.client != nil || s.named != nil || s.stopping || s.end.Late || s.end.Limit != "" {
 		return false
@@ -29,11 +28,11 @@ func (s *supervisor) release() bool {
 	if s.guard != nil && s.guard.Close() != nil {
 		return false
 	}
-	// Standard error stands in, so that no other file gets the number of standard output.
+	// Point standard output at standard error instead of closing it, so that no other file gets descriptor 1.
 	return os.Chdir("/") == nil && unix.Dup2(syscall.Stderr, syscall.Stdout) == nil
 }
 
-// receiveOutput makes the agent's next pipe standard output. It fails when the agent has no more tasks.
+// receiveOutput receives the next task's pipe from the agent, and makes it standard output. It fails when the agent has no more tasks.
 func receiveOutput() error {
 	control := make([]byte, syscall.CmsgSpace(4))
 	_, n, _, _, err := syscall.Recvmsg(outputsFD, make([]byte, 1), control, 0)

@@ -33,15 +33,15 @@ func readSettings() (s settings) {
 	const ofProcess = 1 // IOPRIO_WHO_PROCESS
 	s.io, _, _ = unix.Syscall(unix.SYS_IOPRIO_GET, ofProcess, 0, 0)
 	oom, err := os.ReadFile("/proc/self/oom_score_adj")
-	cgroup, _ := os.ReadFile("/proc/self/cgroup") // a kernel may have none
+	cgroup, _ := os.ReadFile("/proc/self/cgroup") // a kernel may have no cgroups
 	s.sched, s.oom, s.cgroup, s.complete = *sched, string(oom), string(cgroup), err == nil
 	return s
 }
 
-// readable reports whether changed can notice a change.
+// readable reports whether all settings could be read, which the method changed needs in order to detect a change.
 func (s settings) readable() bool { return s.complete }
 
-// changed reports whether the settings no longer hold, or a thread has lost priority.
+// changed reports whether the process's settings differ from s, or a thread has lost priority.
 func (s settings) changed() bool {
 	if !s.complete {
 		return false

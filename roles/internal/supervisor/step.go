@@ -1,4 +1,4 @@
-// A step's command, and its encoding in an order.
+// This file defines a step's command, and its JSON encoding.
 
 package supervisor
 

@@ -56,7 +56,7 @@ type Task struct {
 	// Attached gives the only step the supervisor's three standard streams, which with Terminal become its terminal.
 	Attached bool `json:"attached,omitempty"`
 	Terminal bool `json:"terminal,omitempty"`
-	// Again lets the supervisor stay for another task, or decline this one; see End.
+	// Again allows the supervisor to stay alive for another task afterwards, and to decline this task; see End.
 	Again bool `json:"again,omitempty"`
 }
 
@@ -81,7 +81,7 @@ type End struct {
 	Late   bool           `json:"late,omitempty"`   // the deadline passed
 	// Forced reports that processes were still running at the end of the grace period of Order.Stop, and were killed.
 	Forced bool `json:"forced,omitempty"`
-	// Again reports that the supervisor stays. It waits for a new output pipe, and then for the next Begin.
+	// Again reports that the supervisor stays alive for another task. It waits for a new output pipe, and then for the next Begin.
 	Again bool `json:"again,omitempty"`
 	// Declined reports that nothing was run, because the supervisor's settings were changed by an earlier task, or
 	// while it waited.
@@ -90,19 +90,19 @@ type End struct {
 
 // Supervise is the main function of a supervisor process. executor.Process.Supervisor names the command that calls it.
 func Supervise() error {
-	// PR_SET_PDEATHSIG of the steps names the thread that started them.
+	// Stay on one thread. PR_SET_PDEATHSIG kills a step when the thread that started it exits, and not only when the process does.
 	runtime.LockOSThread()
 	if err := becomeSubreaper(); err != nil {
 		return err
 	}
-	// Catch and drop these signals, because the steps would inherit ignored ones.
+	// Catch and discard these signals instead of ignoring them, because the steps would inherit an ignored disposition.
 	dropped := make(chan os.Signal, 1)
 	signal.Notify(dropped, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGPIPE, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	syscall.Umask(0o022)
 
 	reports, children := json.NewEncoder(os.NewFile(reportsFD, "reports")), make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
-	// encoding/json inspects a type at its first use. A prestarted supervisor has time for that now.
+	// Warm up encoding/json, which inspects each type at its first use. A supervisor that was started ahead of its task has time for that now.
 	_ = json.Unmarshal([]byte(`{"begin":{"steps":[{}],"limits":{}}}`), new(Order))
 	initial := readSettings()
 
@@ -117,7 +117,7 @@ func Supervise() error {
 		return errors.New("supervisor: the first order must be a begin order")
 	}
 	orders := make(chan Order)
-	go readOrders(in, orders) // ends with the process
+	go readOrders(in, orders) // this goroutine stops at the latest when the process exits
 	for task, served := first.Begin, 1; task != nil; task, served = nextTask(orders), served+1 {
 		s := &supervisor{task: *task, reports: reports, children: children}
 		if task.Again && initial.changed() {
@@ -154,7 +154,7 @@ func nextTask(orders <-chan Order) *Task {
 	return nil
 }
 
-// readOrders closes orders when the agent is gone.
+// readOrders decodes the agent's orders into the channel orders, and closes the channel when the agent is gone.
 func readOrders(in *json.Decoder, orders chan<- Order) {
 	defer close(orders)
 	for {
@@ -303,7 +303,7 @@ func (s *supervisor) advance() {
 	}
 	if s.next >= len(s.task.Steps) {
 		s.dying = true
-		s.watch.again(0) // most tasks leave nothing behind, and run returns before the tree is listed
+		s.watch.again(0) // most tasks leave no process behind, so run usually returns before this timer lists the tree
 		return
 	}
 	name := s.task.Steps[s.next].Name
@@ -315,7 +315,7 @@ func (s *supervisor) advance() {
 	}
 	written := make(chan struct{})
 	s.named = written
-	go func() { // ends with the process at the latest
+	go func() { // this goroutine stops at the latest when the process exits
 		defer close(written)
 		_, _ = fmt.Fprintf(os.Stdout, "== step %s\n", name)
 	}()
@@ -361,7 +361,7 @@ func startStep(argv []string, task Task, input *os.File) (int, error) {
 	}
 	pid, err := fork(func() (int, error) {
 		pid, err := syscall.ForkExec(path, argv, attr)
-		if errors.Is(err, syscall.ENOEXEC) { // a script without #!, which a shell runs itself
+		if errors.Is(err, syscall.ENOEXEC) { // a script without #! is run by a shell, as shells do
 			return syscall.ForkExec(Shell, append([]string{Shell, path}, argv[1:]...), attr)
 		}
 		return pid, err

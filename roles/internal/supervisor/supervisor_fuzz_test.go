@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// What a supervisor is told and what it reports: JSON lines over a pipe.
+// The input stands for the JSON lines that a supervisor receives and sends over its pipes.
 func FuzzSupervisorLines(f *testing.F) {
 	code, grace := 3, time.Second
 	line := func(v any) string {

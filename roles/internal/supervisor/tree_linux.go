@@ -17,8 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// becomeSubreaper makes orphans below this process its children, and keeps its
-// file descriptors from them.
+// becomeSubreaper makes this process adopt its orphaned descendants, and keeps its children from inheriting its file descriptors.
 func becomeSubreaper() error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("supervisor: become the reaper of orphans: %w", err)
@@ -60,8 +59,8 @@ func raisePriority() {
 	}
 }
 
-// fork calls start with the thread's priority temporarily reset to the process's original one, which
-// the child inherits. The caller must have locked its thread.
+// fork calls the function start with the thread's priority temporarily reset to the process's original one, which the child inherits.
+// The caller must have locked its thread.
 func fork(start func() (pid int, err error)) (pid int, err error) {
 	if unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_NORMAL, Nice: niceness()}, 0) == nil {
 		defer func() { _ = unix.SchedSetAttr(0, &highestPriority, 0) }()
@@ -87,13 +86,12 @@ func untilMono(at int64) time.Duration {
 // DeadlineIn returns the Deadline of a task that may run for d from now.
 func DeadlineIn(d time.Duration) int64 { return int64(d - untilMono(0)) }
 
-// stopRounds bounds how often killTree looks for processes that were forked
-// while it stopped their parents; the caller repeats it until nothing is left.
+// stopRounds limits how often one call of killTree looks for processes that were forked while it was stopping their parents.
+// The caller repeats killTree until nothing is left.
 const stopRounds = 16
 
-// killTree kills every descendant. All are stopped before one is killed: a tree
-// that forks faster than it is killed would outlive it otherwise. With spareShared,
-// the helpers that Podman shares between containers stay.
+// killTree kills every descendant. It suspends all of them before it kills any, because a tree could otherwise fork faster than it is killed.
+// If spareShared is true, it spares the helpers that Podman shares between containers.
 func killTree(spareShared bool) {
 	stopped := map[int]bool{}
 	for range stopRounds {
@@ -135,7 +133,7 @@ func terminateTree(group int) {
 func signalIn(tree map[int]bool, pid int, sig unix.Signal) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
-		return // gone
+		return // the process has exited
 	}
 	defer unix.Close(fd)
 	if parent := parentOf(pid); parent == os.Getpid() || tree[parent] {
@@ -148,7 +146,7 @@ func parentOf(pid int) int {
 	if err != nil {
 		return 0
 	}
-	// The name in parentheses may hold anything; the fields after the last one do not.
+	// The process's name, in parentheses, may contain any character, so parse only the fields after the last parenthesis.
 	s := string(b)
 	fields := strings.Fields(s[strings.LastIndexByte(s, ')')+1:])
 	if len(fields) < 2 {
@@ -174,7 +172,7 @@ func walkTree(root, most int) (found map[int]bool, parentsFirst []int) {
 		queue = queue[:len(queue)-1]
 		tasks, err := os.ReadDir("/proc/" + strconv.Itoa(pid) + "/task")
 		if err != nil {
-			continue // gone
+			continue // the process has exited
 		}
 		for _, t := range tasks {
 			tid, _ := strconv.Atoi(t.Name())
@@ -205,9 +203,8 @@ const (
 	execTimeout = time.Second // how long a process may be without an environment, as within execve
 )
 
-// KillByLease kills the processes whose initial environment has one of the leases, and waits for them to exit. Nothing
-// else identifies the processes of a supervisor that was killed. It repeats until it finds none, or until bound has
-// passed.
+// KillByLease kills the processes whose initial environment variables name one of the leases, and waits for them to exit.
+// Nothing else identifies the processes of a supervisor that was killed. It repeats until it finds none, or until the timeout bound has passed.
 func KillByLease(leases []string, bound time.Duration) error {
 	marks := make([]string, len(leases))
 	for i, lease := range leases {
@@ -246,7 +243,7 @@ func killOnce(marks []string, bound time.Duration) (found, unclear bool, err err
 	if err != nil {
 		return false, false, err
 	}
-	var killed []int // descriptors
+	var killed []int // the pidfds of the killed processes
 	for _, p := range procs {
 		pid, err := strconv.Atoi(p.Name())
 		if err != nil || pid == os.Getpid() {
@@ -263,7 +260,7 @@ func killOnce(marks []string, bound time.Duration) (found, unclear bool, err err
 		if err != nil {
 			continue
 		}
-		if has, _ := hasMark(pid, marks); !has { // the id may be another process's by now
+		if has, _ := hasMark(pid, marks); !has { // check again, because the pid may have been reused
 			unclear = true
 			_ = unix.Close(fd)
 			continue

@@ -1,4 +1,4 @@
-// Process cleanup on systems without a subreaper. It kills a step's process group, and cannot find processes that have left the group.
+// This file cleans up processes on systems without a subreaper. It kills a step's process group, and cannot find processes that have left the group.
 
 //go:build !linux
 
@@ -25,7 +25,7 @@ func untilMono(int64) time.Duration { return 365 * 24 * time.Hour }
 // DeadlineIn returns a deadline that untilMono ignores.
 func DeadlineIn(d time.Duration) int64 { return int64(d) }
 
-// settings cannot be compared here, so a supervisor serves one task.
+// settings is empty, because a process's settings cannot be compared on these systems. A supervisor therefore runs only one task.
 type settings struct{}
 
 func readSettings() settings { return settings{} }

@@ -1,4 +1,4 @@
-// Package treetest runs a service in an actor tree of its own, for tests of what the service reports to its rows.
+// Package treetest runs a service in an actor tree of its own, to test the status that the service reports there.
 package treetest
 
 import (
@@ -15,9 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// RequireStall runs a service whose work hangs until resume is called. The row at services/test, followed by suffix, must
-// become stalled, and must not be stalled once the work is done. The caller opens the backend, because only tests in
-// roles may import one.
+// RequireStall runs a service whose work hangs until resume is called. It requires that the actor at the path services/test plus suffix is reported as
+// stalled, and recovers once the work is done. The caller opens the backend, because only tests in roles may import one.
 func RequireStall(t *testing.T, backend cluster.Backend, run func(context.Context) error, suffix string, resume func()) {
 	t.Helper()
 	trees := cluster.NewService(cluster.ServiceConfig{Backend: backend})
@@ -30,7 +29,7 @@ func RequireStall(t *testing.T, backend cluster.Backend, run func(context.Contex
 	require.NoError(t, err)
 	defer func() { require.NoError(t, system.Stop(context.Background())) }()
 
-	// stalled moves the tree's clock beyond every limit first.
+	// stalled advances the actor tree's clock beyond every timeout, and reports whether the actor then counts as stalled.
 	stalled := func() bool {
 		ahead.Add(int64(time.Hour))
 		return slices.ContainsFunc(system.Tree(), func(row actors.ActorInfo) bool { return row.Path == "services/test"+suffix && row.StalledFor > 0 })

@@ -101,7 +101,7 @@ type version struct {
 	Ciphertext []byte
 }
 
-// place returns the associated data, which keeps a ciphertext from decrypting in any other row.
+// place returns the associated data for encryption. It identifies the row, so that a ciphertext cannot be decrypted in any other row.
 func (v version) place() []byte {
 	return fmt.Appendf(nil, "%s\x00%s\x00%s\x00%d", v.Kind, v.Scope, v.Name, v.Version)
 }

@@ -1,4 +1,4 @@
-// This file stores values on trial. Only the rollout that names a proposed version gets it, until the proposal is accepted.
+// This file stores proposed versions of secrets, which are on trial. Until a proposal is accepted, only the rollout that names the version gets it.
 
 package vault
 
@@ -23,8 +23,8 @@ func (w Write) Proposals() (list []Proposal) {
 	return list
 }
 
-// QueueProposed is like Queue, but the secrets keep their values. The same transaction must store a rollout that has the new
-// versions, because they would be pruned otherwise.
+// QueueProposed is like Queue, but stores the new versions as proposals, so the secrets keep their current values.
+// The same transaction must store a rollout that uses the new versions, or they would be pruned.
 func (w Write) QueueProposed(b *pgx.Batch) {
 	b.Queue(`SELECT forge.require_secret_keys($1)`, w.held)
 	for _, v := range w.versions {

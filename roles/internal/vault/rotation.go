@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 )
 
-// KeyUse is a key that this daemon has, or that a stored version needs.
+// KeyUse describes an encryption key that this daemon has, or that a stored secret needs.
 type KeyUse struct {
 	ID       string
 	Versions int
@@ -59,8 +59,8 @@ const staleSQL = `
 SELECT kind, scope, name, version, key_id, ciphertext FROM forge.secret_versions
  WHERE key_id <> $1 AND (kind, scope, name, version) > ($2, $3, $4, $5) ORDER BY kind, scope, name, version LIMIT 64`
 
-// EncryptAgain moves every version to the first key, and returns how many it has moved. Each page commits by itself,
-// so a call that was interrupted can be repeated. A row that does not decrypt is an error only after all others have moved.
+// EncryptAgain re-encrypts every stored version with the first key, and returns how many it has changed.
+// Each page commits by itself, so an interrupted call can be repeated. A row that cannot be decrypted causes an error only after all others are done.
 func (v *Vault) EncryptAgain(ctx context.Context) (moved int, err error) {
 	keys, err := v.writingKeys()
 	if err != nil {
@@ -101,7 +101,7 @@ WITH gone AS (DELETE FROM forge.secret_versions WHERE key_id = $1 RETURNING kind
 UPDATE forge.secrets s SET removed = true FROM gone g WHERE (s.kind, s.scope, s.name, s.version) = (g.kind, g.scope, g.name, g.version) AND NOT s.removed
 RETURNING s.kind || ' ' || s.scope || ': ' || s.name`
 
-// Forget deletes every version under a key, and names the secrets that are removed by that.
+// Forget deletes every version that is encrypted with a key, and returns the names of the secrets that thereby lose their value.
 func (v *Vault) Forget(ctx context.Context, keyID string) (removed []string, err error) {
 	err = v.Store.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(`SELECT forge.lock_secrets()`)

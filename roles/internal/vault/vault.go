@@ -1,7 +1,6 @@
-// Package vault keeps values encrypted in PostgreSQL, under keys that only the daemons have. Authorization is left to
-// its callers.
+// Package vault keeps secrets encrypted in PostgreSQL, under keys that only the daemons have. Authorization is left to its callers.
 //
-// This file stores, reads and removes values.
+// This file stores, reads and removes secrets.
 package vault
 
 import (
@@ -32,7 +31,7 @@ var (
 	}
 )
 
-// keyLacking is the SQLSTATE of forge.require_secret_keys.
+// keyLacking is the SQLSTATE that forge.require_secret_keys raises if the daemon lacks a key that is in use.
 const keyLacking = "FY701"
 
 // Kind is a kind of scope. Users can list and set only the two below. A subsystem may declare its own, and the check
@@ -61,7 +60,8 @@ type Vault struct {
 // Keys returns the keys that can be read, and why the others cannot.
 func (v *Vault) Keys() (Keys, error) { return readKeys(v.Refs) }
 
-// writingKeys returns at least one key. It refuses if any cannot be read, because that one might be the first.
+// writingKeys returns the keys for a write, of which there is at least one.
+// It fails if any key cannot be read, because that might be the first key, which must encrypt.
 func (v *Vault) writingKeys() (Keys, error) {
 	keys, err := v.Keys()
 	switch {
@@ -80,7 +80,7 @@ func (v *Vault) CanStore() error {
 	return err
 }
 
-// newestSQL selects the newest versions. A removed secret has the number, but no ciphertext.
+// newestSQL selects the newest versions. A removed secret has a version number, but no ciphertext.
 const newestSQL = `
 SELECT s.kind, s.scope, s.name, s.version, coalesce(v.key_id, ''), v.ciphertext
   FROM forge.secrets s LEFT JOIN forge.secret_versions v ON (v.kind, v.scope, v.name, v.version) = (s.kind, s.scope, s.name, s.version) AND NOT s.removed
@@ -91,7 +91,7 @@ const highestSQL = `
 SELECT coalesce(jsonb_object_agg(name, version), '{}')
   FROM (SELECT name, max(version) AS version FROM forge.secret_versions WHERE (kind, scope) = ($1, $2) AND name = ANY ($3) GROUP BY name) v`
 
-// The row changes only if it still has an earlier version. Otherwise the version's NULL fails the transaction.
+// putSQL updates a secret's row only if that still has an earlier version. Otherwise it writes a NULL version, which fails the transaction on purpose.
 const putSQL = `
 WITH s AS (
   INSERT INTO forge.secrets AS s (kind, scope, name, version, set_by) VALUES ($1, $2, $3, $4, $7)
@@ -99,11 +99,11 @@ WITH s AS (
   RETURNING version)
 INSERT INTO forge.secret_versions VALUES ($1, $2, $3, (SELECT version FROM s), $5, $6)`
 
-// overtaken is the SQLSTATE of that NULL.
+// overtaken is the SQLSTATE with which putSQL fails if another writer was first.
 const overtaken = "23502"
 
-// An older version is kept while a stored rollout has it. The one that a user has just replaced stays for a week, so
-// that a mistake can be taken back. An empty kind stands for every scope.
+// pruneSQL deletes old versions of secrets. It keeps a version while a stored rollout uses it.
+// It keeps a version that a user has just replaced for a week, so that a mistake can be undone. An empty kind selects every scope.
 const pruneSQL = `
 DELETE FROM forge.secret_versions v USING forge.secrets s
  WHERE ($1 = '' OR (s.kind, s.scope) = ($1, $2)) AND (v.kind, v.scope, v.name) = (s.kind, s.scope, s.name) AND (s.removed OR v.version <> s.version)
@@ -112,13 +112,13 @@ DELETE FROM forge.secret_versions v USING forge.secrets s
                     WHERE (n.kind, n.scope, n.name) = (v.kind, v.scope, v.name) AND n.version > v.version AND n.version < s.version AND NOT n.proposed))
    AND NOT EXISTS (SELECT FROM forge.rollouts r WHERE v.kind = 'environment' AND r.environment = v.scope AND forge.runs_with(r, v.name, v.version))`
 
-// QueuePrune deletes the values of all scopes that are removed or replaced, and that no stored rollout has.
+// QueuePrune deletes the removed and replaced versions of secrets in all scopes, unless a stored rollout uses them.
 func QueuePrune(b *pgx.Batch) {
 	b.Queue(`SELECT forge.lock_secrets()`)
 	b.Queue(pruneSQL, "", "")
 }
 
-// Write is a change of values that is encrypted and not stored yet.
+// Write is a change of secrets that has been encrypted, but not stored yet.
 type Write struct {
 	Changed []string // the names that get a new version, sorted; the others have their value already
 
@@ -139,7 +139,7 @@ func (v *Vault) Prepare(ctx context.Context, scope Scope, values map[string]stri
 	w, names := Write{scope: scope, by: by, held: keys.IDs(), replaces: map[string]int64{}}, slices.Sorted(maps.Keys(values))
 	var have []version
 	var highest map[string]int64
-	err = v.Store.Batch(ctx, func(b *pgx.Batch) { // In this order, a write between the two reads is seen in have.
+	err = v.Store.Batch(ctx, func(b *pgx.Batch) { // With the reads in this order, a concurrent write between them shows up in the variable have.
 		query.Row(b, &highest, highestSQL, scope.Kind, scope.Name, names)
 		query.Structs(b, &have, newestSQL, scope.Kind, scope.Name, names)
 	})
@@ -178,13 +178,13 @@ func (v *Vault) Put(ctx context.Context, scope Scope, values map[string]string, 
 		if err == nil {
 			err = v.Store.Batch(ctx, w.Queue)
 		}
-		if !Overtaken(err) { // each repetition means that another writer has succeeded
+		if !Overtaken(err) { // retry only after losing a race; each retry means that another writer has succeeded
 			return w.Changed, v.Explain(ctx, err)
 		}
 	}
 }
 
-// Remove removes those of the names that exist, and returns them. It needs no key.
+// Remove removes the named secrets, and returns the names of those that existed. It needs no key.
 func (v *Vault) Remove(ctx context.Context, scope Scope, names []string) (removed []string, err error) {
 	err = v.Store.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(`SELECT forge.lock_secrets()`)
@@ -196,7 +196,7 @@ func (v *Vault) Remove(ctx context.Context, scope Scope, names []string) (remove
 	return removed, err
 }
 
-// Newest returns the values of those of the names that exist.
+// Newest returns the current values of the named secrets. It omits those that do not exist.
 func (v *Vault) Newest(ctx context.Context, scope Scope, names []string) (map[string]string, error) {
 	return v.values(ctx, newestSQL+` AND v.ciphertext IS NOT NULL`, scope.Kind, scope.Name, names)
 }
@@ -217,7 +217,7 @@ func (v *Vault) Previous(ctx context.Context, scope Scope, name string) (value s
 	if err != nil {
 		return "", 0, err
 	}
-	present, _ := keys.decrypt(rows[0]) // a damaged one is replaced all the same
+	present, _ := keys.decrypt(rows[0]) // ignore the error, because a damaged current value must still be replaceable
 	for _, row := range rows[1:] {
 		if value, err := keys.decrypt(row); err != nil || value != present {
 			return value, row.Version, err
@@ -231,7 +231,7 @@ SELECT v.kind, v.scope, v.name, v.version, v.key_id, v.ciphertext
   FROM forge.secret_versions v WHERE (v.kind, v.scope) = ('environment', $1)
    AND EXISTS (SELECT FROM forge.rollouts r WHERE (r.environment, r.instance) = ($1, $2) AND forge.runs_with(r, v.name, v.version))`
 
-// OfInstance returns the values that a rollout has fixed for an instance of a service.
+// OfInstance returns the secrets of a service's instance, in the versions that its rollout recorded.
 func (v *Vault) OfInstance(ctx context.Context, environment, instance string) (map[string]string, error) {
 	return v.values(ctx, instanceSQL, environment, instance)
 }

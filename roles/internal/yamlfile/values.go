@@ -1,4 +1,4 @@
-// Helpers that inspect and rewrite values.
+// This file has helpers that inspect and rewrite parsed values.
 
 package yamlfile
 
@@ -17,7 +17,7 @@ var (
 	WholeNumber = regexp.MustCompile(`^[-+]?[0-9]+(\.0)?$`)
 )
 
-// AsText takes a number or boolean as it was spelt, so 1.10 stays 1.10.
+// AsText turns a number or a boolean into text with its original spelling, so 1.10 stays 1.10.
 func AsText(v *ron.Value) {
 	if v.Kind == ron.Number || v.Kind == ron.Bool {
 		v.Kind = ron.String
@@ -39,7 +39,7 @@ func Field(name string, v ron.Value) ron.Field {
 	return ron.Field{Key: k, Value: v}
 }
 
-// AsBool takes the words that people write for true and false.
+// AsBool turns the common spellings of true and false into a boolean.
 func AsBool(v *ron.Value) {
 	if value, known := map[string]string{
 		"true": "true", "yes": "true", "false": "false", "no": "false",
@@ -67,7 +67,7 @@ func FieldOf(v ron.Value, name string) (value ron.Value, found bool) {
 	return value, false
 }
 
-// Locate points a validation error at the field that it begins with, or at what encloses a missing field.
+// Locate adds a source position to a validation error that begins with a field's path. If the field is missing, it uses the position of the enclosing value.
 func Locate(err error, path string, places ron.Places) error {
 	field, _, _ := strings.Cut(err.Error(), ":")
 	for field != "" {

@@ -63,12 +63,12 @@ var (
 	bareTag   = regexp.MustCompile(`^(&\S+\s+)?!(\s|$)`)
 )
 
-// splicing names the lists in which an alias of a list stands for its elements. None of them can hold a list.
+// splicing names the lists into which an alias of another list is flattened. That is unambiguous, because none of them can contain a list.
 var splicing = []string{"steps", "needs", "after", "labels", "secrets", "cache", "outputs", "paths", "branches", "tags", "files"}
 
 type converter struct {
 	lines  []string
-	bangs  map[int][]rune // the characters of the lines that were looked at; nil for one without "!"
+	bangs  map[int][]rune // caches the characters of each inspected line; nil for a line without "!"
 	path   string
 	blank  ron.Value
 	values int
@@ -139,7 +139,7 @@ func (c *converter) value(n *yaml.Node, name string, depth int) (ron.Value, erro
 		}
 	case n.Tag == "!!null" && name != "":
 		v.Kind, v.Name = ron.Variant, "null"
-	default: // text, so that `no`, `1.10` and `007` stay as they are spelt; loosen knows which fields are numbers
+	default: // keep scalars as text, so that `no`, `1.10` and `007` keep their spelling; the caller converts numeric fields
 		v.Kind, v.Text = ron.String, n.Value
 	}
 	return v, nil
@@ -190,7 +190,7 @@ func (c *converter) fields(v *ron.Value, n *yaml.Node, depth int) error {
 	return nil
 }
 
-// InYAMLTerms rewrites the decoder's messages, which name the forms of RON.
+// InYAMLTerms rewrites the decoder's error messages, which use the terms of the RON format, in the terms of YAML.
 var InYAMLTerms = strings.NewReplacer(
 	"expected a struct (field: value)", "expected a mapping (lines of key: value)",
 	"expected a map {…}", "expected a mapping (lines of key: value)",

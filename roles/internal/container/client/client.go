@@ -22,7 +22,7 @@ var ErrDockerDown = errors.New("Docker does not answer") //lint:ignore ST1005 Do
 // Command is one call of the runtime's client.
 type Command struct {
 	Argv  []string
-	Env   []string  // nil: that of this process
+	Env   []string  // the environment variables; if nil, those of this process
 	Dir   string    // default: the root folder
 	Input io.Reader // may be nil
 }
@@ -42,7 +42,7 @@ func (c Command) Output(ctx context.Context) (string, error) {
 	return "", explain(stderr.String(), err)
 }
 
-// unreachable has the words with which the versions of Docker's client report that they have no connection.
+// unreachable lists the messages with which various versions of Docker's client report that they cannot reach the engine.
 var unreachable = []string{"connect to the docker", "error during connect"}
 
 func explain(stderr string, exit error) error {
@@ -93,8 +93,8 @@ func Remove(argv, env []string) error {
 	}
 }
 
-// remains reports whether Podman still has the container of a removal. With --depend, Podman 4 reports success and leaves
-// the container running if another process removes one of its dependents at the same time.
+// remains reports whether Podman still has a container after the command remove has succeeded.
+// With --depend, Podman 4 reports success and leaves the container running if another process removes one of its dependents at the same time.
 func remains(ctx context.Context, remove, env []string) bool {
 	verb := slices.Index(remove, "rm")
 	if verb < 0 || !slices.Contains(remove, "--depend") {

@@ -45,7 +45,7 @@ func (r Repository) Init(context.Context) error {
 	return os.WriteFile(r.path("password"), []byte(r.Secrets["RESTIC_PASSWORD"]), 0o600)
 }
 
-// Backup copies the files before the time passes, so that a write during the backup is missing from it.
+// Backup copies the files first and then lets the simulated time pass, so a write during the backup is missing from the snapshot.
 func (r Repository) Backup(ctx context.Context, c restic.Contents) (restic.Snapshot, error) {
 	now := time.Now().UTC()
 	s := restic.Snapshot{ID: fmt.Sprintf("%08x", uint32(now.UnixMilli())), Time: now, Origin: r.Origin, Dump: c.Dump, Extra: c.Extra, Version: c.Version}
@@ -77,7 +77,7 @@ func (r Repository) List(ctx context.Context) (l restic.Listing, err error) {
 	return l, err
 }
 
-// Size counts one byte besides those of the files.
+// Size returns the total size of a snapshot's files, plus one byte.
 func (r Repository) Size(_ context.Context, id string) (int64, error) {
 	size := int64(1)
 	err := filepath.Walk(r.path(r.Of, id), func(_ string, info fs.FileInfo, err error) error {
@@ -102,7 +102,7 @@ func (r Repository) Forget(_ context.Context, snapshots []restic.Snapshot) (err 
 	return err
 }
 
-// Check finds a snapshot whose folder has been deleted.
+// Check reports damage if a snapshot's folder has been deleted.
 func (r Repository) Check(ctx context.Context, _ bool) error {
 	l, err := r.List(ctx)
 	for _, s := range l.Complete {
