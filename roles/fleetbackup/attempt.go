@@ -1,4 +1,4 @@
-// One attempt at a backup: its steps, and the rules for its success.
+// This file implements one attempt at a backup of the fleet, and decides whether it has succeeded.
 
 package fleetbackup
 
@@ -25,17 +25,17 @@ const credentialsName = "repository"
 
 var retention = restic.Keep{Last: 10, Hourly: 24, Daily: 14, Weekly: 8, Monthly: 6}
 
-// attempt is a backup that holds the lease.
+// attempt is one run of the fleet's backup, which holds the backup lease in PostgreSQL.
 type attempt struct {
 	*service
 	row     row
 	results results
 }
 
-// workDir has restic's cache, the folder state, and a link to the artifact store.
+// workDir returns the folder that holds restic's cache, the subfolder "state", and a symlink to the artifact store.
 func (s *service) workDir() string { return filepath.Join(s.host.DataDir, "backup") }
 
-// run returns an error if no snapshot is confirmed, and otherwise leaves any problem in the results.
+// run takes the backup. It returns an error if no snapshot was confirmed. Lesser problems are only recorded in the results.
 func (a *attempt) run(ctx context.Context) error {
 	client, err := a.openRepository(ctx)
 	if err != nil {
@@ -46,7 +46,7 @@ func (a *attempt) run(ctx context.Context) error {
 	}
 	repo := fenced{client, func(ctx context.Context) error { return a.table.extend(ctx, a.row.Attempt, leaseTime) }}
 	defer os.Remove(filepath.Join(a.workDir(), stateDir, dumpFile)) // the next attempt overwrites a leftover
-	// restic would retry a backup into an unreachable repository for a long time, and a listing has a time limit.
+	// List the repository first, to fail early if it is unreachable. A listing has a timeout, whereas restic would retry a backup for a long time.
 	listed := tasks.Async(func() error { _, err := repo.List(ctx); return err })
 	m, paths, err := a.gather(ctx)
 	if err := errors.Join(err, <-listed); err != nil {
@@ -89,7 +89,7 @@ func (a *attempt) continueHistory(ctx context.Context, repo restic.Repository) (
 	return origin, a.table.storeOrigin(ctx, a.row.Attempt, origin)
 }
 
-// nextOrigin completes an origin. With accept, its history overrules all others in the repository.
+// nextOrigin completes an origin. If accept is true, its history overrules all others in the repository.
 func (r results) nextOrigin(ctx context.Context, repo restic.Repository, origin restic.Origin, accept bool) (_ restic.Origin, err error) {
 	past := restic.Past{Recorded: r.Origin}
 	byEarlierRelease := r.Origin.Fleet == "" && len(r.Snapshots) > 0
@@ -126,11 +126,12 @@ func (a *attempt) measure(ctx context.Context, m manifest) (size measures, err e
 	return size, err
 }
 
-// conclude confirms a snapshot, checks the repository if that is due, and deletes old snapshots unless anything is in doubt.
+// conclude confirms a snapshot, checks the repository if that is due, and deletes old snapshots unless there is any sign of damage or data loss.
 func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed row, taken restic.Snapshot, size measures) error {
 	unchecked := r.check(ctx, repo, claimed)
 	doubt := cmp.Or(r.Damage, r.loss(size))
-	// The whole size is not compared, because pruning shrinks the artifact store. Files that are missing there count as lost releases.
+	// Disable the comparison of the total size, because pruning legitimately shrinks the artifact store.
+	// Files that are missing there are reported as lost releases instead.
 	policy := restic.Retention{Baseline: new(int64), Wait: doubt != "" || unchecked != nil}
 	if !claimed.KeepAll {
 		policy.Keep = retention
@@ -154,7 +155,7 @@ func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed 
 		r.Problem = fmt.Sprintf("the snapshot %s is complete, but the check has not finished: %v", taken.ShortID(), unchecked)
 	case errors.Is(err, restic.ErrAppendOnly):
 		r.Problem = "the repository refuses to delete old snapshots; if it is append-only, repeat forgeyard fleet backup --init with --keep-all"
-	case errors.Is(err, restic.ErrLocked): // the lock of a daemon that has died expires before the next backup
+	case errors.Is(err, restic.ErrLocked): // not a problem, because the lock of a dead daemon expires before the next backup
 	case err != nil:
 		r.Problem = err.Error()
 	}
@@ -205,7 +206,7 @@ func (f fenced) Forget(ctx context.Context, snapshots []restic.Snapshot) error {
 	return f.Repository.Forget(ctx, snapshots)
 }
 
-// exportState waits for a leader's confirmation, so that an election does not fail the backup.
+// exportState exports Raft's state. It retries until a leader confirms the state, so that an election does not fail the backup.
 func (a *attempt) exportState(ctx context.Context) (model.SnapshotExport, error) {
 	const tries = 10 // Each try takes up to two seconds.
 	for range tries {

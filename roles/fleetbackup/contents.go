@@ -37,7 +37,7 @@ const (
 
 const manifestFormat = 1
 
-// reserve is the space that a backup leaves free, because Raft's log is on the same disk.
+// reserve is the disk space that a backup leaves free, because Raft's log is on the same disk.
 const reserve = 256 << 20
 
 type manifest struct {
@@ -45,7 +45,7 @@ type manifest struct {
 	Time     time.Time           `json:"time"` // when the dump began
 	Platform string              `json:"platform"`
 	Dumper   int                 `json:"pg_dump"` // Dumper is the major version of pg_dump.
-	Token    string              `json:"token"`   // Token matches the one in the dump's forge.fleet_backup.
+	Token    string              `json:"token"`   // Token is a value that identifies this attempt. The dump's table forge.fleet_backup contains the same value.
 	Files    map[string]fileInfo `json:"files"`
 	Store    *storeSize          `json:"store,omitempty"` // Store is measured after the dump. It is nil unless the store is a directory.
 
@@ -77,8 +77,8 @@ func (m manifest) write(dir string) error {
 	return err
 }
 
-// gather writes the folder state except for the manifest, and returns the paths that restic must copy. The dump comes first, because
-// everything else must be at least as new: it names blobs, keys and epochs.
+// gather writes the files of the folder "state", except for the manifest, and returns the paths that restic must copy.
+// The dump comes first, because everything else must be at least as new: the dump refers to blobs, keys and epochs.
 func (a *attempt) gather(ctx context.Context) (m manifest, paths []string, err error) {
 	tools, err := a.tools.find(a.row.Server, a.row.Server)
 	if err != nil {
@@ -147,7 +147,8 @@ func (s *service) copyBinary(path string) (fileInfo, error) {
 	return s.binary, err
 }
 
-// secretKeys returns the daemon's keys. A rotation gives a key to every daemon before it uses the key, and deletes none.
+// secretKeys returns the daemon's keys for stored secrets.
+// They suffice for the dump, because a rotation gives a new key to every daemon before using it, and deletes no key.
 func (s *service) secretKeys(ctx context.Context) (keys []byte, err error) {
 	usage, err := s.vault.Usage(ctx)
 	if err != nil {
@@ -215,7 +216,7 @@ func copyFrom(r io.Reader) func(io.Writer) error {
 	}
 }
 
-// writeFile creates a private file, and describes what fill has written to it.
+// writeFile creates a private file, and describes what the function fill has written to it.
 func writeFile(path string, fill func(io.Writer) error) (fileInfo, error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -232,7 +233,7 @@ func writeFile(path string, fill func(io.Writer) error) (fileInfo, error) {
 	return fileInfo{Size: w.size, SHA256: hex.EncodeToString(hash.Sum(nil))}, nil
 }
 
-// sparingWriter fails before it fills its disk.
+// sparingWriter is a writer that returns an error before the disk becomes full.
 type sparingWriter struct {
 	file          *os.File
 	size, allowed int64

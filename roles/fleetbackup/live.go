@@ -66,7 +66,7 @@ func liveReleases(read func(table string, each func(dumpRow)) error) (live []rel
 	return live, nil
 }
 
-// readTable calls each with the rows that a dump has for a table of the schema forge.
+// readTable calls the function each for every row that a dump has for a table of the schema forge.
 func (t clientTools) readTable(ctx context.Context, dump, table string, each func(dumpRow)) error {
 	script, writing := io.Pipe()
 	restored := tasks.Async(func() error {
@@ -78,7 +78,7 @@ func (t clientTools) readTable(ctx context.Context, dump, table string, each fun
 	return errors.Join(err, <-restored)
 }
 
-// readCopy calls each with the rows of the COPY statements in a script.
+// readCopy calls the function each for every row of the COPY statements in an SQL script.
 func readCopy(script io.Reader, each func(dumpRow)) error {
 	lines := bufio.NewScanner(script)
 	lines.Buffer(nil, 1<<30)

@@ -41,7 +41,7 @@ const (
 	timeLimit     = 12 * time.Hour
 	pollInterval  = 10 * time.Second
 	leaseTime     = 30 * time.Second
-	// handicap is a delay that lets other daemons go first if this one is likely to fail.
+	// handicap is an extra delay before this daemon starts a backup that it is likely to fail, so that another daemon goes first.
 	handicap = 2 * pollInterval
 )
 
@@ -53,7 +53,7 @@ type Config struct {
 	Keys      []config.SecretRef // the setting secrets.keys
 	StoreDir  string             // "" unless the artifact store is a directory
 	Build     string
-	Installed bool // Installed is set for a fleet from forgeyard init. Only those are advised to set up a backup.
+	Installed bool // Installed is set for a fleet from forgeyard init. Only such fleets are advised to set up a backup.
 	// Export returns Raft's state. It is nil in standalone mode.
 	Export func(context.Context) (model.SnapshotExport, error)
 }
@@ -150,7 +150,7 @@ func (s *service) backUpIfDue(ctx context.Context, hasPeers bool) error {
 	return s.table.finish(storing, r, a.results, next)
 }
 
-// underLease runs work, and cancels it before the lease can have expired.
+// underLease runs the function work, and cancels it before the backup lease can expire.
 func (s *service) underLease(ctx context.Context, attempt int64, work func(context.Context) error) error {
 	var renewing tasks.Children
 	defer renewing.Wait()

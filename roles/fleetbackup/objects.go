@@ -1,8 +1,8 @@
-// Which objects of the database are the fleet's: those of the role that owns the schema forge. The owner may be unable to read
-// what a provider or an administrator has added, and a new server may be unable to create it.
+// This file decides which database objects belong to the fleet: those of the role that owns the schema forge.
+// The owner may be unable to read what a provider or an administrator has added, and a new server may be unable to create it.
 //
-// A migration that ran under another login has left that login as the owner of its objects, and of its table of versions. What
-// such a migrator owns in the schemas forge and coordination is the fleet's too.
+// A migration that ran under another login has left that login as the owner of its objects, and of its table of versions.
+// What such a migrator owns in the schemas forge and coordination is the fleet's too.
 
 package fleetbackup
 
@@ -29,7 +29,7 @@ SELECT ARRAY(
 // foreignObjects returns the options with which pg_dump leaves out the objects of other roles.
 func (s *service) foreignObjects(ctx context.Context) (options []string, err error) {
 	err = s.host.Store.QueryRow(ctx, foreignObjectsSQL).Scan(&options)
-	// Naming the extension that every database has leaves out all others, with their tables of configuration.
+	// Naming only plpgsql, which every database has, makes pg_dump omit all other extensions and their configuration tables.
 	return append(options, "--extension=plpgsql", "--no-blobs", "--no-publications", "--no-subscriptions"), err
 }
 
@@ -68,7 +68,7 @@ var (
 	forOldOwner    = regexp.MustCompile(` FOR ROLE ("[^"]*"|\S+)`)
 )
 
-// tolerantGrants turns a script of pg_restore into one that skips the roles which the new server lacks, such as a monitor's.
+// tolerantGrants rewrites a script of pg_restore so that it skips grants to roles that the new server lacks, such as a monitoring role.
 func tolerantGrants(script string) string {
 	var sql strings.Builder
 	for _, statement := range grantStatement.FindAllString(script, -1) {
@@ -95,7 +95,7 @@ func (t clientTools) load(ctx context.Context, dsn, dump string, exist bool) (gr
 		return t.run(ctx, dsn, nil, &script, "pg_restore", append(args, "--no-owner", "--no-tablespaces", "--no-password", "-L", list, dump)...)
 	}
 	if !exist {
-		// An empty name stands for PGDATABASE.
+		// An empty --dbname makes pg_restore use PGDATABASE.
 		if err := restore(objectEntries, "--dbname=", "--single-transaction"); err != nil {
 			return "", err
 		}

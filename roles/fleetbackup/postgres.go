@@ -42,7 +42,7 @@ type toolFinder struct {
 var firstNumber = regexp.MustCompile(`\d+`)
 
 func majorIn(text string) int {
-	major, _ := strconv.Atoi(firstNumber.FindString(text)) // 0 fits no server
+	major, _ := strconv.Atoi(firstNumber.FindString(text)) // an unparsable version becomes 0, which fits no server
 	return major
 }
 
@@ -95,8 +95,8 @@ func (f *toolFinder) onPath() []clientTools {
 
 var libpqOption = regexp.MustCompile(`(?:[?&\s]|^)(sslmode|sslrootcert|sslcert|sslkey|sslsni|channel_binding|options)\s*=\s*('[^']*'|[^\s&]+)`)
 
-// libpqVariables translates a connection string. As an argument it would show its password in the list of processes, and
-// libpq would refuse the options that only pgx knows.
+// libpqVariables translates a connection string into libpq's environment variables.
+// As an argument, the string would show its password in the list of processes, and libpq would refuse the options that only pgx knows.
 func libpqVariables(dsn string) (map[string]string, error) {
 	cfg, err := pgconn.ParseConfig(dsn)
 	if err != nil {
@@ -157,7 +157,7 @@ func (t clientTools) dump(ctx context.Context, dsn, token string, exclusions []s
 	read := tasks.Async(func() error {
 		defer copied.Close()
 		err := t.run(ctx, dsn, copied, script, "pg_restore", "--file=-")
-		_, _ = io.Copy(io.Discard, copied) // pg_dump must be able to finish
+		_, _ = io.Copy(io.Discard, copied) // drain the output, or pg_dump would block on the pipe
 		return err
 	})
 	args := append([]string{"--format=custom", "--compress=0", "--no-password", "--lock-wait-timeout=5min"}, exclusions...)
@@ -174,7 +174,7 @@ func (t clientTools) dump(ctx context.Context, dsn, token string, exclusions []s
 	return nil
 }
 
-// finder is a writer that looks for some bytes.
+// finder is a writer that records whether a byte sequence occurs in its input, even across writes.
 type finder struct {
 	want, window []byte
 	found        bool

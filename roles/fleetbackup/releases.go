@@ -17,7 +17,7 @@ const releasePageSQL = `
 SELECT ordinal, project || '/' || version, ARRAY(SELECT f->>'digest' FROM jsonb_array_elements(files) f WHERE f->>'digest' IS NOT NULL)
   FROM forge.releases WHERE ordinal < $1 AND deleted_at IS NULL ORDER BY ordinal DESC LIMIT 200`
 
-// releaseBytesSQL returns the releases' part of a dump, and whether the fleet has deleted a release since a time.
+// releaseBytesSQL returns how much of a dump is taken up by releases, and whether the fleet has deleted a release since a given time.
 const releaseBytesSQL = `
 SELECT coalesce(sum(octet_length(files::text)), 0),
        EXISTS (SELECT FROM forge.outbox WHERE kind = 'release.deleted' AND at >= $1)

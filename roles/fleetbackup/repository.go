@@ -20,7 +20,7 @@ import (
 	services "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// snapshotHost cannot be the name of an environment, which has a slash.
+// snapshotHost is the restic host name of the fleet's snapshots. It cannot collide with an environment's name, because those contain a slash.
 const snapshotHost = "fleet"
 
 // lockPatience is short, because a waiting backup holds up garbage collection, and the next one comes soon.
@@ -38,7 +38,7 @@ type Repository struct {
 	Secrets map[string]string `json:"secrets"` // restic's variables, such as RESTIC_PASSWORD
 }
 
-// Check applies the rules for an environment's repository. They keep a caller from making restic run a command on a daemon.
+// Check validates the repository with the same rules as an environment's backup repository. They prevent a caller from making restic run a command on a daemon.
 func (r Repository) Check() error {
 	backup := services.Backup{Repository: r.Address, Secrets: slices.Sorted(maps.Keys(r.Secrets))}
 	err := services.Settings{Name: "fleet/backup", Hosts: []string{"any"}, Backup: &backup}.Validate()
@@ -46,7 +46,7 @@ func (r Repository) Check() error {
 		return nil
 	}
 	text := strings.TrimPrefix(err.Error(), "backup.")
-	for i, name := range backup.Secrets { // a .env file has no positions
+	for i, name := range backup.Secrets { // name the secret in the error, because an index means nothing in a .env file
 		text = strings.Replace(text, fmt.Sprintf("secrets[%d]", i), fmt.Sprintf("the variable %.40q", name), 1)
 	}
 	return errors.New(text)
@@ -75,8 +75,8 @@ func (r Repository) client(program *restic.Program, dir string) (restic.Client, 
 	return restic.Client{Access: access, Version: version, Dir: dir, Run: run, LockPatience: lockPatience}, os.MkdirAll(cache, 0o700)
 }
 
-// runProgram passes on only a few variables of this process. Credentials in the others, such as those of the artifact store,
-// would let a backup or a drill succeed although the recovery file alone does not open the repository.
+// runProgram runs a program with only a few of this process's environment variables. The others may hold credentials, such as those of the artifact store.
+// Those would let a backup or a restore drill succeed even though the recovery file alone cannot open the repository.
 func runProgram(cmd *exec.Cmd, env map[string]string) error {
 	for _, name := range []string{"PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "PGSSLMODE", "PGSSLROOTCERT", "PGSSLCERT", "PGSSLKEY"} {
 		if value, set := os.LookupEnv(name); set {
@@ -88,7 +88,7 @@ func runProgram(cmd *exec.Cmd, env map[string]string) error {
 	}
 	cmd.SysProcAttr, cmd.WaitDelay = endsWithParent(), 3*time.Second
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-	runtime.LockOSThread() // the program gets its parent's signal when the thread that has started it ends
+	runtime.LockOSThread() // stay on this thread, because the child gets its parent-death signal as soon as the starting thread exits
 	defer runtime.UnlockOSThread()
 	return cmd.Run()
 }

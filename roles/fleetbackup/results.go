@@ -59,7 +59,7 @@ type measures struct {
 	LostReleases int    `json:"lost_releases"`
 
 	At           time.Time `json:"at,omitzero"`
-	ReleaseBytes int64     `json:"release_bytes,omitempty"` // the releases' part of a dump that is not small
+	ReleaseBytes int64     `json:"release_bytes,omitempty"` // how much of the dump is taken up by releases; set only if the dump is not small
 	pruned       bool      // the fleet has deleted releases since the baseline
 }
 
@@ -105,7 +105,7 @@ func (r results) loss(now measures) string {
 	return ""
 }
 
-// list replaces the snapshots, and keeps the sizes that old versions of restic do not list.
+// list replaces the recorded list of snapshots. It keeps the known sizes, which old versions of restic do not report.
 func (r *results) list(snapshots []restic.Snapshot) {
 	sizes := map[string]int64{}
 	for _, s := range r.Snapshots {
@@ -137,7 +137,7 @@ func (r row) finding() (f health.Finding, found bool) {
 func (s *service) findings(ctx context.Context) (found []health.Finding) {
 	r, err := s.read(ctx)
 	switch {
-	case err != nil, r.Repository == "" && !s.cfg.Installed: // doctor reports PostgreSQL itself
+	case err != nil, r.Repository == "" && !s.cfg.Installed: // doctor has a separate check for an unavailable database
 		return nil
 	case r.Repository == "":
 		return []health.Finding{{Code: codeNoBackup, Severity: health.SeverityNote, Summary: "the fleet has no backup of itself", Fix: setUpCommand}}

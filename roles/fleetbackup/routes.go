@@ -44,7 +44,7 @@ func (s *service) routes() []access.Route {
 			Doc: &access.Doc{Summary: "Ask for a backup of the fleet", Request: access.JSONOf[model.FleetBackupRequest](), Response: state},
 		},
 		{
-			// Whoever chooses the repository gets all of the fleet's data.
+			// This route needs a strong permission, because whoever chooses the repository gets all of the fleet's data.
 			Method: http.MethodPost, Pattern: path + "/settings", Permission: access.ClusterRecover, StepUp: true, Audit: "fleet.backup_settings",
 			LargeBody: maxFolderRequest, Stream: true, Handler: changing(s, s.setUp),
 			Doc: &access.Doc{Summary: "Set up the fleet's own backup", Request: access.JSONOf[model.FleetBackupSettings](), Response: state},
@@ -72,7 +72,7 @@ func (s *service) routes() []access.Route {
 	}
 }
 
-// changing serves a request after which a backup is due.
+// changing returns a handler for a request that makes a new backup due.
 func changing[In any](s *service, change func(context.Context, In) (row, error)) http.Handler {
 	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, model.FleetBackup, error) {
 		var in In

@@ -1,4 +1,4 @@
-// Reading a snapshot: choosing it, fetching it into a folder, and verifying it.
+// This file chooses a snapshot, downloads it into a folder, and verifies it.
 
 package fleetbackup
 
@@ -106,7 +106,7 @@ func successorOf(l restic.Listing, id string) (first *model.FleetSnapshot, _ err
 		return nil, fmt.Errorf("the repository no longer has the snapshot %s", id)
 	}
 	for _, s := range l.Complete {
-		// An earlier rehearsal also has a higher generation, but has taken its snapshots before.
+		// A higher generation alone is not enough: an earlier rehearsal has one too, but took its snapshots before this one.
 		later := s.Origin.Fleet == last.Origin.Fleet && s.Origin.Generation > last.Origin.Generation && s.Time.After(last.Time)
 		if later && (first == nil || s.Time.Before(first.Time)) {
 			first = &model.FleetSnapshot{ID: s.ShortID(), Time: s.Time, Build: s.Version}
@@ -129,7 +129,7 @@ func (s Snapshot) unusable(err error) error {
 }
 
 func (s Snapshot) fetch(ctx context.Context, part string) error {
-	// Files of an earlier try may be incomplete, or be linked into an artifact store.
+	// Delete the files of an earlier try. They may be incomplete, or hard-linked into an artifact store.
 	if err := os.RemoveAll(filepath.Join(s.client.Dir, part)); err != nil {
 		return err
 	}
@@ -219,7 +219,8 @@ func (s Snapshot) FetchStore(ctx context.Context, rehash bool) (dir string, err 
 	return dir, s.unusable(err)
 }
 
-// transactionTimeouts is the first version of PostgreSQL with a setting that its pg_restore always sends.
+// transactionTimeouts is the first PostgreSQL version with the setting transaction_timeout.
+// Its pg_restore always sends that setting, which older servers reject.
 const transactionTimeouts = 17
 
 // CheckServer says why this machine cannot load the dump into a server of the given major version.

@@ -43,7 +43,8 @@ const (
 	columnsSQL = ` repository, folder_key, folder_digest, keep_all, requested, served, attempt, token, node, options, results, set_up_at,
 		coordination.clock(), repository <> '' AND ` + dueAtSQL + ` <= coordination.clock(), ` + runningSQL + `,
 		repository <> '' AND site <> ` + siteSQL + `, ` + serverSQL
-	// onlyOriginSQL empties the results. The history continues, because the fleet may return to a repository, or use a copy of one.
+	// onlyOriginSQL clears the results except for the origin.
+	// The snapshot history must continue, because the fleet may return to a repository, or use a copy of one.
 	onlyOriginSQL = `jsonb_strip_nulls(jsonb_build_object('origin', b.results->'origin'))`
 	requestSQL    = `requested = b.requested + 1, due_at = least(b.due_at, coordination.clock())`
 )
@@ -67,7 +68,7 @@ func (t table) read(ctx context.Context) (row, error) {
 	return t.query(ctx, `SELECT`+columnsSQL+` FROM forge.fleet_backup`)
 }
 
-// claim begins an attempt if one has been due for the given time.
+// claim takes the backup lease and begins an attempt, if a backup has been due for at least delay.
 func (t table) claim(ctx context.Context, node string, delay time.Duration) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup SET attempt = attempt + 1, token = $1, node = $2, lease_until = coordination.clock() + $3::interval
 		WHERE repository <> '' AND `+dueAtSQL+` + $4::interval <= coordination.clock() AND NOT `+runningSQL+`
@@ -91,7 +92,7 @@ func (t table) storeOrigin(ctx context.Context, attempt int64, origin restic.Ori
 	return t.updateHeld(ctx, attempt, `results = jsonb_set(results, '{origin}', $2)`, origin)
 }
 
-// switchOff also ends a running attempt. The row stays, because the numbers of attempts must keep rising.
+// switchOff turns the fleet's backups off, and cancels a running attempt. The row stays, because attempt numbers must keep rising.
 func (t table) switchOff(ctx context.Context) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup b SET repository = '', lease_until = NULL, served = requested, options = '{}',
 		results = `+onlyOriginSQL+` RETURNING`+columnsSQL)
@@ -112,7 +113,7 @@ func (t table) request(ctx context.Context, in model.FleetBackupRequest) (row, e
 		site = CASE WHEN $2 THEN `+siteSQL+` ELSE site END WHERE repository <> '' RETURNING`+columnsSQL, in, in.Accept)
 }
 
-// storeFolder changes nothing if the folder is encrypted under another key than that of the recovery file.
+// storeFolder stores the encrypted copy of the operator's folder. It changes nothing if the copy is encrypted with a key other than the recovery file's.
 func (t table) storeFolder(ctx context.Context, f model.FolderArchive) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup b SET `+requestSQL+`, folder = $1, folder_digest = $2 WHERE folder_key = $3 RETURNING`+columnsSQL,
 		f.Content, f.Digest, f.Key)
