@@ -1,4 +1,4 @@
-// Events that are not about a run. They have a subject, such as "release/app/1.4.0".
+// This file appends events that are not about a run. They have a subject, such as "release/app/1.4.0".
 
 package events
 

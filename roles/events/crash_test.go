@@ -18,13 +18,13 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// Neither the head nor the end of a page lies beyond an event that is still to come.
+// A cursor must never lie beyond a transaction id that PostgreSQL can reuse after a crash, or the reader would skip that event.
 func TestEventCursorStaysValidAfterADatabaseCrash(t *testing.T) {
 	sample.Long(t)
 	p := planeOn(t, privateDatabase(t))
 	at, err := events.Floor(t.Context(), p.store)
 	require.NoError(t, err)
-	for n := range 10 { // the server may happen to write its log just before the crash
+	for n := range 10 { // repeat, because the server may happen to flush its log just before the crash
 		var before uint64
 		for range 20 {
 			before = p.wasteID()
@@ -43,7 +43,7 @@ func TestEventCursorStaysValidAfterADatabaseCrash(t *testing.T) {
 	t.Fatal("no transaction id was given out twice")
 }
 
-// privateDatabase is on a server that the test may crash.
+// privateDatabase returns a database on a PostgreSQL server of its own, which the test may crash.
 func privateDatabase(t *testing.T) *pgtest.Database {
 	t.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fypg") // short enough for a socket's name

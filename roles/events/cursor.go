@@ -60,5 +60,5 @@ func (c Cursor) before(o Cursor) bool {
 	return c.XID < o.XID || c.XID == o.XID && c.Seq < o.Seq
 }
 
-// follows reports whether o is of the same history of the database.
+// follows reports whether o belongs to the same history of the database as c, with no restore or promotion in between.
 func (c Cursor) follows(o Cursor) bool { return c.System == o.System && c.Timeline == o.Timeline }

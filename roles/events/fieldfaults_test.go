@@ -30,7 +30,7 @@ func (c deafConn) Read(p []byte) (int, error) {
 	}
 }
 
-// deafSessions opens sessions; the listening one, the first of each pair, can go deaf.
+// deafSessions opens database sessions. The listening one, which is the first of each pair, can be made to stop receiving without an error.
 type deafSessions struct {
 	dsn string
 

@@ -1,4 +1,4 @@
-// The fixture of these tests: a real database, writers of the outbox, and daemons' hubs behind HTTP servers.
+// This file has the fixture of these tests: a real database, writers of the outbox, and daemons' hubs behind HTTP servers.
 
 package events_test
 
@@ -48,7 +48,7 @@ func planeOn(t *testing.T, db *pgtest.Database) *plane {
 	return p
 }
 
-// connect gives the plane a new store and a new session.
+// connect gives the fixture a new store and a new database session.
 func (p *plane) connect() {
 	t := p.T
 	t.Helper()

@@ -36,8 +36,8 @@ type Hub struct {
 	mu      sync.Mutex
 	clients int
 	ring    []Event // ascending
-	from    Cursor  // the ring holds everything after this ...
-	upto    Cursor  // ... up to this
+	from    Cursor  // the ring holds all events after this cursor, up to upto
+	upto    Cursor  // the cursor at which the ring ends
 	grown   chan struct{}
 }
 
@@ -196,7 +196,7 @@ func (h *Hub) next(ctx context.Context, after Cursor, run string, limit int) (Pa
 			if page, err = Read(ctx, h.db, after, run, limit); err != nil {
 				return page, err
 			}
-			again = time.After(pendingIn) // the ring starts about here, or soon will
+			again = time.After(pendingIn) // the cursor is at about the start of the ring, or soon will be, so poll again shortly
 		}
 		if len(page.Events) > 0 || page.Gap {
 			return page, nil

@@ -1,7 +1,7 @@
-// Notifier: carries wake-ups between daemons, on connections of its own and after commit.
+// This file implements Notifier, which carries wake-ups between daemons, on connections of its own and after commit.
 //
-// NOTIFY inside a transaction that submits, leases or completes would serialise every commit of the database behind one
-// lock; here one session per daemon sends coalesced wake-ups for transactions that have already committed.
+// NOTIFY inside a transaction that submits, leases or completes would serialise every commit of the database behind one lock; here
+// one session per daemon sends coalesced wake-ups for transactions that have already committed.
 
 package events
 
@@ -31,7 +31,7 @@ const probe = "probe"
 // Timing of the notifier.
 const (
 	sendEvery  = 5 * time.Millisecond // one NOTIFY in this time, on average
-	sendBurst  = 8                    // so that the wake-ups of one job, which follow each other closely, do not wait
+	sendBurst  = 8                    // this many NOTIFYs may be sent without delay, because one job causes several in quick succession
 	sendBound  = 5 * time.Second
 	probeEvery = 10 * time.Second // a session that is silent for 1.5 times this long is replaced
 	retryMost  = 5 * time.Second

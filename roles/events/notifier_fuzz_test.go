@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// Whatever the text is, it wakes no topic twice and none that it does not name, and
-// counts as heard only when this process sent it.
+// Whatever the text is, a notification must wake each topic at most once, and only the topics that it names.
+// It proves that the session is alive only if this process sent it.
 func FuzzNotification(f *testing.F) {
 	const self = "01M8M7W1DW74Q8ZFNF70DAVE21"
 	for name, s := range map[string]string{

@@ -1,4 +1,4 @@
-// Wake-ups between daemons over a real database, also after its sessions were cut.
+// This file tests wake-ups between daemons over a real database, also after its sessions were terminated.
 
 package events_test
 

@@ -32,10 +32,9 @@ type Views interface {
 	Leadership() (cluster.Leadership, bool)
 }
 
-// Projector writes one event for each fact of the view: a leadership, a role's grant or release, a member's state or
-// removal, an exclusive operation, a maintenance state. The event's id is made from the fact, so a fact is emitted
-// once, by whichever leader sees it first. Views coalesce: a grant that was replaced before any leader saw it is not
-// emitted.
+// Projector writes one event for each fact in the cluster's committed view: a leadership, a role's grant or release, a member's state or
+// removal, an exclusive operation, a maintenance state. The event's id is made from the fact, so a fact is emitted once, by whichever leader
+// sees it first. Views coalesce: a grant that was replaced before any leader saw it is not emitted.
 type Projector struct {
 	views Views
 	db    Database
@@ -97,7 +96,7 @@ INSERT INTO forge.outbox (kind, data) SELECT kind, data FROM fresh ORDER BY id`
 // seenSQL gives all current facts the same seen_at, so that exactly these rows have the table's newest value.
 const seenSQL = `UPDATE coordination.events SET seen_at = (SELECT coordination.clock()) WHERE id = ANY ($1)`
 
-// fact is one thing that a view shows.
+// fact is one piece of cluster state, such as a leadership or a grant, that becomes one event.
 type fact struct {
 	ID     string         `json:"id"`
 	Kind   string         `json:"kind"`

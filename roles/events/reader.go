@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// Database is what the reader needs of roles/store: one batch is one implicit
-// transaction, and what its callbacks read counts only after it returned nil.
+// Database is the part of roles/store that the reader needs. One batch is one implicit transaction.
+// What its callbacks read is valid only after Batch has returned nil.
 type Database interface {
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 }
@@ -46,7 +46,7 @@ SELECT o.xid::text::bigint, o.seq, o.at, o.kind, coalesce(o.run_id, ''), coalesc
   FROM forge.outbox o
  WHERE (o.xid, o.seq) > ($1::text::xid8, $2::bigint) AND o.xid < (SELECT forge.outbox_horizon())`
 
-// Two statements, so that each has its plan: a run's events are found by its index.
+// These are two separate statements, so that each gets its own query plan. A run's events are found through the index on the run.
 const (
 	readAllSQL = readSQL + ` ORDER BY o.xid, o.seq LIMIT $3`
 	readRunSQL = readSQL + ` AND o.run_id = $4 ORDER BY o.xid, o.seq LIMIT $3`
@@ -55,18 +55,18 @@ const (
 // topSQL is the highest transaction id that the outbox has, or has had.
 const topSQL = `greatest((SELECT xid FROM forge.outbox_floor), (SELECT xid FROM forge.outbox ORDER BY xid DESC LIMIT 1))`
 
-// The head lies below every running transaction, and not above the newest event: after a crash PostgreSQL reuses the
-// transaction ids after the last commit on its disk, and a cursor beyond them would skip their events.
+// headSQL selects the head, the newest position that a reader may use. It lies below every running transaction. It never lies above the newest event, because
+// after a crash PostgreSQL reuses the transaction ids after the last commit on its disk, and a cursor beyond them would skip their events.
 //
-// A recovery's generation is folded into the timeline, so that cursors from before a restore are answered with a
-// resync.
+// A recovery's generation is folded into the timeline, so that cursors from before a restore are answered with a resync.
 const headSQL = `
 SELECT coordination.system_identifier(),
        coordination.timeline() + coalesce((SELECT (generation - 1) % 32768 FROM coordination.cluster), 0)::int * 65536,
        least(h.xid::text::bigint - 1, ` + topSQL + `::text::bigint), EXISTS (SELECT FROM forge.outbox o WHERE o.xid >= h.xid)
   FROM (SELECT forge.outbox_horizon() AS xid OFFSET 0) h`
 
-// Every visible row has a transaction id below the snapshot's xmax, unless it was restored from another server.
+// floorSQL selects the floor, up to which events may have been pruned.
+// It also detects rows that were restored from another server: only those can have a transaction id at or above the snapshot's xmax.
 const floorSQL = `
 SELECT f.xid::text::bigint, f.seq, ` + topSQL + ` >= pg_snapshot_xmax(pg_current_snapshot()) FROM forge.outbox_floor f`
 
@@ -82,7 +82,7 @@ type place struct {
 	head    Cursor // no more events can appear up to here
 	floor   Cursor // everything up to here may be gone
 	pending bool   // there are rows beyond the head
-	foreign bool   // rows or the floor lie beyond every transaction of this server
+	foreign bool   // some rows, or the floor, have transaction ids that this server has not reached yet
 }
 
 func queueHead(b *pgx.Batch, p *place) {

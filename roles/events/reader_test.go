@@ -29,8 +29,7 @@ func numbers(t require.TestingT, page events.Page) []int {
 	return out
 }
 
-// A transaction that takes its number early and commits late would be missed by
-// a reader that follows the numbers alone.
+// A transaction may take its event's sequence number early and commit late. A reader that follows only those numbers would miss the event.
 func TestLateCommitIsNotMissed(t *testing.T) {
 	p := newPlane(t)
 	at, err := events.Head(t.Context(), p.store)
@@ -78,7 +77,7 @@ func TestConcurrentWritersLoseNothing(t *testing.T) {
 					_, err = tx.Exec(t.Context(), insertSQL, "", w*each+n)
 				}
 				if err == nil && n%7 == 3 {
-					err = tx.Rollback(t.Context()) // numbers have gaps
+					err = tx.Rollback(t.Context()) // a rollback leaves a gap in the sequence numbers
 					n = -1
 				} else if err == nil {
 					err = tx.Commit(t.Context())

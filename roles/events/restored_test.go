@@ -1,4 +1,4 @@
-// This file tests an outbox that a dump has brought from a server with higher transaction ids.
+// This file tests an outbox that was restored from the dump of a server with higher transaction ids.
 
 package events_test
 

@@ -1,4 +1,4 @@
-// Server-sent events: the outbox as a stream that a client can leave on one daemon and resume on another.
+// This file serves the outbox as server-sent events. A client can leave the stream on one daemon and resume it on another.
 
 package events
 
@@ -200,7 +200,7 @@ func (s stream) serve(ctx context.Context, h *Hub, after Cursor, run string) {
 	}
 }
 
-// serveUpTo sends everything up to last, for however long it is held back, and then sends the "end" event.
+// serveUpTo sends all events up to the cursor last, even if it must wait for an open transaction that holds them back. It then sends the "end" event.
 func (s stream) serveUpTo(ctx context.Context, h *Hub, after, last Cursor, run string) {
 	for {
 		page, err := Read(ctx, h.db, after, run, batch)

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// writeUntil makes numbered events until stop closes, and then sends their count.
+// writeUntil makes numbered events until the channel stop is closed, and then sends their count.
 func (p *plane) writeUntil(stop <-chan struct{}, daemons ...*daemon) <-chan int {
 	made := make(chan int, 1)
 	c := p.session()
@@ -158,8 +158,8 @@ func TestClientGetsAResyncEventIfItsEventsWerePruned(t *testing.T) {
 	require.Equal(t, 2, c.next().N)
 }
 
-// A hub whose last client has left may still be reading when the next one connects. The result of that read must not
-// make its reset ring look complete.
+// The hub may still be reading for its last client, who has left, when the next client connects.
+// The result of that stale read must not make the reset ring buffer look complete.
 func TestClientThatConnectsDuringAStaleHubReadMissesNoEvent(t *testing.T) {
 	p := newPlane(t)
 	reading, read := make(chan struct{}), make(chan struct{})

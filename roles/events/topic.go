@@ -6,7 +6,7 @@ package events
 // The topics of wake-ups. They carry no data, and subscribers read the database. Each comment gives the cause, and then
 // the subscribers.
 const (
-	Work       = "work"        // something may be leasable, due, or to be settled: the scheduler
+	Work       = "work"        // a job may be ready to lease, due, or ready to be settled: the scheduler
 	Orders     = "orders"      // dispatch rows were created: the daemons to which agents are connected
 	Cancels    = "cancels"     // a cancellation was requested: the daemons to which agents are connected, and the scheduler
 	Logs       = "logs"        // log output was stored: the readers that follow a log
