@@ -34,7 +34,7 @@ func (c *Client) RemoveRepository(ctx context.Context, name string) (source.Repo
 	return postOnce[source.Repository](ctx, c, v1("repository-removals"), source.RemoveRequest{Name: name})
 }
 
-// NotifyRepository says that a repository has changed, as its forge's webhook does.
+// NotifyRepository tells the fleet that a repository has changed, as its forge's webhook does.
 func (c *Client) NotifyRepository(ctx context.Context, name string) (source.Meta, error) {
 	return post[source.Meta](ctx, c, below("repository-hooks", name), "", noFields{})
 }
@@ -66,12 +66,12 @@ func (c *Client) WhyBuild(ctx context.Context, id string) (source.Explanation, e
 	return get[source.Explanation](ctx, c, v1("builds", id, "why"), nil)
 }
 
-// BuildChanges lists the commits between the build since and the build id, which are of one repository.
+// BuildChanges lists the commits between two builds of one repository, whose ids are since and id.
 func (c *Client) BuildChanges(ctx context.Context, id, since string) (source.Changes, error) {
 	return get[source.Changes](ctx, c, v1("builds", id, "changes"), query("since", since))
 }
 
-// WhyRef says what has become of the last push to a ref. A commit other than "" is the one that the ref should have.
+// WhyRef says what has become of the last push to a ref. commit, unless it is "", is the commit to which the caller expects the ref to point.
 func (c *Client) WhyRef(ctx context.Context, repository, ref, commit string) (source.Explanation, error) {
 	return get[source.Explanation](ctx, c, v1("refs", "why"), query("repository", repository, "ref", ref, "commit", commit))
 }
@@ -91,7 +91,7 @@ func (c *Client) ApproveBuild(ctx context.Context, id string) (source.Build, err
 	return post[source.Build](ctx, c, v1("builds", id, "approve"), "", noFields{})
 }
 
-// CancelBuild cancels a build, or declines a fork's.
+// CancelBuild cancels a build, or declines a build of a fork that waits for approval.
 func (c *Client) CancelBuild(ctx context.Context, id string) (source.Build, error) {
 	return post[source.Build](ctx, c, v1("builds", id, "cancel"), "", noFields{})
 }

@@ -80,7 +80,7 @@ func (c *Client) Others() (others []*Client) {
 	return others
 }
 
-// Prefer makes the next call begin at the endpoint of other, which Others returned.
+// Prefer makes the next call start at the endpoint of other, which must be one of the clients that Others returned.
 func (c *Client) Prefer(other *Client) {
 	c.answered(other.endpoints[0])
 	other.endpoints[0].insist()
@@ -115,7 +115,7 @@ func New(endpoints []string) (*Client, error) { return NewSecured(endpoints, Sec
 func NewSecured(endpoints []string, s Security) (*Client, error) {
 	c, dialer := &Client{}, &net.Dialer{Timeout: DialTimeout}
 	if len(endpoints) == 1 {
-		// There is no other endpoint to try, so a busy machine or one lost packet must not fail the call.
+		// With a single endpoint, use the longer dial timeout. There is no other to try, so a busy machine or one lost packet must not fail the call.
 		dialer.Timeout = TryTimeout
 	}
 	for _, name := range endpoints {
@@ -202,8 +202,8 @@ func parse(name string, s Security, dialer *net.Dialer) (*endpoint, error) {
 	return e, nil
 }
 
-// ResolveWith makes the client look up its endpoints' names with resolve, in place of the system's resolver. Certificates are still
-// checked against the names. Call it before the first request.
+// ResolveWith makes the client look up its endpoints' names with the function resolve, in place of the system's resolver.
+// Certificates are still checked against the names. Call it before the first request.
 func (c *Client) ResolveWith(resolve func(ctx context.Context, host string) ([]string, error)) {
 	for _, e := range c.endpoints {
 		e.names.Resolve = resolve
@@ -266,7 +266,7 @@ func (e *endpoint) probe(ctx context.Context) error {
 	defer cancel()
 	err := e.call(ctx, request{method: http.MethodGet, path: "/livez"}, nil)
 	if refusal := (*Error)(nil); errors.As(err, &refusal) && !shouldTryNext(refusal, true) {
-		return nil // such as the 404 of a proxy that forwards only the API
+		return nil // any response proves that the endpoint is alive, even the 404 of a proxy that forwards only the API
 	}
 	return err
 }
@@ -285,10 +285,9 @@ type request struct {
 	size              int64
 }
 
-// each tries the endpoints in turn, starting with the one that answered last, and moves on while they are unreachable or unavailable.
-// After an unknown outcome it moves on only if the request is repeatable, that is, safe to send twice.
-// A sick daemon declines, and is asked again after all the others.
-// If all fail, it prefers an unknown outcome, then the first HTTP error, to a connection error.
+// each tries the endpoints in turn, starting with the one that answered last, and moves on while they are unreachable or unavailable. After an unknown outcome
+// it moves on only if the request is repeatable, that is, safe to send twice. A daemon that is unusually slow ("sick") declines the request, and is asked again
+// after all the others. If all fail, the returned error is an unknown outcome if there was one, or else the first HTTP error, or else a connection error.
 func (c *Client) each(ctx context.Context, repeatable bool, call func(context.Context, *endpoint) error) error {
 	var answered, lost *Error
 	var unreached []string
@@ -382,7 +381,7 @@ func (e *endpoint) call(ctx context.Context, r request, out any) error {
 	}
 	if resp.StatusCode >= 300 {
 		err := refused(resp, answer)
-		// A proxy also sends this status if its daemon died or hung after receiving the request.
+		// The outcome is unknown, because a proxy also sends this status if its daemon died or hung after receiving the request.
 		if e := (*Error)(nil); r.method != http.MethodGet && errors.As(err, &e) && e.Problem.Code == CodeAnswer && unavailable(e.Status) {
 			e.Problem.OutcomeUnknown, e.Problem.Hint = true, hintUnknown
 		}
@@ -406,8 +405,7 @@ func (e *endpoint) call(ctx context.Context, r request, out any) error {
 
 const hintUnknown = "it may have been done: read the current state before trying again"
 
-// failed classifies a transport error. A change whose connection was never made
-// did nothing; any later failure leaves it unknown.
+// failed classifies a transport error. If no connection was made, the request had no effect. After any later failure, the outcome of a change is unknown.
 func (e *endpoint) failed(ctx context.Context, method string, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) && !errors.Is(context.Cause(ctx), errSilent) {
 		return context.Canceled

@@ -101,7 +101,7 @@ func (c *Client) PlanStoreRecovery(ctx context.Context) (cluster.StoreRecovery, 
 	return get[cluster.StoreRecovery](ctx, c, v1("cluster", "recover", "store"), nil)
 }
 
-// RecoverStore makes the artifact store this site's.
+// RecoverStore marks the artifact store as belonging to this installation.
 func (c *Client) RecoverStore(ctx context.Context, in cluster.StoreRecoveryRequest) (cluster.StoreRecovery, error) {
 	return postOnce[cluster.StoreRecovery](ctx, c, v1("cluster", "recover", "store"), in)
 }
@@ -124,7 +124,8 @@ func (c *Client) ExportSnapshot(ctx context.Context) (cluster.SnapshotExport, er
 		try, cancel := context.WithTimeout(ctx, TryTimeout)
 		e, failure := postOnce[cluster.SnapshotExport](try, other, path, noFields{})
 		cancel()
-		if failure == nil && (err != nil || supersedes(e, best)) { // the first endpoint may have no state, as an observer has none
+		// Ignore the first endpoint's error if another one succeeds, because an observer has no state to export.
+		if failure == nil && (err != nil || supersedes(e, best)) {
 			best, err = e, nil
 		}
 	}

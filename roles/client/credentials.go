@@ -18,12 +18,12 @@ func (c *Client) ServiceTokens(ctx context.Context) (cluster.ServiceTokenList, e
 	return get[cluster.ServiceTokenList](ctx, c, v1("tokens"), nil)
 }
 
-// RevokeServiceToken takes a name that only one token has, an id, or the beginning of one.
+// RevokeServiceToken revokes a service token. id is the token's id, a prefix of that id, or a name that only one token has.
 func (c *Client) RevokeServiceToken(ctx context.Context, id string) (cluster.ServiceToken, error) {
 	return postOnce[cluster.ServiceToken](ctx, c, v1("tokens", id, "revoke"), noFields{})
 }
 
-// LoginPage says where a browser signs the command line in.
+// LoginPage returns the address of the browser page at which a user signs in for the command line.
 func (c *Client) LoginPage(ctx context.Context) (cluster.LoginPage, error) {
 	return get[cluster.LoginPage](ctx, c, v1("login"), nil)
 }

@@ -19,7 +19,7 @@ func TestOnlyEndpointSurvivesALostConnectionRequest(t *testing.T) {
 	defer server.Close()
 	address := server.Listener.Addr().String()
 
-	// With a backlog of 0 and one waiting connection, the kernel drops further requests. The client's kernel repeats its request after a second.
+	// With a backlog of 0 and one waiting connection, the kernel drops further connection requests. The client's kernel retransmits its request after a second.
 	socket, err := server.Listener.(*net.TCPListener).SyscallConn()
 	require.NoError(t, err)
 	require.NoError(t, socket.Control(func(fd uintptr) { require.NoError(t, syscall.Listen(int(fd), 0)) }))

@@ -40,7 +40,7 @@ func FuzzEventStream(f *testing.F) {
 		if !bytes.Contains(b, []byte("id")) {
 			require.Equal(t, "before", s.After)
 		}
-		if s.After != "before" { // what was read is not read again
+		if s.After != "before" { // a stream that resumes at the new cursor must not repeat an event
 			rest := &Events{After: s.After, Each: func(Event) error { return nil }}
 			_, _, header := rest.request()
 			require.Equal(t, s.After, header.Get("Last-Event-Id"))

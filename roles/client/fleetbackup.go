@@ -21,7 +21,7 @@ func (c *Client) RequestFleetBackup(ctx context.Context, in model.FleetBackupReq
 // SetUpFleetBackup creates or opens the repository, stores the settings, and asks for a backup.
 func (c *Client) SetUpFleetBackup(ctx context.Context, in model.FleetBackupSettings) (model.FleetBackup, error) {
 	var state model.FleetBackup
-	// With a key, the client would cancel a slow creation of the repository, and begin it again at the next daemon.
+	// Send no idempotency key. With one, the client would give up on a slow creation of the repository, and start it again at the next daemon.
 	err := c.Post(ctx, v1("fleet-backup", "settings"), "", in, &state)
 	return state, err
 }
@@ -31,7 +31,7 @@ func (c *Client) StoreFolder(ctx context.Context, in model.FolderArchive) (model
 	return post[model.FleetBackup](ctx, c, v1("fleet-backup", "folder"), "", in)
 }
 
-// LostReleases looks for the files of all releases in the artifact store.
+// LostReleases checks the artifact store for the files of all releases, and reports the releases that lack some.
 func (c *Client) LostReleases(ctx context.Context) (model.LostReleases, error) {
 	return get[model.LostReleases](ctx, c, v1("fleet-backup", "lost-releases"), nil)
 }

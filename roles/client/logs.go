@@ -73,9 +73,8 @@ func (l *Log) read(w io.Writer, resp *http.Response, r io.Reader) error {
 	return err
 }
 
-// ReadOutput calls read with a job's output, which is a zstd-compressed tar archive. If the daemon fails midway, read
-// gets an error, which it must return, and is called again from the beginning of the output. Outputs lists the digests
-// to check.
+// ReadOutput calls the function read with a job's output, which is a zstd-compressed tar archive. If the daemon fails midway, read gets an error,
+// which it must return, and is called again from the beginning of the output. Outputs lists the digests to check.
 func (c *Client) ReadOutput(ctx context.Context, run, job, name string, read func(io.Reader) error) error {
 	return c.Follow(ctx, Stream{
 		Quiet: downloadQuiet, Patience: DefaultPatience, Restarts: true,

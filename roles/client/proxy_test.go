@@ -1,4 +1,4 @@
-// This file tests what a proxy's own errors mean for a change.
+// This file tests whether a mutating request is retried after an HTTP proxy has answered with an error of its own.
 
 package client_test
 

@@ -1,4 +1,4 @@
-// This file calls the routes of stored secrets, their keys and trusted agents. No answer has a value.
+// This file calls the routes of stored secrets, their keys and trusted agents. No response contains a secret's value.
 
 package client
 
@@ -15,7 +15,7 @@ func (c *Client) Secrets(ctx context.Context, of secret.Scope) (secret.List, err
 
 // SetSecrets stores values, all of them or none. A value that is stored already keeps its version.
 func (c *Client) SetSecrets(ctx context.Context, in secret.SetRequest) (secret.Change, error) {
-	for name, value := range in.Values { // JSON would replace bytes that are not UTF-8
+	for name, value := range in.Values { // validate before encoding, because JSON would silently replace bytes that are not UTF-8
 		if err := secret.CheckValue(name, value); err != nil {
 			return secret.Change{}, err
 		}

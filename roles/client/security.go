@@ -29,8 +29,8 @@ func (t Token) GoString() string { return "(hidden)" }
 // the system's authorities.
 type Security struct {
 	Token Token // sent with every request, but never in plain text to another machine
-	// the cluster authorities that verify https endpoints; if nil, endpoints need an ordinary certificate for their
-	// host name
+	// Authorities holds the cluster's certificate authorities, which verify https endpoints.
+	// If it is nil, endpoints need an ordinary certificate for their host name.
 	Authorities *pki.Authorities
 	Certificate *tls.Certificate // the client certificate for https endpoints, or nil
 	Roots       *x509.CertPool   // the issuers of an ordinary certificate; nil: those of the system. Ignored with Authorities

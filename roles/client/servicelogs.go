@@ -18,7 +18,7 @@ type LogSearch struct {
 	Lines       int // the number of most recent lines from each host; 0 means all
 }
 
-// LogReader reads the pages of one host. Once a page has no More, the next ones have the lines that are written later.
+// LogReader reads the pages of one host. After a page whose More is false, further pages follow the newly written lines.
 type LogReader struct {
 	Host string
 
@@ -76,14 +76,14 @@ func (r *LogReader) Next(ctx context.Context) (service.HostLog, error) {
 	return page, nil
 }
 
-// MergeLogs passes the lines of the readers' searches to each, oldest first, and holds one page of each host in memory.
-// It passes the pages that have an Error or a Note to trouble.
+// MergeLogs merges the readers' lines by time, and calls the function each for every line, oldest first. It holds one page per host in memory.
+// Pages that have an Error or a Note are passed to the function trouble.
 func MergeLogs(ctx context.Context, readers []*LogReader, trouble func(service.HostLog), each func(service.LogLine) error) error {
 	hosts := make([]mergedHost, len(readers))
 	failures := make([]error, len(readers))
 	var searching sync.WaitGroup
 	atOnce := make(chan struct{}, 16)
-	for i, r := range readers { // the first page may take a search of the whole log
+	for i, r := range readers { // fetch the first pages concurrently, because each may need a search of the whole log
 		hosts[i] = mergedHost{reader: r, more: true}
 		searching.Go(func() {
 			atOnce <- struct{}{}

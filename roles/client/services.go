@@ -26,7 +26,7 @@ func (c *Client) SetEnvironment(ctx context.Context, in service.Settings) (servi
 	return post[service.Environment](ctx, c, v1("environments")+"?replace_backup_first=true", "", in)
 }
 
-// ReplaceEnvironment is like SetEnvironment, but also replaces an access rule that hosts have kept through a restore.
+// ReplaceEnvironment is like SetEnvironment, but also replaces a newer access rule that hosts kept when the database was restored.
 func (c *Client) ReplaceEnvironment(ctx context.Context, in service.Settings) (service.Environment, error) {
 	return post[service.Environment](ctx, c, v1("environments")+"?replace_access=true&replace_backup_first=true", "", in)
 }
@@ -41,8 +41,8 @@ func (c *Client) BeginEnvironmentMaintenance(ctx context.Context, name string, i
 	return postOnce[service.Environment](ctx, c, below("environments", name)+"/maintenance/on", in)
 }
 
-// AmendEnvironmentMaintenance is like BeginEnvironmentMaintenance, but a maintenance in progress keeps some of its settings.
-// keep has their names in the request's JSON.
+// AmendEnvironmentMaintenance is like BeginEnvironmentMaintenance, but a maintenance in progress keeps
+// some of its settings. keep lists those settings by their JSON names.
 func (c *Client) AmendEnvironmentMaintenance(ctx context.Context, name string, in service.MaintenanceRequest, keep []string) (service.Environment, error) {
 	return postOnce[service.Environment](ctx, c, below("environments", name)+"/maintenance/on?"+query("keep", strings.Join(keep, ",")).Encode(), in)
 }
@@ -81,13 +81,13 @@ func (c *Client) Rollout(ctx context.Context, id string) (service.Rollout, error
 	return get[service.Rollout](ctx, c, v1("rollouts", id), nil)
 }
 
-// AwaitRollout is Rollout, except that the daemon waits up to wait, at most two seconds, for the rollout to end and its
-// hosts to switch. A daemon before 0.7.0 answers at once.
+// AwaitRollout is like Rollout, but the daemon first waits for the rollout to finish and its hosts to switch.
+// It waits for the duration wait, and at most two seconds. A daemon before 0.7.0 answers at once.
 func (c *Client) AwaitRollout(ctx context.Context, id string, wait time.Duration) (service.Rollout, error) {
 	return get[service.Rollout](ctx, c, v1("rollouts", id), query("wait_ms", number(int(wait.Milliseconds()))))
 }
 
-// AbortRollout takes a rollout back.
+// AbortRollout aborts a rollout, and reverts its hosts to the prior revision.
 func (c *Client) AbortRollout(ctx context.Context, id string) (service.Rollout, error) {
 	return post[service.Rollout](ctx, c, v1("rollouts", id, "abort"), "", noFields{})
 }
@@ -112,13 +112,13 @@ func (c *Client) RemoveHost(ctx context.Context, name string) (service.Host, err
 	return postOnce[service.Host](ctx, c, v1("hosts", name, "remove"), noFields{})
 }
 
-// FollowServiceLog returns the lines of one host's output that follow an earlier answer, whose Next is after.
+// FollowServiceLog returns the new lines of one host's output. The parameter after is the Next of the previous response.
 func (c *Client) FollowServiceLog(ctx context.Context, environment, host, after string) (service.Logs, error) {
 	return get[service.Logs](ctx, c, below("environments", environment)+"/logs", query("host", host, "after", after))
 }
 
-// SearchServiceLog returns a page of the last lines that a query selects on one host; of all of them if lines is 0.
-// after is "", or the Next of the last page. With a host of "" it only lists the hosts.
+// SearchServiceLog returns one page of the last matching lines of one host's log, or of all matching lines if lines is 0.
+// The parameter after is "" for the first page, and then the Next of the previous page. If host is "", it only lists the hosts.
 func (c *Client) SearchServiceLog(ctx context.Context, environment, host string, q service.LogQuery, lines int, after string) (service.Logs, error) {
 	in := query("paged", "true", "host", host, "lines", strconv.Itoa(lines), "after", after, "grep", q.Grep, "process", q.Process)
 	for name, at := range map[string]time.Time{"since": q.Since, "until": q.Until} {

@@ -1,4 +1,4 @@
-// This file avoids the sick daemon while another one can serve.
+// This file avoids a daemon that reports itself as sick (much slower than the others) while another daemon can serve.
 
 package client
 
@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// insistFor is how long an endpoint may not decline requests after the others have failed, or after the caller has chosen it.
+// insistFor is how long the client forbids a sick daemon to decline requests, after all other endpoints have failed or the caller has chosen that daemon.
 const insistFor = 30 * time.Second
 
 type alternativeKey struct{}
@@ -28,7 +28,7 @@ func hasAlternative(ctx context.Context) bool {
 
 func (e *endpoint) insist() { e.insistUntil.Store(new(time.Now().Add(insistFor))) }
 
-// allowDecline lets a sick daemon decline the request, if the client has an alternative.
+// allowDecline marks a request so that a sick (slow) daemon may decline it, if the client has another endpoint to try.
 func (e *endpoint) allowDecline(req *http.Request) {
 	until := e.insistUntil.Load()
 	insists := until != nil && time.Now().Before(*until)

@@ -70,7 +70,7 @@ func (c *Client) Follow(ctx context.Context, s Stream) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case declined(err) && mayDecline:
-			mayDecline = false // the sick daemon must serve if its turn comes again
+			mayDecline = false // a sick daemon may decline only once; it must serve when it is tried again
 			continue
 		case !resumable(err):
 			return err
@@ -137,8 +137,7 @@ func tooManyRestarts(err error) error {
 	}}
 }
 
-// once reads over one connection. Progress means that something new was read,
-// or that a daemon served and there was nothing to read.
+// once reads the stream over one connection. progress is true if it read something new, or if a daemon served the stream but had nothing to send.
 func (s Stream) once(ctx context.Context, e *endpoint) (progress bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -183,7 +182,7 @@ func (s Stream) once(ctx context.Context, e *endpoint) (progress bool, err error
 // body is the part of an answer that comes over one connection.
 type body struct {
 	io.Reader
-	watch *time.Timer // ends the connection
+	watch *time.Timer // cancels the connection when it has been silent for too long
 	quiet time.Duration
 	read  int64
 }

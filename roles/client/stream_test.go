@@ -31,7 +31,7 @@ func clientOf(daemons ...answer) *Client {
 	return c
 }
 
-// silent answers and then says nothing until the client has gone.
+// silent sends a response header, and then nothing until the client disconnects.
 func silent(r *http.Request) (*http.Response, error) {
 	pr, pw := io.Pipe()
 	context.AfterFunc(r.Context(), func() { pw.CloseWithError(r.Context().Err()) })
@@ -145,8 +145,7 @@ func TestTheEndpointThatAnsweredIsAskedFirst(t *testing.T) {
 	})
 }
 
-// All daemons read the same blob, so a damaged one is not retried for ever, whether they report the damage or cut the
-// response short.
+// All daemons read the same blob, so a damaged one is not retried forever, whether they report the damage or cut the response short.
 func TestDamagedBlobEndsAStream(t *testing.T) {
 	for name, c := range map[string]struct {
 		status int

@@ -1,7 +1,7 @@
 // This file transfers large amounts of the input and output of an Exec.
 //
-// These calls ask only the endpoint that answered last, and may move nothing. CommandOutput and SendCommandInput always
-// continue from where they have ended, also at another daemon.
+// These calls ask only the endpoint that answered last, and may transfer nothing.
+// CommandOutput and SendCommandInput can always continue from the position that these calls reached, also at another daemon.
 
 package client
 
@@ -18,8 +18,8 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ReadCommandOutput passes the chunks that follow after to use, for up to a second, and returns the next after. That is
-// valid with an error too. A chunk's data is valid only during its call.
+// ReadCommandOutput reads a command's output from the position after, for up to a second, and passes each chunk to the function use.
+// It returns the next position, which is valid even with an error. A chunk's data is valid only during its call of use.
 func (c *Client) ReadCommandOutput(ctx context.Context, environment, id string, after int64, use func(service.Chunk) error) (int64, error) {
 	stream := Stream{
 		Quiet: ReadTimeout,
@@ -45,8 +45,8 @@ func (c *Client) ReadCommandOutput(ctx context.Context, environment, id string, 
 	return after, err
 }
 
-// WriteCommandInput sends up to service.MaxTransfer bytes that begin at offset of the whole input, and says how far the
-// command has taken its input.
+// WriteCommandInput sends up to service.MaxTransfer bytes of input, which begin at the given offset of the whole input.
+// It returns how much of its input the command has accepted.
 func (c *Client) WriteCommandInput(ctx context.Context, environment, id string, offset int64, data []byte) (service.CommandInputProgress, error) {
 	const timeout = 10 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -20,12 +20,12 @@ type Page struct {
 	After string // the Next of the page before; "" for the first
 }
 
-// query takes names and values in turn, as the function query does.
+// query returns the page's query parameters plus pairs, which alternates names and values.
 func (p Page) query(pairs ...string) url.Values {
 	return query(append(pairs, "limit", number(p.Limit), "after", p.After)...)
 }
 
-// query takes names and values in turn, and leaves out the empty values.
+// query builds query parameters from alternating names and values. It omits empty values.
 func query(pairs ...string) url.Values {
 	q := url.Values{}
 	for i := 0; i < len(pairs); i += 2 {
@@ -61,12 +61,12 @@ func v1(segments ...string) string {
 	return path
 }
 
-// below is the path of a name that may have slashes.
+// below returns the URL path of a named resource in a collection. The name may contain slashes.
 func below(collection, name string) string {
 	return v1(append([]string{collection}, strings.Split(name, "/")...)...)
 }
 
-// noFields is the body of a request that has none.
+// noFields is the body of a request that has no parameters.
 type noFields struct{}
 
 func get[T any](ctx context.Context, c *Client, path string, q url.Values) (doc T, err error) {

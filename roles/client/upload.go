@@ -24,7 +24,7 @@ type Upload struct {
 	Open   func() (io.ReadCloser, error) // called again for each endpoint that is tried
 }
 
-// Upload sends a body whose repetition is harmless and reads the answer into out.
+// Upload sends a request body that is safe to send more than once, and decodes the response into out.
 func (c *Client) Upload(ctx context.Context, u Upload, out any) error {
 	return c.each(ctx, true, func(ctx context.Context, e *endpoint) error {
 		r, err := u.Open()

@@ -15,7 +15,7 @@ func (c *Client) Variables(ctx context.Context, environment string) (service.Var
 
 // ChangeVariables sets or unsets variables. If the service runs, the answer has the rollout that applies the change.
 func (c *Client) ChangeVariables(ctx context.Context, key, environment string, in service.VariableRequest) (service.VariableChange, error) {
-	if err := in.Validate(); err != nil { // JSON would replace bytes that are not UTF-8.
+	if err := in.Validate(); err != nil { // Validate before encoding, because JSON would silently replace bytes that are not UTF-8.
 		return service.VariableChange{}, err
 	}
 	return post[service.VariableChange](ctx, c, below("environments", environment)+"/variables", key, in)
