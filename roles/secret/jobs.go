@@ -1,4 +1,4 @@
-// This file decides which agents are trusted, and which values the job of a lease gets.
+// This file decides which agents are trusted, and which secrets a leased job receives.
 
 package secret
 
@@ -34,7 +34,8 @@ SELECT a.id IS NOT NULL, coalesce($2 = ANY (a.labels), true),
        EXISTS (SELECT FROM forge.agents o WHERE o.id NOT IN (SELECT agent_id FROM forge.trusted_agents))
   FROM (SELECT) one LEFT JOIN forge.agents a ON a.id = $1`
 
-// trust also accepts an agent that has never connected, so that the agent never has to run an untrusted job.
+// trust marks an agent as trusted or untrusted.
+// It also accepts an agent that has never connected, so that an agent can be trusted before it ever runs an untrusted job.
 func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc model.Trust, err error) {
 	var in model.TrustRequest
 	doc = model.Trust{Meta: meta("AgentTrust"), Agent: r.PathValue("id"), Warnings: []string{}}
@@ -88,8 +89,8 @@ SELECT r.name, r.rights, r.default_branch, b.ref, j.env, l.agent_id IN (SELECT a
   JOIN forge.repositories r ON r.id = b.repository_id AND r.removed_at IS NULL AND run.submitted_by = 'repository:' || r.name
  WHERE l.id = $1::text::uuid AND l.agent_id = $2 AND l.state = 'active' AND $3 = ANY (j.labels)`
 
-// OfLease returns the stored values that the job of an agent's active lease names. It checks the agent's trust and the
-// repository's rights as they are now. The error is an *access.Fault if asking again is of no use.
+// OfLease returns the secrets for the job that an agent runs under an active lease. It returns only the secrets that the job names, and checks the
+// agent's current trust and the repository's current rights. The error is an *access.Fault if a retry cannot succeed.
 func (s *Secrets) OfLease(ctx context.Context, agent, lease string) (map[string]string, error) {
 	var found []struct {
 		Repository    string

@@ -33,7 +33,7 @@ func KeyIDs(file []byte) ([]string, error) {
 	return keys.IDs(), err
 }
 
-// Lacks returns those of the key ids that this daemon has no key for.
+// Lacks returns the given key ids for which this daemon has no key.
 func (s *Secrets) Lacks(ids []string) []string {
 	keys, _ := s.Vault.Keys() // a key that cannot be read counts as missing
 	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return slices.Contains(keys.IDs(), id) })
@@ -128,7 +128,7 @@ func (s *Secrets) keyFindings(ctx context.Context) (found []health.Finding, err 
 	return found, err
 }
 
-// findings leaves out what it cannot read. A database that does not answer has a finding of its own.
+// findings returns doctor's findings about keys. It ignores a database error, which has a finding of its own.
 func (s *Secrets) findings(ctx context.Context) []health.Finding {
 	if writable, _ := s.host.Store.Writable(); !writable || s.active("") != nil {
 		return nil
@@ -157,7 +157,7 @@ func (s *Secrets) checkAtStart(ctx context.Context) error {
 				for _, f := range found {
 					s.host.Logger.Error(f.Summary, "code", f.Code, "evidence", f.Evidence, "fix", f.Fix)
 				}
-				<-ctx.Done() // the supervisor would restart a service that returns
+				<-ctx.Done() // block instead of returning, because the supervisor would restart the service
 				return nil
 			}
 		}

@@ -19,7 +19,7 @@ import (
 
 // Secrets is what other subsystems use of the module.
 type Secrets struct {
-	// Vault is for the subsystems that decide themselves who gets a value.
+	// Vault gives direct access to the secrets, for subsystems that do their own authorization.
 	Vault *vault.Vault
 	host  module.Host
 }

@@ -1,4 +1,4 @@
-// This file implements the handlers that list, set and remove secrets. No answer, error or audit record has a value.
+// This file implements the handlers that list, set and remove secrets. No answer, error or audit record contains a secret's value.
 
 package secret
 
@@ -44,7 +44,8 @@ func checkScope(s model.Scope) (vault.Scope, error) {
 	return vault.Scope{Kind: vault.Environment, Name: s.Environment}, service.CheckName(s.Environment)
 }
 
-// permissionName is the name that the caller's permission must cover. As with env.manage, a project's name covers its environments.
+// permissionName returns the name of the repository or environment for which the caller needs the permission.
+// As with env.manage, a permission for a project covers its environments.
 func permissionName(who access.Caller, p access.Permission, s model.Scope) string {
 	if s.Repository != "" {
 		return "repo/" + s.Repository
@@ -115,7 +116,7 @@ func (s *Secrets) list(_ http.ResponseWriter, r *http.Request) (_ int, doc model
 	return http.StatusOK, model.List{Meta: meta("SecretList"), Secrets: append([]model.Secret{}, all...)}, err
 }
 
-// checkRequest checks what setting and removing share, and describes the request for the audit log.
+// checkRequest performs the checks that are common to setting and removing secrets, and describes the request for the audit log.
 func (s *Secrets) checkRequest(ctx context.Context, asked model.Scope, names []string) (vault.Scope, error) {
 	scope, err := checkScope(asked)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package model has the documents of stored secrets, their keys and trusted agents. Only SetRequest holds a value.
+// Package model has the documents of stored secrets, their keys and trusted agents. Only SetRequest contains a secret's value.
 package model
 
 import (
@@ -76,9 +76,10 @@ type Secret struct {
 	Version int64     `json:"version"`
 	SetBy   string    `json:"set_by"`
 	SetAt   time.Time `json:"set_at"`
-	// UsedBy has the jobs of the last 50 builds that name the secret, or the environment's live release and its backup if they do.
+	// UsedBy lists what refers to the secret. For a repository, those are jobs of its last 50 builds.
+	// For an environment, they include its live release and its backup.
 	UsedBy []string `json:"used_by"`
-	// Waits is true if the live instance of the service runs with an older version, or without this secret.
+	// Waits is true if the secret takes effect only after a restart, because the live instance runs with an older version of it, or without it.
 	Waits bool `json:"waits,omitempty"`
 }
 
@@ -143,7 +144,7 @@ type Trust struct {
 	Agent    string   `json:"agent"`
 	Trusted  bool     `json:"trusted"`
 	Warnings []string `json:"warnings"`
-	// Unknown says that no agent of this id had connected or was trusted before the request.
+	// Unknown is true if, before the request, no agent with this id had ever connected or been trusted.
 	Unknown bool `json:"unknown,omitempty"`
 }
 
