@@ -106,7 +106,7 @@ func TestFleetContinuesWithoutAHostThatDies(t *testing.T) {
 		lost.KillKeeper()
 		var exec model.Command
 		execs := 0
-		for ; exec.Host != lost.Name; execs++ { // The daemon chooses at random.
+		for ; exec.Host != lost.Name; execs++ { // The daemon picks a random host, so repeat until it picks the lost one.
 			require.Less(t, execs, 200)
 			w.via.Call(http.MethodPost, envPath+"/exec", model.ExecRequest{Run: []string{"true"}}, &exec)
 			w.Await("it succeeds", func() bool {

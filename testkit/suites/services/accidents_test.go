@@ -19,7 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// backUp copies the rows of services and their secrets, and more tables. restore puts them back while the only daemon is stopped.
+// backUp simulates a database backup. It copies the tables of services and secrets, and the tables in more.
+// The returned function puts the rows back while the only daemon is stopped.
 func (w *world) backUp(more ...string) (restore func()) {
 	sql := `BEGIN; SET LOCAL session_replication_role = replica; ALTER TABLE forge.rollout_receipts DISABLE TRIGGER rollout_receipts_immutable;`
 	for _, table := range append([]string{
@@ -27,7 +28,7 @@ func (w *world) backUp(more ...string) (restore func()) {
 		"secrets", "secret_versions", "domains", "own_certificates", "issuances", "variables",
 	}, more...) {
 		w.exec(`DROP TABLE IF EXISTS saved_` + table + `; CREATE TEMP TABLE saved_` + table + ` AS TABLE forge.` + table)
-		var columns string // a generated column takes no value
+		var columns string // a generated column cannot be inserted into, so list only the others
 		const columnsSQL = `SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute WHERE attrelid = $1::text::regclass AND attnum > 0 AND attgenerated = ''`
 		require.NoError(w.t, w.sql.QueryRow(w.t.Context(), columnsSQL, "forge."+table).Scan(&columns))
 		sql += fmt.Sprintf(`DELETE FROM forge.%s; INSERT INTO forge.%[1]s (%[2]s) OVERRIDING SYSTEM VALUE SELECT %[2]s FROM saved_%[1]s;`, table, columns)
@@ -39,8 +40,8 @@ func (w *world) backUp(more ...string) (restore func()) {
 	}
 }
 
-// recoverDatabase restores a backup under a new generation. The generation is raised first, because a daemon would
-// refuse a real dump until then, and it does not notice these rows.
+// recoverDatabase restores a backup under a new generation. It raises the generation first.
+// A daemon would refuse a real dump until then, but does not notice the rows that this simulated restore puts back.
 func (w *world) recoverDatabase(restore func()) {
 	view := w.via.Coordination().View()
 	in := clustermodel.DatabaseRecoveryRequest{Confirm: view.ClusterID.String()}

@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// follows runs the first line of commands that comes after a phrase of the text, and returns the last one's output.
-// replacements are pairs of a placeholder and its value.
+// follows finds phrase in the text, runs the next line of commands after it, and returns the last
+// command's output. replacements holds pairs of a placeholder and its value.
 func (p *pipeline) follows(text, phrase string, replacements ...string) (out string) {
 	p.w.t.Helper()
 	_, rest, _ := strings.Cut(text, phrase)

@@ -1,7 +1,6 @@
 //go:build e2e
 
-// This file runs the files and commands of docs/application.md on three hosts with Podman, and what else can happen to
-// its containers.
+// This file runs the files and commands of docs/application.md on three hosts with Podman, and then tests faults of the application's containers.
 
 package services
 
@@ -71,7 +70,7 @@ func guide(t testing.TB, name string) (files map[string]string, lines []string) 
 	return files, lines
 }
 
-// shell returns a line for sh that has the real forgeyard and the team's folder.
+// shell returns a command that runs a shell line in the team's folder, with the real forgeyard on the PATH.
 func (m *team) shell(line string) *exec.Cmd {
 	var endpoints []string
 	for _, n := range m.Nodes() {
@@ -89,7 +88,7 @@ func (m *team) sh(line string) string {
 	return string(out)
 }
 
-// browse asks every host until the returned function is called. No request may fail.
+// browse sends requests to every host until the returned function is called. No request may fail.
 func (m *team) browse() (stop func()) {
 	ctx, cancel := context.WithCancel(m.t.Context())
 	var asking sync.WaitGroup
@@ -173,7 +172,7 @@ func TestApplicationGuideWorksAsWritten(t *testing.T) {
 	stop()
 
 	t.Log("a registry's image, and a rollback after the others were pruned")
-	// An image of its own: one that a release also holds keeps the registry's name if that release is the last to go.
+	// Build a separate image. If a release held the same image and were removed last, the image would keep its registry name.
 	builder.run(t, fmt.Sprintf(`cd %s/next; printf 'FROM shop\nCOPY index.html /pulled' >Dockerfile; podman build --quiet -t pulled .
 		podman push --quiet pulled %s/shop:2`, m.dir, registry))
 	m.run("release", "create", "shop", "pulled", "--file", m.write("service.yaml", "image: "+registry+"/shop:2\nport: 3000\nhealth: {steady: 200ms}"))
@@ -210,7 +209,7 @@ func TestApplicationGuideWorksAsWritten(t *testing.T) {
 	m.await("the images have gone with their revisions", func() bool { return hosts.run(t, "podman images --noheading --digests") == "" })
 }
 
-// checkExec holds with an image and without one.
+// checkExec tests `env exec`. Its checks apply to services with and without an image.
 func (m *team) checkExec() {
 	const run = "forgeyard env exec shop/production "
 	var out, errs bytes.Buffer

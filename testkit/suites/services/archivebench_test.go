@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file measures forgeyard ship of a large archive beside the last release.
+// This file benchmarks `forgeyard ship` of a large archive, and compares it with the last release.
 
 package services
 
@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 )
 
-// BenchmarkShipArchive gives this build a /tmp of a twentieth of the archive. The last release needs a disk there.
+// BenchmarkShipArchive limits this build's /tmp to a twentieth of the archive's size. The last release needs a full disk there.
 // ARCHIVE_MB changes the size of 2 GB. The peak memory is an upper bound, because Linux starts it at that of the parent process.
 func BenchmarkShipArchive(b *testing.B) {
 	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv("ARCHIVE_MB"), "2000"))

@@ -1,7 +1,6 @@
 //go:build e2e
 
-// This file sets up Pebble, its DNS and a relay in front of it, all on loopback. The relay counts, holds and refuses
-// requests.
+// This file sets up Pebble (an ACME test server), its DNS and a relay in front of it, all on loopback. The relay counts, delays and refuses requests.
 
 package services
 
@@ -36,7 +35,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// The steps of an order, by the beginning of Pebble's paths.
+// These are the steps of an ACME order, named by the prefixes of Pebble's URL paths.
 const (
 	stepOrder     = "/order-plz"
 	stepChallenge = "/chalZ/"
@@ -56,11 +55,11 @@ type authority struct {
 	lookups  int
 	orders   map[string]int // by name
 	issued   int
-	began    time.Time       // the last order
-	took     time.Duration   // from then to the last download
-	held     map[string]bool // the steps whose next answer waits for resume
+	began    time.Time       // when the last order began
+	took     time.Duration   // the time from the last order to its certificate's download
+	held     map[string]bool // the steps whose next response is delayed until resume is signalled
 	resume   chan struct{}
-	renewNow bool // the next renewal information is in the past
+	renewNow bool // the next renewal information names a time in the past, so the renewal is due at once
 }
 
 func freePort(t testing.TB) uint16 {
@@ -81,7 +80,7 @@ func startAuthority(t testing.TB) *authority {
 	go func() { _ = dns.ActivateAndServe(l, nil, a) }()
 
 	quiet, store := log.New(io.Discard, "", 0), db.NewMemoryStore()
-	// The issuer waits a hundredth of a certificate's life before it renews, so the life is short.
+	// Certificates get a short lifetime, because the issuer waits at least a hundredth of it before it renews.
 	signer := ca.New(quiet, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: 1000}})
 	validator := va.New(quiet, int(a.options.HTTPPort), int(a.options.HTTPSPort), false, l.Addr().String(), store)
 	front := wfe.New(quiet, store, validator, signer, []string{"authority.test"}, false, false, 0, 0)
@@ -98,14 +97,14 @@ func writeCertificate(t testing.TB, c *x509.Certificate) string {
 	return file
 }
 
-// with runs change under the authority's lock.
+// with calls the function change while it holds the authority's lock.
 func (a *authority) with(change func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	change()
 }
 
-// ServeDNS names the hosts in turn. Pebble validates three times, so every host is asked.
+// ServeDNS answers each query with the next host's address. Pebble validates three times, so it asks every host.
 func (a *authority) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
 	answer := new(dns.Msg).SetReply(question)
 	if q := question.Question[0]; q.Qtype == dns.TypeA && q.Name != unreachable+"." {
@@ -130,7 +129,7 @@ func orderedName(req *http.Request) string {
 	return order.Identifiers[0].Value
 }
 
-// ServeHTTP holds an answer only after Pebble has acted on the request, which is the hard case for a successor.
+// ServeHTTP relays a request to Pebble. It delays a response only after Pebble has acted on the request, which is the hard case for the next coordinator.
 func (a *authority) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	path, name, answer := req.URL.Path, orderedName(req), httptest.NewRecorder()
 	renew := false
@@ -152,7 +151,7 @@ func (a *authority) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case renew:
 		answer.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(answer, `{"suggestedWindow": {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}}`)
-	case strings.Contains(path, "renewalInfo"): // Pebble would suggest any moment of so short a life, possibly within the test
+	case strings.Contains(path, "renewalInfo"): // Pebble's own suggestion could be any moment of such a short lifetime, possibly during the test
 		answer.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(answer, `{"suggestedWindow": {"start": "2090-01-01T00:00:00Z", "end": "2090-01-02T00:00:00Z"}}`)
 	default:

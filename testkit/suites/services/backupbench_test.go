@@ -29,9 +29,9 @@ const (
 	// filesVariable replaces the number of files, for a quick check of the benchmark itself.
 	filesVariable = "FORGEYARD_BENCH_FILES"
 	uploadSize    = 100_000
-	// changeEvery is the distance between two files that change, so 1 % of them do.
+	// changeEvery makes every hundredth file change between two backups.
 	changeEvery = 100
-	// handAddress is free, because the benchmark has a network of its own.
+	// handAddress is the address of the manually started server. It is free, because the benchmark has its own network namespace.
 	handAddress = "127.0.0.1:8099"
 )
 
@@ -51,7 +51,7 @@ func BenchmarkBackup(b *testing.B) {
 	runtimes.EachBenchmark(b, func(b *testing.B, _ *runtimes.Runtime) {
 		m := newBackupBench(b)
 		m.byHand("restic init")
-		m.bucket.Copy(b, "hand/", "fleet/") // restic chooses the cost of a new key by a measurement, so both sides get the same one
+		m.bucket.Copy(b, "hand/", "fleet/") // copy the repository, so that both have the same key; restic sets a new key's cost by timing the machine
 		m.run("env", "backup", production, "--init")
 		m.rollout("restore", "--yes")
 		b.ReportMetric(m.keeperMiB(), "keeper-empty-MiB")
@@ -141,7 +141,7 @@ func (m *backupBench) record(name string, began time.Time) {
 	m.seconds[name] = append(m.seconds[name], time.Since(began).Seconds())
 }
 
-// inTurns runs both functions, and lets each be the first in every other round.
+// inTurns runs two functions, and alternates their order from round to round.
 func inTurns(round int, both ...func()) {
 	both[round%2]()
 	both[1-round%2]()
@@ -163,7 +163,7 @@ func (m *backupBench) measureBackups() {
 	}
 }
 
-// measureMove takes the time from the last answer of the old server to the first answer of the new one.
+// measureMove measures the downtime of a move, from the old server's last response to the new server's first.
 func (m *backupBench) measureMove() {
 	m.changeOnePercent(0)
 	stop := m.serveByHand(m.uploads(0))
@@ -201,7 +201,7 @@ func (m *backupBench) serveByHand(dir string) (stop func()) {
 	m.await("the server answers", func() bool { return answers(handAddress) })
 	return func() {
 		require.NoError(m.b, server.Process.Kill())
-		_ = server.Wait() // it reports the kill
+		_ = server.Wait() // the error only says that the server was killed
 	}
 }
 

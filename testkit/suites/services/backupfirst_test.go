@@ -148,7 +148,7 @@ func TestMigrationWaitsForItsBackupThroughAFailover(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.startStorefront(production)
-		// The coordinator dies before it stores the phase, while the backup runs, and before it stores the backup's result.
+		// The coordinator is killed at three points: before it stores the backup phase, while the backup runs, and before it stores the backup's result.
 		for i, phase := range []model.Phase{model.BackUp, "never", model.Before} {
 			held := &trap{phase: phase, resume: make(chan struct{})}
 			w.trap.Store(held)

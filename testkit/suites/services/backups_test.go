@@ -27,10 +27,10 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// exampleBucket is the one that the manual names.
+// exampleBucket is the bucket's address as the manual writes it.
 const exampleBucket = "https://s3.example.org/backups"
 
-// newBucket writes the file backup.env of the manual, and returns what takes the place of exampleBucket.
+// newBucket starts a bucket, writes the manual's file backup.env for it, and returns the address that replaces exampleBucket.
 func (m *team) newBucket() string { return m.useBucket(miniotest.New(m.t, nil)) }
 
 func (m *team) useBucket(bucket miniotest.Bucket) string {
@@ -51,8 +51,8 @@ func newerRestic(t testing.TB) string {
 	return dir
 }
 
-// swapper keeps replacing a folder of its volume by a link to a folder outside, in which a file has the same name. It also keeps
-// looking for restic's password in the processes of its user.
+// swapper is a hostile service. It keeps replacing a folder of its volume with a symlink to an outside folder, which has a file of the same name.
+// It also keeps looking for restic's password in the processes of its user.
 const swapper = `mkdir -p uploads/real; for n in $(seq 200); do echo harmless >uploads/real/$n; done
 while [ ! -e uploads/enough ]; do
 	mv uploads/real uploads/swapped; mv uploads/swapped uploads/real; ln -s "$OUTSIDE" uploads/swapped; rm uploads/swapped; echo x >>uploads/swaps
@@ -91,7 +91,7 @@ func (m backupTeam) restic(args string) string {
 	return m.sh("set -a; . ./backup.env; restic --no-cache -r " + m.repository + " " + args)
 }
 
-// requireFailure runs a backup that must fail for a cause, and must be announced.
+// requireFailure runs a backup, and requires that it fails with the given cause and sends a notification.
 func (m backupTeam) requireFailure(cause string) {
 	m.t.Helper()
 	code, out := m.try("env", "backup", production, "-o", "json")
@@ -153,7 +153,7 @@ func checkBackups(t *testing.T) {
 	require.Equal(t, "", m.sh("cat recovered/volumes/uploads/found; grep -rl 'of the host' recovered || true"))
 }
 
-// checkStaleLockHeals kills the keeper, and restic with it, in the middle of a backup.
+// checkStaleLockHeals kills the keeper and restic in the middle of a backup, and checks that backups recover from the stale lock.
 func (m backupTeam) checkStaleLockHeals() {
 	h := m.Hosts()[0]
 	sparse := filepath.Join(m.folder, "volumes/uploads/sparse")

@@ -1,5 +1,5 @@
-// This file has a seeded property test of a database's home: labels that move, rollbacks, stops, reused names, restores
-// of Forgeyard's own database and faults of the hosts, several at once.
+// This file has a seeded property test for the host that holds a database's data (its home).
+// It combines label changes, rollbacks, stops, reused names, restores of Forgeyard's own database, and host faults.
 
 package services
 
@@ -21,8 +21,7 @@ import (
 
 var crashingDatabase = strings.Replace(dumping, "[serve]", "[serve, exit-at-start]", 1)
 
-// dataDay generates random events. None of them requests a start on other data, so no acknowledged write may ever be
-// missing.
+// dataDay generates random events. None of them asks to start the database on different data, so no acknowledged write may ever be missing.
 type dataDay struct {
 	*world
 	*rand.Rand
@@ -61,7 +60,7 @@ type dataEvent struct {
 	happen func()
 }
 
-// events has every kind at least once, so that a seed decides only their order, their hosts and their timing.
+// events returns every kind of event at least once, so that the seed decides only their order, their hosts and their timing.
 func (d *dataDay) events() []dataEvent {
 	request := func(action model.Action) func() { return func() { d.ask("/"+string(action), model.RolloutRequest{}) } }
 	move := dataEvent{"a move", func() {

@@ -25,13 +25,13 @@ const (
 	billing    = withSecret + "\ntasks: {bill: {run: [true, take=40s], cron: '* * * * *', timeout: 45s}}"
 )
 
-// gatedDay remembers what it has seen, because a restore makes the database forget.
+// gatedDay generates random events around a gated promotion. It keeps its own record of what has happened, because a restore erases that from the database.
 type gatedDay struct {
 	*day
-	edge        *hosttest.Host // the only host behind the gate
+	edge        *hosttest.Host // the only host of the environment behind the gate
 	rolledBack  map[string]bool
 	shipped     map[string]bool
-	certificate string // the last one that the sound host has got
+	certificate string // the last certificate that the fault-free host received
 	restore     func()
 }
 
@@ -45,7 +45,7 @@ func TestPromotionGateBlocksBadVersionsUnderRandomFaults(t *testing.T) {
 					day:  &day{world: w, Rand: rand.New(rand.NewPCG(seed, 53)), impaired: map[*hosttest.Host]string{}},
 					edge: w.StartHost("edge"), rolledBack: map[string]bool{}, shipped: map[string]bool{},
 				}
-				defer func(all []*hosttest.Host) { w.Hosts = all }(w.Hosts) // the fleet stops them
+				defer func(all []*hosttest.Host) { w.Hosts = all }(w.Hosts) // restore the list of hosts, so that the fleet stops all of them
 				w.Hosts = w.Hosts[:3:3]
 				defer w.watchTasks()()
 				d.setUp()
@@ -80,13 +80,13 @@ func (d *gatedDay) offer(flaw string) release.Promotion {
 	return d.pushToGate(strings.Replace(billing, "serve,", "serve, "+flaw+",", 1))
 }
 
-// ship requires that a sound version still gets through.
+// ship requires that a healthy version still passes the gate.
 func (d *gatedDay) ship() {
 	p := d.offer("sound")
 	require.True(d.t, within(2*time.Minute, func() bool { d.check(); return d.shipped[p.Version] }), "%+v", d.promotion(p.ID))
 }
 
-// check takes a sample, and checks the invariants.
+// check reads the fleet's current state, and checks the invariants.
 func (d *gatedDay) check() {
 	var versions []string
 	const rolledBackSQL = `
@@ -106,7 +106,7 @@ SELECT ARRAY(SELECT r.version FROM forge.rollouts r WHERE r.action = 'deploy' AN
 	require.True(d.t, len(d.shipped) == 0 || haveCertificate(d.certificate, d.Hosts[2]), "a host has gone back to an older certificate")
 }
 
-// pass lets time go by, under requests.
+// pass lets time go by while it sends requests.
 func (d *gatedDay) pass(span time.Duration) {
 	for end := time.Now().Add(span); time.Now().Before(end); <-time.After(time.Second) {
 		load(d.Hosts...)
@@ -114,7 +114,7 @@ func (d *gatedDay) pass(span time.Duration) {
 	}
 }
 
-// round draws faults during the watch of a version. With the worst, the only host on which it fails is cut off.
+// round injects random faults during the watch period of a version. If worst is true, it partitions the only host on which that version fails.
 func (d *gatedDay) round(worst bool) {
 	d.backUpAll()
 	flaw := []string{"answer-500, only-on=web1", "die-after=15s, only-on=web2", "die-after=15s", "sound"}[d.IntN(4)]
@@ -160,7 +160,7 @@ func (d *gatedDay) mistypeSecret() {
 	d.t.Log("a wrong secret, and a restart:", d.api().Post(d.t.Context(), envPath+"/restart", model.RolloutRequest{}, nil))
 }
 
-// repair ends the faults, and does what the manual says after a restore: it deploys a version by hand wherever hosts hold.
+// repair ends the faults, and does what the manual says after a restore: it deploys a version by hand wherever hosts run one that the database has lost.
 func (d *gatedDay) repair() {
 	d.Heal()
 	for _, h := range d.Hosts {

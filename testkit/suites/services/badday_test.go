@@ -25,12 +25,12 @@ import (
 
 var badDays = flag.Int("bad-days", 1, "how many seeds TestRolloutsAndTasksStayCorrectUnderRandomFaults tries")
 
-// firstSeed draws faults of the rules 1, 2 and 4.
+// firstSeed is a seed whose faults exercise manual rollbacks (rule 1), automatic rollbacks (rule 2) and a hung keeper (rule 4).
 const firstSeed = 5
 
 const (
 	migrates = "before: [true, take=6s, ignore-sigterm]\ntimeout: 10s\n" + good
-	// migratesLong outlasts a token, and takes its whole drain to stop.
+	// migratesLong is a service whose migration runs longer than a rollout's token lasts, and which ignores SIGTERM for its whole drain time.
 	migratesLong = "before: [true, take=50s, ignore-sigterm]\ntimeout: 55s\ndrain: 20s\nrun: [serve]\nhealth: {steady: 500ms}"
 	crashes      = "run: [serve, exit-at-start]" + probed
 	answers500   = "run: [serve, answer-500]" + probed
@@ -50,7 +50,7 @@ func (w *world) push(service string) (version string) {
 	return version
 }
 
-// within reports whether ok returns true within limit.
+// within reports whether the function ok returns true within the duration limit.
 func within(limit time.Duration, ok func() bool) bool {
 	for begun := time.Now(); !ok(); <-time.After(500 * time.Millisecond) {
 		if time.Since(begun) > limit {
@@ -141,7 +141,7 @@ func (d *day) round() {
 		d.rollBack()
 	case draw == 1:
 		d.pushAny()
-		<-time.After(45 * time.Second) // longer than a token
+		<-time.After(45 * time.Second) // longer than a rollout's token lasts
 	}
 	d.heal()
 }
@@ -162,7 +162,7 @@ func (d *day) abort() {
 	}
 }
 
-// impair leaves the last host alone, so that one always shows what the fleet does.
+// impair injects a fault into a host. It never picks the last host, so that one host always shows what the fleet has decided.
 func (d *day) impair() {
 	h, fault := d.Hosts[d.IntN(2)], []string{"absent", "hung", "full", "reboot"}[d.IntN(4)]
 	if d.impaired[h] != "" {
@@ -185,7 +185,7 @@ func (d *day) soundHostsLeave(version string) bool {
 	return !slices.ContainsFunc(d.Hosts, func(h *hosttest.Host) bool { return d.impaired[h] == "" && answer(h) == version })
 }
 
-// rollBack checks rule 1.
+// rollBack checks rule 1: despite any faults, a rollback is accepted, switches the healthy hosts, and runs no `before` command.
 func (d *day) rollBack() {
 	var r model.Rollout
 	if d.count(`SELECT count(forge.rollback_target($1))`, production) == 0 {
@@ -206,17 +206,18 @@ func (d *day) rollBack() {
 		d.t.Errorf("rule 1: with %v, the rollback did not switch a sound host", d.impaired)
 	}
 	require.Equal(d.t, ran, befores(), "rule 1: a rollback ran before")
-	d.wanted = r.Version // rule 3: it holds
+	d.wanted = r.Version // rule 3: the version that was chosen last stays live
 }
 
-// watchRollsBack checks rule 2. The version has had no request yet, so it fails only now.
+// watchRollsBack checks rule 2: a version that answers only 500 during its watch period is rolled back.
+// The version has had no request yet, so it fails only now.
 func (d *day) watchRollsBack(sour string) {
 	if !within(10*time.Second, func() bool { load(d.Hosts[2]); return d.environment().Live.Version != sour && d.soundHostsLeave(sour) }) {
 		d.t.Errorf("rule 2: %s answers only 500 within its watch, and was not rolled back", sour)
 	}
 }
 
-// heal ends the faults, and checks rules 3 and 4.
+// heal removes the faults, and checks two rules. Rule 3: the wanted version ends up live. Rule 4: a host with a hung keeper counts as absent.
 func (d *day) heal() {
 	for _, h := range d.Hosts {
 		if d.impaired[h] == "hung" && !within(15*time.Second, func() bool {

@@ -32,7 +32,7 @@ import (
 
 const trials = 9
 
-// reportMedians leaves out each figure's first trial, which warms the caches.
+// reportMedians reports the median of each measurement. It omits the first trial, which warms the caches.
 func reportMedians(b *testing.B, figures map[string][]time.Duration) {
 	for unit, all := range figures {
 		slices.Sort(all[1:])
@@ -41,8 +41,7 @@ func reportMedians(b *testing.B, figures map[string][]time.Duration) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// switches asks each host every 2 ms from now on. The returned function says when the first and the last one began
-// to answer with a text.
+// switches polls each host every 2 ms. The returned function reports when the first and the last host began to answer with text.
 func (m *team) switches(text string) func() (first, last time.Time) {
 	var asking sync.WaitGroup
 	at, begun := make([]time.Time, len(m.addresses)), time.Now()
@@ -178,7 +177,7 @@ func (loopback) Unplug(string) {}
 // BenchmarkManyHosts measures from the request until 300 hosts serve the version. Their keepers, links and disks are
 // real, and share this process; only the service's processes are simulated.
 func BenchmarkManyHosts(b *testing.B) {
-	// The relay would share this process with the hosts, and on a busy machine its delays cause elections.
+	// Run without the network relay. It would share this process with the hosts, and on a busy machine its delays cause elections.
 	m := newTeam(b, fleet.Options{Fsync: true, Unrelayed: true}, "")
 	var hosts []*hosttest.Host
 	for i := range 300 {

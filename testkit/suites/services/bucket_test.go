@@ -40,7 +40,7 @@ type bucketTeam struct {
 }
 
 func newBucketTeam(t testing.TB, opts fleet.Options, behavior farbucket.Behavior) *bucketTeam {
-	// The front of miniotest opens a connection for each request, so the proxy goes to MinIO itself.
+	// Connect the proxy directly to MinIO, because miniotest's own front server opens a new connection for each request.
 	var server atomic.Pointer[string]
 	locked := miniotest.New(t, func(r *http.Response) error { server.Store(&r.Request.URL.Host); return nil })
 	t.Cleanup(miniotest.Stop)
@@ -52,7 +52,7 @@ func newBucketTeam(t testing.TB, opts fleet.Options, behavior farbucket.Behavior
 	return m
 }
 
-// site writes a folder with a service and files that no release has had. A tenth of them are JSON, which the daemon reads.
+// site writes a folder with a service and new, unique files. A tenth of them are JSON files, which the daemon has to read.
 func (m *bucketTeam) site(files int) string {
 	m.sites++
 	dir := fmt.Sprint("site-", m.sites)
@@ -71,7 +71,7 @@ func shipSite(dir string, more ...string) []string {
 	return append([]string{"ship", production, "--service", dir + "/service.yaml", "--file", dir}, more...)
 }
 
-// finishedLog returns a finished run whose log has one chunk for each line. An agent sends two a second, which is too slow here.
+// finishedLog returns a finished run whose log has one chunk for each line. It does not use an agent, which would send only two chunks a second.
 func (m *bucketTeam) finishedLog(lines int) (run, job, text string) {
 	m.run("run", "exec", "--", "true")
 	var lease string
@@ -103,7 +103,7 @@ func (m *bucketTeam) finishedLog(lines int) (run, job, text string) {
 	return run, job, text
 }
 
-// readLog reads a log through the API, and calls first when its first line has arrived.
+// readLog reads a log through the API, and calls the function first when the first line has arrived.
 func (m *bucketTeam) readLog(run, job string, first func()) string {
 	r, err := http.NewRequestWithContext(m.t.Context(), http.MethodGet, m.Nodes()[0].Endpoint()+"/v1/runs/"+run+"/jobs/"+job+"/logs", nil)
 	require.NoError(m.t, err)
@@ -125,7 +125,7 @@ func (m *bucketTeam) count(f func()) farbucket.Counts {
 	return m.proxy.Counts()
 }
 
-// requireConcurrent checks the requests of an operation with some items against those with ten times as many.
+// requireConcurrent checks that an operation sends its bucket requests concurrently. It compares the counts for a few items with those for ten times as many.
 func (m *bucketTeam) requireConcurrent(what string, few, many farbucket.Counts) {
 	m.t.Logf("%s: %+v, and for ten times as many: %+v", what, few, many)
 	require.LessOrEqual(m.t, many.Requests, 12*few.Requests, what)

@@ -36,7 +36,7 @@ import (
 
 const (
 	bucketRounds = 3
-	// tenMinutesOfChunks is the log of a job that prints all the time, because an agent sends a chunk every half second.
+	// tenMinutesOfChunks is the number of log chunks of a job that prints for ten minutes. An agent sends a chunk every half second.
 	tenMinutesOfChunks = 1200
 )
 
@@ -141,8 +141,8 @@ func (m *bucketTeam) randomImage(layers int, size int64) string {
 	return filepath.Join(m.dir, dir)
 }
 
-// BenchmarkIdleBucket projects the requests of three idle daemons to 30 days. It counts for two periods of their probes, and
-// adds what is too rare for that: one measured garbage collection for each daemon's 120, and its write probe every half hour.
+// BenchmarkIdleBucket estimates the bucket requests of three idle daemons over 30 days. It counts the requests during two probe periods, and adds
+// the rarer ones: 120 garbage collections per daemon, of which it measures one, and a write probe every half hour.
 func BenchmarkIdleBucket(b *testing.B) {
 	const daemons, month, window = 3, 30 * 24 * time.Hour, 8*time.Minute + 10*time.Second
 	const collections, writeProbes = daemons * int(month/(6*time.Hour)), daemons * int(month/(30*time.Minute))

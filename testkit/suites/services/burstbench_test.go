@@ -30,9 +30,8 @@ import (
 
 const burstPushes, burstRollouts = 200, 50
 
-// BenchmarkLeaseInBurst measures from a job's submission to its lease: in an idle fleet, and during 200 pushes and 50
-// rollouts at once. The wait for a core is what the idle fleet loses beside as many spinning processes as were runnable
-// during the burst.
+// BenchmarkLeaseInBurst measures from a job's submission to its lease: in an idle fleet, and during 200 pushes and 50 rollouts at once.
+// To separate out CPU contention, it also measures the idle fleet beside as many busy-looping processes as were runnable during the burst.
 func BenchmarkLeaseInBurst(b *testing.B) {
 	m := newTeam(b, fleet.Options{Fsync: true, Git: true, Hosts: 1}, "")
 	repo := pushes.NewRepo(b, filepath.Join(m.GitDir(), "shop.git"))
@@ -93,14 +92,14 @@ func BenchmarkLeaseInBurst(b *testing.B) {
 
 var procsRunning = regexp.MustCompile(`procs_running (\d+)`)
 
-// leases runs jobs one after the other while more says so. It returns the milliseconds from the insertion of each to its
-// lease, and the mean number of other threads that were runnable.
+// leases runs jobs one after the other while the function more returns true.
+// It returns the milliseconds from the insertion of each to its lease, and the mean number of other threads that were runnable.
 func (m *team) leases(more func(done int) bool) (waits []float64, runnable int) {
 	spec := runner.RunSpec{Name: "probe", Jobs: []runner.JobSpec{{Name: "probe", Argv: []string{"true"}}}}
 	for more(len(waits)) {
 		run, err := m.Submit(m.t.Context(), len(waits), spec)
 		require.NoError(m.t, err)
-		<-time.After(50 * time.Millisecond) // asking earlier would take a core from what is measured
+		<-time.After(50 * time.Millisecond) // polling earlier would take CPU time from what is being measured
 		stat, err := os.ReadFile("/proc/stat")
 		require.NoError(m.t, err)
 		now, err := strconv.Atoi(string(procsRunning.FindSubmatch(stat)[1]))

@@ -1,4 +1,4 @@
-// This file tests, in virtual time, how the hosts get the console's public name, and who else may have it.
+// This file tests, in virtual time, how the hosts get the console's public name, and that no environment can take that name.
 
 package services
 

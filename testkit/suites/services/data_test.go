@@ -47,7 +47,7 @@ func (w *world) startDatabase(service string) model.Rollout {
 	return r
 }
 
-// withBackup gives the environment a repository, and returns the settings' change that names it.
+// withBackup creates a backup repository for the environment, and returns a function that adds it to the settings.
 func (w *world) withBackup() func(*model.Settings) {
 	w.writeSecretKey()
 	w.storePassword("the right password")
@@ -141,7 +141,8 @@ func (w *world) startClient() *client {
 	c, hosts := &client{stop: func() { cancel(); writing.Wait() }}, slices.Clone(w.Hosts)
 	w.t.Cleanup(c.stop)
 	writing.Go(func() {
-		for ; ctx.Err() == nil; <-time.After(397*time.Millisecond + time.Microsecond) { // never at the moment of a keeper's timer
+		// An odd interval, so that a write never coincides with a keeper's timer.
+		for ; ctx.Err() == nil; <-time.After(397*time.Millisecond + time.Microsecond) {
 			var serving []string
 			for _, h := range hosts {
 				row := fmt.Sprint(time.Now().UnixMilli(), "-", h.Name)

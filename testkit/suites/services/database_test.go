@@ -26,8 +26,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// startPostgres reads the variables that the published image reads. Its lock is inherited by all of the server's
-// processes, so the file overlap appears if two servers ever run at once.
+// startPostgres is a start script that reads the same variables as the official PostgreSQL image.
+// All of the server's processes inherit its file lock, so the file "overlap" appears if two servers ever run at once.
 const startPostgres = `#!/bin/sh -e
 if [ "$(id -u)" = 0 ]; then
 	mkdir -p "$PGDATA"; chown postgres: "$PGDATA" /run/postgresql; chmod 700 "$PGDATA"
@@ -64,7 +64,7 @@ type orderWriter struct {
 	stop      func()
 }
 
-// writeOrders numbers its rows from first on.
+// writeOrders starts an orderWriter, whose row numbers begin at first.
 func writeOrders(t *testing.T, first int64, url string) *orderWriter {
 	ctx, cancel := context.WithCancel(t.Context())
 	var writing sync.WaitGroup
@@ -212,7 +212,7 @@ func TestDatabaseGuideWorksAsWritten(t *testing.T) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
-// checkMoveToDocker moves the database under writes from the first host, which has Podman, to the second one with Docker.
+// checkMoveToDocker moves the database, while a client writes to it, from the first host, which has Podman, to the second, which has Docker.
 func (m *team) checkMoveToDocker(rt *runtimes.Runtime, port string, committed []int64) {
 	t, to := m.t.(*testing.T), m.Hosts()[1]
 	require.NoError(t, to.Keeper.Kill())

@@ -71,7 +71,7 @@ func rate(b *testing.B, t *http.Transport, url string) float64 {
 	return float64(answered.Load()) / time.Since(began).Seconds()
 }
 
-// BenchmarkHTTPSBesideCaddy gives all three the same certificate and process, and reports the round with the median ratio.
+// BenchmarkHTTPSBesideCaddy gives Forgeyard's proxy, Caddy and nginx the same certificate and process, and reports the round with the median ratio.
 func BenchmarkHTTPSBesideCaddy(b *testing.B) {
 	m, dir, port := newNamed(b, "shop.test"), b.TempDir(), freePort(b)
 	m.awaitReady("shop.test")
@@ -114,7 +114,7 @@ func BenchmarkHTTPSBesideCaddy(b *testing.B) {
 	}
 }
 
-// BenchmarkCertificate leaves out the time from the order to the download.
+// BenchmarkCertificate measures the time from `env set` until the hosts have a certificate. It excludes the authority's time from the order to the download.
 func BenchmarkCertificate(b *testing.B) {
 	domains, figures := []string{"shop.test"}, map[string][]time.Duration{}
 	m := newNamed(b, domains...)

@@ -84,7 +84,7 @@ func (m named) url(name, path string) string {
 	return fmt.Sprintf("https://%s:%d%s", name, m.options.HTTPSPort, path)
 }
 
-// transport reaches one host under every name.
+// transport returns an HTTP transport that connects to the host h, whatever the URL's host name is.
 func (m named) transport(h *fleet.Host, http2 bool) *http.Transport {
 	t := &http.Transport{TLSClientConfig: m.trust.Clone(), ForceAttemptHTTP2: http2, DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 		_, port, _ := net.SplitHostPort(address)
@@ -100,7 +100,7 @@ func (m named) handshake(h *fleet.Host, name string) (*tls.Conn, error) {
 	return tls.Dial("tcp", fmt.Sprintf("%s:%d", h.Address, m.options.HTTPSPort), config)
 }
 
-// serial is that of the certificate which a host shows; "" if it shows no valid one.
+// serial returns the serial number of the certificate that a host presents for a name, or "" if it presents no valid one.
 func (m named) serial(h *fleet.Host, name string) string {
 	conn, err := m.handshake(h, name)
 	if err != nil {
@@ -110,7 +110,7 @@ func (m named) serial(h *fleet.Host, name string) string {
 	return conn.ConnectionState().PeerCertificates[0].SerialNumber.Text(16)
 }
 
-// post sends requests that no client repeats, over kept and new connections, until the returned function is called.
+// post sends POST requests, which no client retries, over reused and new connections until the returned function is called.
 func (m named) post(name string) (stop func()) {
 	var posting sync.WaitGroup
 	ctx, cancel := context.WithCancel(m.t.Context())
@@ -243,7 +243,7 @@ func TestThreeHostsServeDomainsWithAutomaticHTTPS(t *testing.T) {
 		m.await("the renewal", func() bool { now := m.serial(h, "www.shop.test"); return now != old && now != "" })
 	}
 	require.Equal(t, 3, strings.Count(m.run("env", "logs", production), "began at"), "no service has restarted")
-	m.rollout("deploy", m.release("", "health: {http: /up, steady: 0s}"), "--wait") // stops the adopted processes
+	m.rollout("deploy", m.release("", "health: {http: /up, steady: 0s}"), "--wait") // this deployment stops the processes that the new keeper adopted
 	m.await("the old proxy ends", func() bool { return len(proxies(first)) == 1 })
 	stop()
 	m.with(func() { require.Equal(t, 5, m.issued) })
@@ -290,7 +290,7 @@ func TestCertificateIsIssuedOnceDespiteFailoverAtAnyACMEStep(t *testing.T) {
 			return func() error { return m.Heal(n.Name) }
 		},
 	} {
-		// Four names are ordered, and each is held at another step.
+		// Certificates are ordered for four domains, and each order is paused at a different step.
 		release := make(chan struct{})
 		m.with(func() {
 			m.held, m.resume = map[string]bool{stepOrder: true, stepChallenge: true, stepFinalize: true, stepDownload: true}, release

@@ -1,5 +1,4 @@
-// This file tests what a team sees when a backup is in doubt, when a server is killed in a move, and when two databases
-// share a host.
+// This file tests what a team sees when a backup is suspiciously small, when a server is killed in a move, and when two databases share a host.
 
 package services
 

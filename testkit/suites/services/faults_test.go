@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// A fault strikes when one of these is about to be stored, so the hosts are in the phase before it.
+// phases lists the points at which a fault is injected. It strikes just before the phase is stored, so the hosts are still in the previous phase.
 var phases = []model.Phase{model.Stage, model.Prepare, model.Before, model.Canary, model.Apply, model.Verify, model.Commit, receipt}
 
 func TestRolloutGoesLiveDespiteAFaultInAnyPhase(t *testing.T) {
@@ -91,7 +91,8 @@ func (w *world) awaitHealthy() {
 	w.awaitPresent(3)
 }
 
-// loseCoordinator takes the role away from its owner. A paused one continues only after its successor has finished.
+// loseCoordinator takes the coordinator's role away from its daemon by the given fault.
+// A paused daemon resumes only after its successor has finished the rollout.
 func (w *world) loseCoordinator(fault string, r model.Rollout, resume func()) {
 	owner, epoch := w.ActiveAbove(role, 0, w.Nodes...)
 	others := slices.DeleteFunc(slices.Clone(w.Nodes), func(n *bubble.Node) bool { return n == owner })

@@ -16,7 +16,7 @@ import (
 
 const gatedWatch = 30 * time.Second
 
-// gate makes the world's environment follow shop/stable, and puts the channel shop/gated behind it.
+// gate makes the world's environment follow shop/stable, and makes promotions to the channel shop/gated wait for that environment.
 func (w *world) gate() {
 	w.follow(func(s *model.Settings) { s.Rollout.Watch = new(model.Duration(gatedWatch)) })
 	w.via.Call(http.MethodPost, "/v1/channels/shop/gated", release.ChannelRequest{After: new(production)}, nil)

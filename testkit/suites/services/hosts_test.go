@@ -90,7 +90,7 @@ func TestHostThatGoesSilentDuringAShipmentIsLeftOut(t *testing.T) {
 	})
 }
 
-// The order comes from a row, as one would that a daemon read before a failover and sent long after.
+// The test writes the stale order into the database. It stands for an order that a daemon read before a failover and sent long after.
 func TestOrderOfAnOldEpochIsRefused(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
@@ -101,7 +101,7 @@ func TestOrderOfAnOldEpochIsRefused(t *testing.T) {
 		w.Await("the hosts know the new epoch", func() bool {
 			return w.count(`SELECT count(*) FROM forge.host_reports WHERE (report->'stamp'->>'epoch')::bigint = $1`, uint64(epoch)) == 3
 		})
-		r, resume := w.holdAt(model.Stage, w.release(good)) // so that the coordinator does not correct the rows
+		r, resume := w.holdAt(model.Stage, w.release(good)) // pause the coordinator, so that it does not correct the rows
 		const leave = `BEGIN; SET LOCAL session_replication_role = replica;
 			UPDATE forge.host_orders SET wanted = wanted - 'runs' || '{"leave": true}', seq = nextval('forge.order_stamps'), epoch = epoch - (host <> 'web1')::int; COMMIT`
 		w.exec(leave)

@@ -26,7 +26,7 @@ func BenchmarkImageLayer(b *testing.B) {
 	m.run("host", "label", "host-2", "env=other")
 	m.run("host", "label", "host-3", "env=other")
 	service := m.write("service.yaml", "image: image\nrun: exec httpd -f -p $PORT\nhealth: {http: /, steady: 0s}")
-	// A file with one name has been written for this version, and the others are shared with the last.
+	// A file with a single hard link was written for this version. The others are shared with the previous version.
 	written := func(dir string) (sum float64) {
 		for text := range strings.FieldsSeq(hosts.run(b, "find "+dir+" -type f -links 1 -printf '%s '")) {
 			n, _ := strconv.ParseFloat(text, 64)

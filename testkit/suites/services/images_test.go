@@ -20,8 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
 
-// uploadsImage notes each start in its volume, serves that volume on port 80 as a user, and stops at SIGQUIT. It notes
-// its host name in a second VOLUME, which lies inside the first.
+// uploadsImage is an image that records each start in its volume, serves that volume on port 80 as a non-root user, and stops at SIGQUIT.
+// It records its host name in a second VOLUME, which lies inside the first.
 const uploadsImage = `RUN mkdir -p /storage/private /storage/a/inner /public && echo from the image >/storage/starts && chown -R 1234:1234 /storage && chmod 700 /storage/private
 RUN echo style >/style && ln -s /style /public/site.css
 RUN echo 'hostname >>/storage/a/inner/names; echo "is process $$ with $(grep NoNewPrivs /proc/self/status | xargs)"' >/entry
@@ -92,7 +92,7 @@ func TestImagesBehaveAsUnderDocker(t *testing.T) {
 			"image: image\nrun: [sh, -c, 'x=x; while :; do x=$x$x; done']\nlimits: {memory: 48MiB, cpus: 0.5}"))
 		code, out := m.try("env", "deploy", production, "4", "--wait", "-o", "json")
 		require.Equal(t, 1, code, out)
-		if rt.Kind == runtimes.RootlessPodman { // it has no systemd here
+		if rt.Kind == runtimes.RootlessPodman { // rootless Podman has no systemd in this test
 			require.Contains(t, out, "would ignore them")
 		} else {
 			require.Contains(t, out, "killed for lack of memory")

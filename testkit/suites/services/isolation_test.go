@@ -1,4 +1,4 @@
-// This file tests that an environment fails alone, and the failure is reported with the environment's name.
+// This file tests that one environment's failure affects no other, and is reported with the environment's name.
 
 package services
 
@@ -35,7 +35,7 @@ func (w *world) failureOf(name string) string {
 	return e.Failure
 }
 
-// row returns the row of the tree whose path ends in suffix, or the zero value.
+// row returns the entry of the actor tree whose path ends in suffix, or the zero value.
 func (w *world) row(suffix string) (found actors.ActorInfo) {
 	for _, n := range w.Nodes {
 		for _, row := range n.Actors().Tree() {
@@ -47,7 +47,7 @@ func (w *world) row(suffix string) (found actors.ActorInfo) {
 	return found
 }
 
-// troubledRows returns doctor's findings about the rows of the tree, one on each line.
+// troubledRows returns doctor's findings about the actor tree, one on each line.
 func (w *world) troubledRows() (lines string) {
 	var report diagnosis.Report
 	w.via.Call(http.MethodGet, "/v1/cluster/doctor", nil, &report)

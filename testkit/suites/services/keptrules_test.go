@@ -1,4 +1,4 @@
-// This file tests that a restored database neither opens nor closes a site whose hosts have survived.
+// This file tests that restoring an older database does not change who may visit a site whose hosts have kept running.
 
 package services
 
@@ -75,7 +75,7 @@ func TestRestoreBringsNoOldPasswordBack(t *testing.T) {
 		w.answers(http.StatusUnauthorized, "leaked password", w.Hosts...)
 		w.answers(http.StatusServiceUnavailable, "second password", w.Hosts...)
 		admin.exits(0, "", "env", "maintenance", "off", production)
-		w.store("third password") // It gets the version number of the lost one.
+		w.store("third password") // This password gets the same version number as the one that the restore lost.
 		w.keep(0)
 		w.answers(http.StatusOK, "third password", w.Hosts...)
 	})

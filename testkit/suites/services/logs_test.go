@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// chatty writes 116 MiB. The line to find comes after the first 25, so the host still keeps it, far from the end.
+// chatty is a service that writes 116 MiB of output. The line to find comes after the first 25 MiB, so the host still has it, but far from the end of the log.
 const chatty = `
 secrets: [TOKEN]
 health: {steady: 100ms}
@@ -39,14 +39,14 @@ func peakMemory(t *testing.T, pid int) (bytes int) {
 		require.NoError(t, err)
 		return n
 	}
-	// How much of the executable is resident depends on the machine's page cache.
+	// Subtract the executable's resident pages, because their number depends on the machine's page cache.
 	return (kib("VmHWM") - kib("RssFile")) << 10
 }
 
 func TestLogsAreSearchedOnEachHost(t *testing.T) {
 	t.Parallel()
 	const token = "only-for-the-service"
-	// The keepers get Go's default. With the GOGC that make sets, their peak memory would be mostly garbage, and vary with the load.
+	// The keepers get Go's default GOGC. With the GOGC that make sets, their peak memory would be mostly garbage, and vary with the load.
 	m := newTeam(t, fleet.Options{Nodes: 1, KeeperEnv: []string{"GOGC=100"}}, "rollout: {watch: 0s}")
 	for _, h := range m.Hosts() {
 		require.NoError(t, os.MkdirAll(filepath.Join(h.SecretsDir(), production), 0o700))

@@ -1,4 +1,4 @@
-// This file tests that no omission removes a protection, and that a command succeeds only once the hosts have confirmed it.
+// This file tests that omitting a setting never removes a protection such as an access rule, and that a command succeeds only once the hosts have confirmed it.
 
 package services
 
@@ -33,7 +33,7 @@ func (w *world) settingsFile(lines ...string) string {
 	return w.fileWith("name: " + production + "\nhosts: [" + rollouts.Label + "]\nlisten: 8080\nrollout: {watch: 5s}\n" + strings.Join(lines, "\n"))
 }
 
-// answerNow checks the status that a stranger gets, without waiting for it.
+// answerNow checks the HTTP status that a visitor without a password gets right now, without retrying.
 func (w *world) answerNow(status int, hosts ...*hosttest.Host) {
 	w.t.Helper()
 	for _, h := range hosts {

@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// podman is the variables that choose its configuration.
+// podman holds the environment variables that select a Podman's configuration.
 type podman []string
 
 const baseImage = "localhost/base:test"
@@ -50,7 +50,7 @@ tmp_dir = "DIR/tmp"`,
 	return p
 }
 
-// forHosts makes the processes of a fleet that starts afterwards use it.
+// forHosts makes the hosts of a fleet that starts afterwards use this Podman.
 func (p podman) forHosts(t testing.TB) podman {
 	for _, variable := range p {
 		name, value, _ := strings.Cut(variable, "=")

@@ -46,7 +46,7 @@ func (m named) visitPrivateSite(browse func(url string) string) {
 		_, err = get(c, m.url("draft.test", model.ReadyPath))
 		require.NoError(t, err)
 	}
-	signedIn := m.url("team:"+password+"@draft.test", "/") // Chromium sends these only when it is asked for them
+	signedIn := m.url("team:"+password+"@draft.test", "/") // Chromium sends these credentials only after the server has asked for them
 	require.Contains(t, browse(signedIn), "<h1>Back at noon</h1>")
 	require.Contains(t, m.run("env", "maintenance", "off", blog), "only with the password in SITE_PASSWORD")
 	require.Contains(t, browse(signedIn), "the draft came compressed")
@@ -55,7 +55,7 @@ func (m named) visitPrivateSite(browse func(url string) string) {
 	require.NotContains(t, requests, password)
 }
 
-// replaceKeeperByOlder follows visitPrivateSite. The host's link is down at first, and the keeper is the last one without access rules.
+// replaceKeeperByOlder must run after visitPrivateSite. It starts the last keeper release that lacks access rules, at first with the host's link down.
 func (m named) replaceKeeperByOlder(h *fleet.Host) {
 	const withoutRules = released.Eighth
 	if !released.InTier(withoutRules) {

@@ -18,7 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// application has web on every host, and two workers on those with role=worker. The arguments are more words for each.
+// application returns a service with a web process on every host, and two workers on the hosts with role=worker.
+// The arguments are extra command-line words for each.
 func application(web, worker string) string {
 	return fmt.Sprintf(`drain: 1s
 processes:
@@ -200,7 +201,7 @@ func TestScheduledTaskNeverOverlapsDespiteRolloutsRebootsAndFailovers(t *testing
 
 		ended(model.CommandSucceeded, "")
 		for _, fault := range sample.Of("cut off", "killed") {
-			// The owner fails a moment before a due time, so its successor finds that time behind it.
+			// The coordinator fails just before the task is due, so its successor finds that the due time has already passed.
 			<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)) - 100*time.Millisecond)
 			succeeded := w.count(`SELECT count(*) FROM forge.commands WHERE state = 'succeeded'`)
 			owner, epoch := w.ActiveAbove(role, 0, w.Nodes...)

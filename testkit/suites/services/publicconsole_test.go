@@ -51,7 +51,7 @@ func inTab[T any](b tab, action chromedp.Action[T]) T {
 // open fails if Chromium does not trust the certificate.
 func (b tab) open(url string) { b.t.Helper(); inTab(b, chromedp.Navigate(url)) }
 
-// when waits until a loaded page has an element e for which the expression is true.
+// when waits until the loaded page has an element that matches selector, and for which the JavaScript expression is true. The expression calls the element e.
 func (b tab) when(selector, expression string) {
 	b.t.Helper()
 	script := fmt.Sprintf(`(e => document.readyState == "complete" && Boolean(e && (%s)))(document.querySelector(%q))`, expression, selector)
@@ -144,7 +144,7 @@ func TestChromiumFollowsAChatLinkAndEndsAMaintenance(t *testing.T) {
 	b.open("https://" + publicConsole)
 	b.when("#running li", "e.getBoundingClientRect().bottom < innerHeight")
 	b.when("body", "!/voter|Quorum/.test(e.innerText)")
-	b.shows("nav", "Agents") // The test's fleet has one.
+	b.shows("nav", "Agents") // The test's fleet has an agent, so the navigation lists agents.
 	b.when("main", `!e.innerText.includes("Builds")`)
 	b.look("home")
 }

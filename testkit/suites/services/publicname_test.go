@@ -93,7 +93,7 @@ func (l laptop) status(path string, header http.Header) int {
 	return resp.StatusCode
 }
 
-// The fleet's API has no TLS and trusts loopback, which is the dangerous case. The lab of hosts tests the name with TLS.
+// The fleet's API has no TLS and trusts loopback, which is the dangerous case. testkit/suites/hosts tests the name with a TLS API.
 func TestRemoteUserReachesTheAPIThroughTheConsolesPublicDomain(t *testing.T) {
 	a := startAuthority(t)
 	a.options.Console = fmt.Sprintf("(name: %q)", publicConsole)

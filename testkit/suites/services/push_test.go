@@ -106,7 +106,7 @@ func TestPushedImageGoesLive(t *testing.T) {
 
 		t.Log("of each branch and job, only the newest image stays on the agent")
 		count := `$RUNTIME images --format '{{.Repository}}:{{.Tag}}' | grep '/forgeyard/image:[0-9a-f]' | sort -u | wc -l`
-		if rt.Kind == runtimes.RootlessPodman { // the branch's store has those of main too
+		if rt.Kind == runtimes.RootlessPodman { // the branch's image store also has the images of main
 			count = `cat ` + s.dir + `/*/*/cache/*/storage/overlay-images/images.json | grep -o '"names":[^]]*' |
 				grep -o '/forgeyard/image:[0-9a-f-]*' | sort -u | wc -l`
 		}

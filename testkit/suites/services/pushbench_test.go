@@ -37,8 +37,8 @@ const firstEndedSQL = `
 SELECT EXISTS (SELECT FROM forge.rollouts WHERE finished_at IS NOT NULL) OR EXISTS (SELECT FROM forge.builds WHERE state = 'failed')`
 
 func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
-	const rounds, rest = 5, 4 * time.Second // the agent tidies its images meanwhile
-	// Files of 50 kB, which compress to a third as those of a Linux distribution do.
+	const rounds, rest = 5, 4 * time.Second // the agent cleans up its images during the rest
+	// The base has files of 50 kB that compress to a third of their size, like those of a Linux distribution.
 	base := fmt.Sprintf("mkdir lib; { head -c %dMB /dev/urandom; head -c %dMB /dev/zero; } | split -a 5 -b 50kB - lib/", megabytes*3/10, megabytes*7/10)
 	s := newImageShop(b, rt, fleet.Options{Fsync: true, Unrelayed: true}, base, "")
 	figures, stored := map[string][]time.Duration{}, 0
@@ -61,7 +61,7 @@ func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
 		s.awaitContainers(s.host, 1)
 		<-time.After(rest)
 		byHand := s.byHand(fmt.Sprint("by hand ", i))
-		if i > 0 { // the first round has moved the base, and counts in no figure
+		if i > 0 { // the first round transfers the base image, and is not measured
 			stored = max(stored, s.storedBytes()-before)
 		}
 		for name, took := range map[string]time.Duration{
@@ -77,8 +77,8 @@ func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
 	b.ReportMetric(float64(stored)/1e6, "stored-MB")
 }
 
-// awaitSwitches reads the keeper's log until the host has switched that often. Asking the service all the while would
-// slow every step by a quarter, because each request starts a process, and the steps by hand have no such load.
+// awaitSwitches reads the keeper's log until the host has switched versions count times.
+// Polling the service instead would slow every step by a quarter, because each request starts a process, and the steps by hand have no such load.
 func (s *imageShop) awaitSwitches(count int) {
 	s.await("the host has switched", func() bool {
 		log, err := os.ReadFile(s.Hosts()[0].Keeper.LogFile())

@@ -1,4 +1,4 @@
-// This file tests which hosts a balancer is told to use while copies break, hosts leave and daemons fail.
+// This file tests which hosts a balancer is told to use while services break on some hosts, hosts leave and daemons fail.
 
 package services
 
@@ -22,7 +22,7 @@ func (w *world) readiness() string {
 	return fmt.Sprint(w.Hosts[0].CheckReadiness(), w.Hosts[1].CheckReadiness(), w.Hosts[2].CheckReadiness())
 }
 
-// awaitReadiness waits for the three hosts' answers, and fails if all hosts are out at any moment.
+// awaitReadiness waits until the three hosts' readiness answers match want. It fails if all hosts are out of the load balancer at any moment.
 func (w *world) awaitReadiness(want string, within time.Duration) {
 	w.t.Helper()
 	for began := time.Now(); w.readiness() != want; <-time.After(50 * time.Millisecond) {

@@ -48,8 +48,8 @@ func chat(address string) (version string, err error) {
 	return version, err
 }
 
-// visit asks every host in three ways until the returned function is called. No request may fail, and no version
-// may have answered before it was live.
+// visit sends keep-alive requests, slow requests and WebSocket messages to every host until the returned function is called.
+// No request may fail, and no version may have answered before it was live.
 func (m *team) visit() (stop func()) {
 	var visiting sync.WaitGroup
 	var mu sync.Mutex

@@ -42,7 +42,7 @@ type recipeTeam struct {
 	bucket string
 }
 
-// putBinaryInPath is for the recipes' scripts.
+// putBinaryInPath puts forgeyard on the PATH, because the recipes' scripts call it by name.
 func putBinaryInPath(t *testing.T) {
 	t.Setenv("PATH", filepath.Dir(scenario.Binary(t))+":"+os.Getenv("PATH"))
 }
@@ -93,7 +93,7 @@ func (m recipeTeam) status(environment string) (e model.Environment) {
 	return e
 }
 
-// productionState returns what no copy may change: the repositories, the rollouts, the settings and the warnings.
+// productionState returns the state of production that a copy must never change: the backup repositories, the rollouts, the settings and the warnings.
 func (m recipeTeam) productionState() string {
 	state := m.sh(`set -a; . ./backup.env; for r in db shop; do for kind in snapshots packs locks; do
 		restic --no-cache --no-lock -q -r ` + m.bucket + `/$r list $kind | sort; done; done`)

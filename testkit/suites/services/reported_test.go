@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// awaitFailure waits until a row has a streak of failures, of which the last one contains text.
+// awaitFailure waits until the actor at path reports consecutive failures, of which the last one contains text.
 func (w *world) awaitFailure(path, text string) {
 	w.t.Helper()
 	w.Await(path+" reports "+text, func() bool { row := w.row(path); return row.Failures > 0 && strings.Contains(row.LastFailure, text) })
@@ -32,7 +32,7 @@ func TestFailedQueryForDeletedEnvironmentsAppearsInTheActorStatus(t *testing.T) 
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const path = "services/host-links"
-		w.deploy() // its requests are counted
+		w.deploy() // the deployment causes request counts, which make the gateway look for deleted environments
 		w.exec(`ALTER TABLE forge.environments RENAME deleted TO hidden`)
 		w.awaitFailure(path, "read which environments are deleted")
 		w.exec(`ALTER TABLE forge.environments RENAME hidden TO deleted`)

@@ -195,7 +195,7 @@ func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
 	})
 }
 
-// A fault strikes a rollout between two hosts.
+// A fault is injected into a restore or a move between two hosts.
 type fault struct {
 	name   string
 	strike func(w *world, from, to *hosttest.Host)
@@ -204,7 +204,7 @@ type fault struct {
 func cutOff(w *world, h *hosttest.Host) {
 	w.Net.Isolate(h.Address())
 	h.Reboot()
-	<-time.After(45 * time.Second) // longer than a token
+	<-time.After(45 * time.Second) // longer than a rollout's token lasts
 	w.Heal()
 }
 
@@ -221,7 +221,7 @@ var restoreFaults = []fault{
 	{"the new home reboots without a network", func(w *world, _, to *hosttest.Host) { cutOff(w, to) }},
 }
 
-// strikeIn lets a fault strike while the coordinator is about to store a phase, or one second into a phase that takes longer.
+// strikeIn injects a fault just before the coordinator stores a phase, or one second into a phase that takes longer.
 func (w *world) strikeIn(phase model.Phase, f fault, from, to *hosttest.Host, request func() model.Rollout) (ended model.Rollout) {
 	t := &trap{phase: phase, resume: make(chan struct{})}
 	w.trap.Store(t)

@@ -1,4 +1,4 @@
-// This file tests a home whose certificate is revoked, as it is when its machine is removed as lost.
+// This file tests a home host, which holds a service's data, whose certificate is revoked. That happens when its machine is removed as lost.
 
 package services
 

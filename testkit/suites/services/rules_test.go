@@ -1,4 +1,4 @@
-// This file has regression tests for the four rules for a bad day, and for "never two at once".
+// This file has regression tests for the rules that badday_test.go checks under random faults, and for the rule that `before` never runs twice at once.
 
 package services
 

@@ -1,5 +1,4 @@
-// This file tests what a team learns of a service after its watch: notifications of failures, the last hour's requests,
-// and restarts.
+// This file tests what a team learns about a service after its post-deployment watch period: notifications of failures, the last hour's requests, and restarts.
 
 package services
 
@@ -17,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// hears waits until the fleet's notifications are exactly those of the kinds, and returns the newest of each.
+// hears waits until the fleet has sent notifications of exactly the given kinds, and returns the newest of each kind.
 func (w *world) hears(kinds ...release.News) map[release.News]release.Notification {
 	w.t.Helper()
 	var list release.NotificationList
@@ -48,7 +47,7 @@ func TestFailuresAfterTheWatchAreAnnouncedOnce(t *testing.T) {
 			return !slices.ContainsFunc(w.environment().Hosts, func(h model.HostStatus) bool { return !h.Current })
 		})
 		w.Net.Isolate(w.Hosts[2].Address())
-		<-time.After(time.Minute + time.Second) // the watch has ended, and so has the minute of the rollout
+		<-time.After(time.Minute + time.Second) // wait until the watch period is over, and so is the minute in which the rollout finished
 		require.Equal(t, 50, load(w.Hosts[:2]...))
 		failures := []release.News{release.ServiceFailing, release.HostLost, release.CertificateExpiring}
 		heard := w.hears(failures...)

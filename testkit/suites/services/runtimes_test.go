@@ -97,8 +97,8 @@ func TestServicesRunUnderEachContainerRuntime(t *testing.T) {
 	})
 }
 
-// dyingPodman is Podman, except that the next "run" after the file "armed" appears leaves what a client leaves that is killed
-// between creating the volumes and recording the container. That moment lasts only about 10 ms.
+// dyingPodman is a wrapper around Podman. Once the file "armed" exists, the next "run" simulates a client that is killed after creating the
+// volumes and before recording the container. A real kill cannot hit that window, which lasts only about 10 ms.
 const dyingPodman = `#!/bin/sh
 if [ "$1" = run ] && rm "$(dirname "$0")/armed" 2>/dev/null; then
 	shift 2
@@ -136,7 +136,7 @@ func TestKilledPodmanClientLeavesNoVolume(t *testing.T) {
 	}, runtimes.Podman, runtimes.RootlessPodman)
 }
 
-// slowStart first listens on its own loopback, as database images do while they initialize.
+// slowStart is a service that first listens only on its own loopback, as database images do while they initialize.
 const slowStart = `{db: {image: ` + runtimes.BaseImage + `, port: 80, argv: [sh, -c,
   'echo setup >/tmp/index.html; timeout 2 httpd -f -p 127.0.0.1:80 -h /tmp; echo ready >/tmp/index.html; exec httpd -f -p 80 -h /tmp']}}`
 
@@ -159,7 +159,7 @@ func (m *team) checkJobsWithServices(rt *runtimes.Runtime) {
 	m.awaitContainers(rt, 0)
 }
 
-// checkDetachKeysArrive types Ctrl-P, and then Ctrl-Q, with which the runtimes' clients detach by default.
+// checkDetachKeysArrive checks that Ctrl-P and Ctrl-Q reach the command. By default the runtimes' clients would detach on those keys.
 func (m *team) checkDetachKeysArrive() {
 	const echoKeys = `sh -c 'stty raw -echo; echo ready; for key in 1 2; do head -c1 | od -An -tx1; done'`
 	cmd := m.shell(`exec script -qec "forgeyard env exec -it shop/production -- ` + echoKeys + `" /dev/null`) // script provides the terminal

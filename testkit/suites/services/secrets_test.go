@@ -28,7 +28,7 @@ func (w *world) store(value string) {
 	w.via.Call(http.MethodPost, "/v1/secrets", stored.SetRequest{Scope: stored.Scope{Environment: production}, Values: map[string]string{"PASSWORD": value}}, nil)
 }
 
-// runWith waits until each host has one process, with this value.
+// runWith waits until each host runs one process, whose secret has this value.
 func (w *world) runWith(value string, hosts ...*hosttest.Host) {
 	w.t.Helper()
 	for _, h := range hosts {
@@ -49,7 +49,7 @@ func TestInstancesKeepTheirSecrets(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		require.NoError(t, os.WriteFile(w.SecretKeyFile(), []byte(secret.NewKey()), 0o600))
 		web, stranger := w.Hosts[:3:3], w.StartHost("stranger")
-		defer func(all []*hosttest.Host) { w.Hosts = all }(w.Hosts) // the fleet stops them
+		defer func(all []*hosttest.Host) { w.Hosts = all }(w.Hosts) // restore the list of hosts, so that the fleet stops all of them
 		w.Hosts = web
 		w.label(stranger.Name, model.LabelRequest{Add: []string{"other"}})
 		w.set(func(s *model.Settings) { s.Name, s.Hosts = "shop/staging", []string{"other"} })
@@ -85,7 +85,7 @@ CREATE TRIGGER released BEFORE UPDATE ON forge.hosts FOR EACH ROW WHEN (NEW.name
 		}
 
 		t.Log("neither a crash nor a reboot applies a new value, and a host boots without the fleet")
-		<-time.After(10 * time.Second) // the watch
+		<-time.After(10 * time.Second) // wait for the watch period to pass
 		w.store("wrong sesame")
 		require.Equal(t, []string{"PASSWORD"}, w.environment().NewerSecrets)
 		require.True(t, web[0].KillProcess(production, one.Version))

@@ -82,7 +82,7 @@ func (p *pipeline) try(ctx context.Context, args ...string) (code int, out strin
 	return code, text.String()
 }
 
-// exits runs a command that must end with a code and print a text.
+// exits runs a command, and requires that it exits with code and prints the text want.
 func (p *pipeline) exits(code int, want string, args ...string) string {
 	p.w.t.Helper()
 	got, out := p.try(p.w.t.Context(), args...)
@@ -217,7 +217,7 @@ func TestShipTokenCannotBypassItsEnvironmentOrPromotionGate(t *testing.T) {
 	})
 }
 
-// step is a point in a run of ship: the answer to a request with this method and this end of its path.
+// step is a point in a run of `forgeyard ship`. It is the response to a request with the given method and path suffix.
 type step struct {
 	method, path string
 	nth          int
@@ -232,7 +232,8 @@ var shipSteps = []step{
 	{http.MethodGet, production, 1, true},
 }
 
-// at returns a pipeline that calls fault at a step, and loses the answer. struck says whether that has happened.
+// at returns a pipeline that calls the function fault at a step, and then drops that step's response.
+// The returned function struck reports whether that has happened.
 func (w *world) at(s step, fault func()) (p *pipeline, struck func() bool) {
 	seen, before := 0, w.rolloutCount()
 	return &pipeline{w: w, answered: func(r *http.Request) error {

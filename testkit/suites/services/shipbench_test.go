@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file measures what forgeyard ship costs beside a registry.
+// This file benchmarks `forgeyard ship`, and compares it with pushing to a registry.
 
 package services
 
@@ -31,12 +31,12 @@ func BenchmarkShipLarge(b *testing.B) { benchmarkNewLayer(b, 2000, "local", "lay
 func benchmarkNewLayer(b *testing.B, megabytes int, paths ...string) {
 	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
 		const rounds = 9
-		// Files of 50 kB, which compress to a third as those of a Linux distribution do.
+		// The base has files of 50 kB that compress to a third of their size, like those of a Linux distribution.
 		base := fmt.Sprintf("mkdir lib; { head -c %dMB /dev/urandom; head -c %dMB /dev/zero; } | split -a 5 -b 50kB - lib/", megabytes*3/10, megabytes*7/10)
 		s := newShipShop(b, rt, fleet.Options{Fsync: true, Unrelayed: true}, base)
 		paths := slices.DeleteFunc(slices.Clone(paths), func(path string) bool { return path == "layout" && rt.Kind != runtimes.Podman })
 		figures := map[string][]time.Duration{}
-		for i := range rounds + 1 { // the first round moves the base, and counts in no figure
+		for i := range rounds + 1 { // the first round transfers the base image, and is not measured
 			for _, path := range paths {
 				page, image := fmt.Sprint(path, i), "shop"
 				s.build(image, page)
@@ -107,7 +107,7 @@ func BenchmarkShipFirst(b *testing.B) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
-// slowLine relays TCP with a round trip of 40 ms. Its connections share 50 Mbit/s in each direction.
+// slowLine simulates a slow network: it relays TCP with a round trip of 40 ms. Its connections share 50 Mbit/s in each direction.
 type slowLine struct {
 	address        string
 	sent, received atomic.Int64

@@ -55,7 +55,7 @@ func TestActionlintAcceptsTheWorkflows(t *testing.T) {
 	require.NoError(t, err, "%s", report)
 }
 
-// shipShop builds images in one store, and has a host with another.
+// shipShop is a fleet that builds images in one image store, and whose host uses another.
 type shipShop struct {
 	*team
 	builder, host *runtimes.Runtime
@@ -168,7 +168,7 @@ func TestShipPushesAnImageWhoseLayersAreAllKnown(t *testing.T) {
 	}, runtimes.RootlessPodman)
 }
 
-// startNginx ends TLS at port 443 with an ordinary certificate, whose authority is in the folder front.
+// startNginx starts nginx to terminate TLS on port 443. Its certificate is an ordinary one, whose authority is in the folder "front".
 func (s *shipShop) startNginx() {
 	dir := filepath.Join(s.dir, "front")
 	require.NoError(s.t, os.Mkdir(dir, 0o700))
@@ -187,7 +187,7 @@ func (s *shipShop) startNginx() {
 	})
 }
 
-// checkJobsOfTheGuide runs what follows the build in both jobs, through nginx, with a first endpoint that is down.
+// checkJobsOfTheGuide runs the steps after the build in both CI jobs of the guide. The requests go through nginx, and the first endpoint is down.
 func (s *shipShop) checkJobsOfTheGuide() {
 	var github struct {
 		Jobs map[string]struct{ Steps []struct{ Run string } }

@@ -104,7 +104,8 @@ func TestShipPullsWithTheCallersLogin(t *testing.T) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
-// keepDataByTheGuide moves a file from the unkept VOLUME /data into a volume. writeService is the command that ship has advised.
+// keepDataByTheGuide moves a file from the image's VOLUME /data, which the service does not keep, into
+// a real volume. writeService is the command that ship has advised.
 func (s *shipShop) keepDataByTheGuide(writeService string) {
 	t := s.t
 	s.host.Sh(t, "$RUNTIME exec $($RUNTIME ps -qf label=forgeyard.process=run) sh -c 'echo precious >/data/file'")
@@ -121,7 +122,7 @@ func (s *shipShop) keepDataByTheGuide(writeService string) {
 	require.Contains(t, s.sh("forgeyard env exec "+production+" -- cat /data/file"), "precious")
 }
 
-// failingPrograms fail deep in their stack, with a secret in the message.
+// failingPrograms holds programs that fail with a long stack trace, and with a secret in the error message.
 var failingPrograms = []struct{ program, file, source string }{
 	{"ruby", "app.rb", `def f(n) = n == 0 ? raise(KeyError, "no " + "database at " + ENV["KEY"]) : f(n - 1); f(45)`},
 	{"python3", "app.py", `import os

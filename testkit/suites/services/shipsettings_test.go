@@ -1,5 +1,5 @@
-// This file tests that forgeyard ship creates an environment for --domain, and changes one only for --settings. env backup --secrets
-// keeps a password in use.
+// This file tests that forgeyard ship creates an environment for --domain, and changes one only for --settings.
+// It also tests that `env backup --secrets` never replaces a repository password that is in use.
 
 package services
 

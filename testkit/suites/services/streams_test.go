@@ -1,4 +1,4 @@
-// This file tests what a certificate may do on a host's stream.
+// This file tests which requests each kind of certificate may make on the streams between hosts and daemons.
 
 package services
 
@@ -66,7 +66,7 @@ func TestOnlyHostsMayDownloadAndOnlyTheirOwnReleases(t *testing.T) {
 	})
 }
 
-// The host speaks as the first keepers do: it names no capability, and reports every environment that it has ever had.
+// The host behaves like a keeper of the first release: it reports no capability, and reports every environment that it has ever had.
 func TestOldHostsReportsAreStoredOnlyForItsOwnEnvironments(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

@@ -67,7 +67,7 @@ type team struct {
 	versions  int
 }
 
-// newTeam starts a fleet, and sets shop/production with more lines of its file.
+// newTeam starts a fleet, and creates the environment shop/production. more holds extra lines for the environment's file.
 func newTeam(t testing.TB, opts fleet.Options, more string) *team {
 	dir, err := os.MkdirTemp("", "services") // short enough for sockets
 	require.NoError(t, err)

@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// newExecTeam returns a team with one host, and the daemons: first the one that holds that host's link.
+// newExecTeam returns a team with one host, and its daemons. The first daemon is the one to which that host is connected.
 func newExecTeam(t testing.TB, opts fleet.Options) (*team, []*fleet.Node) {
 	opts.Hosts, opts.Secrets = 1, true
 	m := newTeam(t, opts, "rollout: {watch: 0s}")
@@ -94,7 +94,7 @@ func (m *team) cpuSeconds() (sum float64) {
 	return sum
 }
 
-// BenchmarkExecThroughput goes through the daemon that holds the host's link, and through another one.
+// BenchmarkExecThroughput measures `env exec` through the daemon to which the host is connected, and through another daemon.
 func BenchmarkExecThroughput(b *testing.B) {
 	const size = 500_000_000
 	m, nodes := newExecTeam(b, fleet.Options{Unrelayed: true})

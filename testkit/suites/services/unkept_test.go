@@ -1,4 +1,4 @@
-// This file tests that no command deletes the files in an unkept VOLUME before it has said so.
+// This file tests that no command deletes the files in an image's VOLUME that the service does not keep, without warning first.
 
 package services
 

@@ -48,7 +48,7 @@ processes:
 		if u := e.Hosts[0].Usage; u != nil && len(u.Processes) > 0 {
 			worker = u.Processes[0]
 		}
-		// Each container's first process adds its share of the binary.
+		// firstProcesses allows for the memory of each container's first process, which is the forgeyard binary.
 		const firstProcesses = 2 * 48 << 20
 		kernel := residentBytes(mark)
 		return kernel > 2<<25 && worker.Memory > kernel*9/10 && worker.Memory < kernel+firstProcesses
@@ -67,7 +67,7 @@ processes:
 	})
 }
 
-// residentBytes adds up the awk processes whose program ends with mark.
+// residentBytes adds up the resident memory of the awk processes whose program text ends with mark.
 func residentBytes(mark string) (sum int64) {
 	files, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, file := range files {

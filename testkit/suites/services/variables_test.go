@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// choosy exits at its start if MODE begins with "wrong".
+// choosy is a service that exits at its start if the variable MODE begins with "wrong".
 const choosy = "run: [serve, reject=MODE, print=PASSWORD]" + probed
 
 func envVar(verb string, args ...string) []string {
@@ -33,7 +33,7 @@ func envVar(verb string, args ...string) []string {
 // piping returns an administrator's pipeline whose commands read a text from standard input.
 func (w *world) piping(text string) *pipeline { return &pipeline{w: w, admin: true, piped: text} }
 
-// haveVariable waits until each host has one process, with this value.
+// haveVariable waits until each host runs one process, in which the variable name has this value.
 func (w *world) haveVariable(name, value string) {
 	w.t.Helper()
 	for _, h := range w.Hosts {

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// Each daemon's machine is also a host. The first has the database, and the second shares the application with a host that has no daemon.
+// Each daemon's machine is also a host. The first machine runs the database. The application runs on the second machine, and on a host that has no daemon.
 func TestWhatIfPredictsTheLossOfEachMachine(t *testing.T) {
 	sample.Costly(t)
 	const application = "shop/web"

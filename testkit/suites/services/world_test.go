@@ -36,11 +36,11 @@ const (
 	envPath    = "/v1/environments/" + production
 	probed     = "\nhealth: {http: /up, within: 3s, steady: 500ms}\ndrain: 1s"
 	good       = "run: [serve]" + probed
-	// receipt is the point at which a rollout's end is about to be stored.
+	// receipt is a pseudo-phase: the point just before a rollout's result is stored.
 	receipt model.Phase = ""
 )
 
-// trap stops the first coordinator that is about to store a phase, as a stopped process would.
+// trap blocks the first coordinator that is about to store a given phase, as if its process had been paused.
 type trap struct {
 	phase   model.Phase
 	reached atomic.Bool
@@ -57,7 +57,7 @@ type world struct {
 	versions int
 }
 
-// inWorld runs a test on a fleet whose three hosts belong to shop/production. At its end all receipts must be true.
+// inWorld runs a test on a fleet whose three hosts belong to shop/production. Afterwards it checks that the receipts of all rollouts are correct.
 func inWorld(t *testing.T, daemons int, test func(*testing.T, *world)) {
 	inWorldWith(t, daemons, func(*config.Config) {}, test)
 }
@@ -107,7 +107,7 @@ func (w *world) before(_ string, phase model.Phase) {
 	}
 }
 
-// holdAt requests a deployment and returns when the coordinator is about to store the phase.
+// holdAt requests a deployment, and blocks the coordinator just before it stores the phase. The returned function lets it continue.
 func (w *world) holdAt(phase model.Phase, version string) (r model.Rollout, resume func()) {
 	t := &trap{phase: phase, resume: make(chan struct{})}
 	w.trap.Store(t)
@@ -154,11 +154,11 @@ func (w *world) refusal(path string, in any) string {
 	return err.Error()
 }
 
-// ends waits for a rollout's end, which must be the state.
+// ends waits until a rollout finishes, and requires that it finishes in the given state.
 func (w *world) ends(r model.Rollout, state model.State) (now model.Rollout) {
 	w.t.Helper()
 	w.Await("the rollout ends", func() bool {
-		// The route reads the whole environment, so polling it would double the database's work.
+		// Poll the table and not the API route, which reads the whole environment and would double the database's work.
 		if w.count(`SELECT count(*) FROM forge.rollouts WHERE id = $1 AND state IN ('waiting', 'running')`, r.ID) > 0 {
 			return false
 		}
@@ -212,7 +212,7 @@ func (w *world) awaitPresent(n int) {
 	})
 }
 
-// finds waits until doctor has a finding, and returns it.
+// finds waits until doctor reports a finding with the given code, and returns it.
 func (w *world) finds(code string) health.Finding {
 	w.t.Helper()
 	var found health.Finding
@@ -224,7 +224,7 @@ func (w *world) finds(code string) health.Finding {
 	return found
 }
 
-// finding returns the zero value if doctor does not have it.
+// finding returns doctor's finding with the given code, or the zero value if there is none.
 func (w *world) finding(code string) health.Finding {
 	var report struct {
 		Checks []struct{ Findings []health.Finding }
@@ -250,8 +250,7 @@ func (w *world) exec(sql string) {
 	require.NoError(w.t, err)
 }
 
-// visit asks every host until the returned function is called. No request may fail, and no version may answer before
-// it has been stored as live.
+// visit sends requests to every host until the returned function is called. No request may fail, and no version may answer before it has been stored as live.
 func (w *world) visit() (stop func()) {
 	c, err := pgx.Connect(w.t.Context(), w.Database.Super)
 	require.NoError(w.t, err)
