@@ -62,7 +62,7 @@ func (l *Log) read(w io.Writer, resp *http.Response, r io.Reader) error {
 	case at == "": // a daemon that is stopping answers with nothing
 		return Broken("the answer has no log")
 	case at != strconv.FormatInt(l.Offset, 10):
-		return fmt.Errorf("the log of %s was asked for from byte %d and came from byte %.20s", l.Job, l.Offset, strings.Trim(strconv.Quote(at), `"`))
+		return fmt.Errorf("the log of %s was requested from byte %d, but starts at byte %.20s", l.Job, l.Offset, strings.Trim(strconv.Quote(at), `"`))
 	}
 	if l.Attempt == 0 { // the next daemon must continue with the same attempt, also when there is a newer one by then
 		l.Attempt, _ = strconv.Atoi(resp.Header.Get(runner.LogAttemptHeader))

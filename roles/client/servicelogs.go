@@ -65,7 +65,7 @@ func (r *LogReader) Next(ctx context.Context) (service.HostLog, error) {
 	case !page.Paged && s.Query != service.LogQuery{}:
 		page = service.HostLog{Host: r.Host, Error: "its keeper or a daemon is too old to search; run forgeyard fleet upgrade"}
 	case page.Next == "" && r.begun:
-		page = service.HostLog{Host: r.Host, Error: "its keeper or a daemon is too old to be followed"}
+		page = service.HostLog{Host: r.Host, Error: "its keeper or a daemon is too old to follow logs"}
 	default:
 		if !page.Paged && !r.begun && len(page.Text) > 100<<10 {
 			page.Note = "its keeper or a daemon is too old to send more than its last 128 KiB"

@@ -133,7 +133,7 @@ func tooManyRestarts(err error) error {
 	return &Error{Err: err, Problem: access.Problem{
 		Code: CodeUnreachable, Kind: "TransportFailure",
 		Message: fmt.Sprintf("the download broke off %d times: %s", maxRestarts, reason(err)),
-		Hint:    "a daemon breaks off what turns out damaged: look for " + codeCorrupt + " in the daemons' logs",
+		Hint:    "a daemon aborts the download of a damaged file: look for " + codeCorrupt + " in the daemons' logs",
 	}}
 }
 

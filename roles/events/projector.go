@@ -64,7 +64,7 @@ func (p *Projector) Run(ctx context.Context) error {
 			err := p.project(ctx, p.views.View())
 			actors.Report(ctx, err)
 			if err != nil && ctx.Err() == nil {
-				p.log.Debug("coordination events wait for PostgreSQL", "err", err)
+				p.log.Debug("cannot store cluster events in PostgreSQL; retrying", "err", err)
 			}
 		} else {
 			clear(p.told) // Another leader may emit a member's state in the meantime.
@@ -132,7 +132,7 @@ func (p *Projector) project(ctx context.Context, v cluster.View) error {
 			}
 		})
 		if err != nil {
-			return fmt.Errorf("project the view: %w", err)
+			return fmt.Errorf("record the cluster's state as events: %w", err)
 		}
 		if len(fresh) > 0 {
 			p.bus.Notify(Happens)

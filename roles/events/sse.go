@@ -50,10 +50,10 @@ type message struct {
 
 // The parameters of the routes, for their descriptions.
 var (
-	cursorParameter    = access.Query[string]("after", "Go on after the event with this id.")
-	pastParameter      = access.Query[bool]("follow", "false: end with an event of kind end, after what has happened so far.")
+	cursorParameter    = access.Query[string]("after", "Resume after the event with this id.")
+	pastParameter      = access.Query[bool]("follow", "If false, send only the events so far, and then an event of kind end.")
 	subjectParameter   = access.Query[string]("subject", "Only what concerns this subject or one below it.")
-	lastEventParameter = access.Header("Last-Event-ID", "Go on after the event with this id. It wins over after.")
+	lastEventParameter = access.Header("Last-Event-ID", "Resume after the event with this id. It takes precedence over the parameter after.")
 )
 
 // Routes returns GET /v1/events and GET /v1/runs/{id}/events. The first starts with future events, unless Last-Event-ID
@@ -154,7 +154,7 @@ func resume(r *http.Request) (Cursor, error) {
 	}
 	c, err := ParseCursor(text)
 	if err != nil {
-		return c, access.ErrBadRequest.Because("the event cursor %.64q was not made by a daemon", text)
+		return c, access.ErrBadRequest.Because("the event cursor %.64q is malformed; use the id of an event", text)
 	}
 	return c, nil
 }

@@ -129,7 +129,7 @@ func (s *service) switchOff(ctx context.Context) (row, error) {
 
 func checkFolder(f model.FolderArchive) error {
 	if len(f.Content) == 0 || !identifier.MatchString(f.Key) || !identifier.MatchString(f.Digest) {
-		return access.ErrBadRequest.Because("the folder needs content, and a key and a digest in hexadecimal digits")
+		return access.ErrBadRequest.Because("the folder's archive needs content, a hexadecimal key and a hexadecimal digest")
 	}
 	return nil
 }

@@ -75,8 +75,8 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 		"if it has run jobs that you do not trust, install a new agent instead")
 	warn(in.Trusted && !state[0].Able, "it cannot take stored secrets before it is upgraded: forgeyard fleet upgrade")
 	warn(in.Trusted && state[0].RunsOthers,
-		"it still runs jobs without a right to secrets, which can read what it gets; cancel them, or drain it until they end")
-	warn(in.Trusted && state[0].Known && !state[0].AnyPlain, "every agent is trusted now, so pull requests and runs that are submitted by hand wait")
+		"it still runs untrusted jobs, which could read the secrets that it receives; cancel them, or drain it until they end")
+	warn(in.Trusted && state[0].Known && !state[0].AnyPlain, "every agent is trusted now, so no agent is left for pull requests and manually submitted runs")
 	return http.StatusOK, doc, nil
 }
 

@@ -75,7 +75,7 @@ func (s *Secrets) routes() []access.Route {
 		{
 			Method: http.MethodPost, Pattern: "/v1/agents/{id}/trust", Permission: access.ClusterManage, Audit: "agent.trust", Handler: access.JSON(s.trust),
 			Doc: &access.Doc{
-				Summary: "Let an agent have stored secrets, or stop that", Request: access.JSONOf[model.TrustRequest](), Response: access.JSONOf[model.Trust](),
+				Summary: "Allow or deny stored secrets for an agent", Request: access.JSONOf[model.TrustRequest](), Response: access.JSONOf[model.Trust](),
 			},
 		},
 	}

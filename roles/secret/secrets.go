@@ -123,7 +123,7 @@ func (s *Secrets) checkRequest(ctx context.Context, asked model.Scope, names []s
 		return scope, err
 	}
 	if len(names) == 0 || len(names) > maxAtOnce {
-		return scope, model.ErrInvalid.Because("a request has 1 to %d secrets", maxAtOnce).Hinted("send them in several requests")
+		return scope, model.ErrInvalid.Because("a request must have 1 to %d secrets", maxAtOnce).Hinted("send them in several requests")
 	}
 	for _, name := range names {
 		if err := model.CheckName(name); err != nil {
@@ -229,7 +229,7 @@ func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 		case usedByBackup:
 			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; backups and restores fail without it", name, users))
 		default:
-			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; what runs keeps its value, and the next start fails without it", name, users))
+			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; processes keep its value, but the next start fails without it", name, users))
 		}
 	}
 	if err := checkNotPassed(doc.Secrets); err != nil {

@@ -57,7 +57,7 @@ func (c Console) store(ctx context.Context, host module.Host) error {
 	}
 	tag, err := host.Store.Exec(ctx, record.RegisterDaemonSQL, daemon.Node, c.Name, daemon)
 	if err != nil {
-		return fmt.Errorf("tell the hosts how to reach this daemon: %w", err)
+		return fmt.Errorf("register this daemon for the console's public name: %w", err)
 	}
 	if tag.RowsAffected() > 0 {
 		host.Bus.Notify(events.Rollouts)

@@ -42,7 +42,9 @@ type Connect func(ctx context.Context, address string) (served bool, err error)
 // Moved is the error that closes a link because another daemon has reported that the link's daemon is gone. It names the reporting daemon, which is tried next.
 type Moved struct{ To string }
 
-func (e *Moved) Error() string { return "the daemon is silent, and " + e.To + " has lost it too" }
+func (e *Moved) Error() string {
+	return "the daemon does not respond, and " + e.To + " cannot reach it either"
+}
 
 // Keep maintains a link until ctx is cancelled. It calls the function connect for one endpoint after the other.
 func Keep(ctx context.Context, cfg Config, connect Connect) {

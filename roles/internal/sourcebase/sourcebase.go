@@ -96,7 +96,7 @@ func readHeader(t *tar.Reader) (h Header, err error) {
 		return h, err
 	}
 	if len(content) < fixedSize || first.Size > maxHeader {
-		return h, artifact.ErrArchive.Because("the header of the changes has %d bytes", first.Size)
+		return h, artifact.ErrArchive.Because("the header of the changes is too large: %d bytes", first.Size)
 	}
 	h.Base = artifact.Digest(content)
 	h.Time = time.Unix(int64(binary.BigEndian.Uint64(content[len(h.Base):])), 0)

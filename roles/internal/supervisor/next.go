@@ -44,7 +44,7 @@ func receiveOutput() error {
 	}
 	messages, err := syscall.ParseSocketControlMessage(control[:n])
 	if err != nil || len(messages) != 1 {
-		return errors.New("no pipe was sent")
+		return errors.New("the agent sent no output pipe")
 	}
 	fds, err := syscall.ParseUnixRights(&messages[0])
 	if err != nil {

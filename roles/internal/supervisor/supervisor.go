@@ -111,7 +111,7 @@ func Supervise() error {
 	if err := in.Decode(&first); errors.Is(err, io.EOF) {
 		return nil // the agent had nothing more to run, or is gone
 	} else if err != nil {
-		return fmt.Errorf("supervisor: an agent starts this command and tells it what to do: %w", err)
+		return fmt.Errorf("supervisor: this internal command must be started by an agent: %w", err)
 	}
 	if first.Begin == nil {
 		return errors.New("supervisor: the first order must be a begin order")

@@ -27,7 +27,7 @@ func becomeSubreaper() error {
 	}
 	// This includes descriptors that the agent itself inherited.
 	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
-		return fmt.Errorf("supervisor: keep file descriptors: %w", err)
+		return fmt.Errorf("supervisor: hide file descriptors from steps: %w", err)
 	}
 	// Steps run as the same user. This keeps them from tracing the supervisor, and from its memory and its files.
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {

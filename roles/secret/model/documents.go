@@ -32,7 +32,7 @@ func CheckValue(name, value string) error {
 		return err
 	case value == "":
 		return ErrInvalid.Because("the value of %s is empty", name).
-			Hinted("check the command that was to write it; to take a secret away: forgeyard secret remove")
+			Hinted("check the command that should have produced the value; to take a secret away: forgeyard secret remove")
 	case len(value) > MaxValue:
 		return ErrInvalid.Because("the value of %s has more than %d bytes", name, MaxValue).Hinted("encrypt the file, and store only its key")
 	case !utf8.ValidString(value) || strings.ContainsRune(value, 0):

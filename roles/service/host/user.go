@@ -28,13 +28,13 @@ func ChangeUser(c UserChange) (user string, namespace bool, err error) {
 		return "", false, err
 	}
 	if c.Account != "" && c.Namespace {
-		return "", false, errUser.Because("--account and --namespace are two changes").Hinted("run the command once for each")
+		return "", false, errUser.Because("--account and --namespace cannot be used together").Hinted("run the command once for each")
 	}
 	switch info, err := machine.ChangeUser(c.Dir, c.Environment, c.Account, c.Namespace); {
 	case errors.Is(err, machine.ErrRunning):
 		return "", false, errUser.Because("%s is running on this host", c.Environment).Hinted("stop it first: forgeyard env stop %s --wait", c.Environment)
 	case errors.Is(err, machine.ErrHarmful):
-		return "", false, errUser.Wrap(err, "%s could not use its files afterwards", c.Environment).
+		return "", false, errUser.Wrap(err, "%s could not access its files after this change", c.Environment).
 			Hinted("leave its user as it is; if the host has Podman and you want --namespace, run env restart once, and then try again")
 	case errors.Is(err, fs.ErrNotExist):
 		return "", false, errUser.Because("the keeper of %s has recorded no user for %s", c.Dir, c.Environment).

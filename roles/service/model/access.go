@@ -57,7 +57,7 @@ func (s Settings) checkAccess() error {
 	case a.User != "" && a.PasswordSecret == "":
 		return errors.New("access.user: it needs a password; add password_secret")
 	case len(a.Origins) > 0 && a.PasswordSecret == "":
-		return errors.New("access.origins: only a password keeps preflight requests out; add password_secret, or remove origins")
+		return errors.New("access.origins: it is needed only with a password, which blocks CORS preflight requests; add password_secret, or remove origins")
 	case len(a.Origins) > 64:
 		return errors.New("access.origins: it may have up to 64 entries")
 	case len(a.User) > 128 || strings.Contains(a.User, ":") || strings.ContainsFunc(a.User, unicode.IsControl):

@@ -225,7 +225,7 @@ func (s Service) checkStaticFiles(files []File, settings Settings) error {
 		case !settings.Public() && !s.HasProcess() && len(s.Activate) == 0:
 			return fmt.Errorf("static: %s has neither domains nor listen, so nobody could reach the site", settings.Name)
 		case s.Image == "" && s.InVolume(m.Folder):
-			return fmt.Errorf("static: %s lies in a volume, which is closed to the proxy; let the service answer for those files", m.Folder)
+			return fmt.Errorf("static: %s lies in a volume, which the proxy cannot read; let the service serve those files", m.Folder)
 		case m.InImage == "" && s.Unpack == "" && m.Folder != "." && !s.WritesTo(m.Folder) && !slices.ContainsFunc(files, inside):
 			return fmt.Errorf("static: the release has no folder %s; it has %s", m.Folder, FileNames(files))
 		}

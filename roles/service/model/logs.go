@@ -34,7 +34,7 @@ func (q LogQuery) Validate() error {
 	case !q.Until.IsZero() && q.Until.Before(q.Since):
 		return fmt.Errorf("until: %s is before since", q.Until.Format(time.RFC3339))
 	case q.Requests && q.Process != "":
-		return fmt.Errorf("process: the request log has no processes; leave one of the two out")
+		return fmt.Errorf("process: the request log cannot be filtered by process; leave out either process or requests")
 	}
 	return nil
 }

@@ -228,7 +228,7 @@ func (s Service) checkTasks() error {
 		case t.Cron != "":
 			_, err = t.Next(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
 		case t.Zone != "":
-			err = errors.New("zone: it is the time zone of cron; add that, like \"0 3 * * *\"")
+			err = errors.New("zone: it needs a cron schedule; add cron, like \"0 3 * * *\"")
 		}
 		if err != nil {
 			return fmt.Errorf("tasks.%s.%w", name, err)
@@ -244,7 +244,7 @@ func (s Service) checkPlacement(settings Settings) error {
 	}
 	for _, name := range names(settings.Count) {
 		if _, has := s.Processes[name]; !has {
-			return fmt.Errorf("processes: %s has a count for %s, which is not among them; add the process, or remove the count", settings.Name, name)
+			return fmt.Errorf("processes: %s has a count for %s, which the service lacks; add the process, or remove the count", settings.Name, name)
 		}
 	}
 	return nil

@@ -35,7 +35,7 @@ func (s Service) checkProtocol() error {
 	case protocol != ProtocolHTTP && protocol != ProtocolH2C && protocol != ProtocolTCP:
 		return fmt.Errorf("protocol: %.40q is not http, h2c or tcp; for gRPC, write h2c", protocol)
 	case !s.HasWeb():
-		return errors.New("protocol: it is what the service's process speaks, and there is none; add run or image")
+		return errors.New("protocol: it applies to the service's process, and the service has none; add run or image")
 	case protocol == ProtocolTCP && health.HTTP != "":
 		return errors.New("protocol: a tcp service is healthy when it listens on its port; remove health.http")
 	case protocol == ProtocolTCP && health.ChecksFrontPage():

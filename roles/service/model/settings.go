@@ -209,7 +209,7 @@ func (p Policy) validate() error {
 	case p.Absent < 0:
 		return errors.New("absent: must be 0 or more")
 	case p.Soak != 0 && p.Canary == 0:
-		return errors.New("soak: only a canary soaks; add canary: 1")
+		return errors.New("soak: it applies only to a rollout with a canary; add canary: 1")
 	case p.MaxErrors != "" && (!ok || !percent):
 		return fmt.Errorf("max_errors: %.20q is not a percentage; write it like 1%%", string(p.MaxErrors))
 	case p.Batch != "" && (!batchOK || batch == 0 || !batchPercent && batch != math.Trunc(batch)):

@@ -30,7 +30,7 @@ func composeAdvice(field string) string {
 	case "mem_limit", "cpus":
 		return "write it like limits: {memory: 512MiB, cpus: 0.5}"
 	case "stop_grace_period":
-		return "write it as drain"
+		return "use the field drain instead"
 	case "user", "working_dir", "stop_signal":
 		return "set it in the image, with USER, WORKDIR or STOPSIGNAL"
 	case "restart":

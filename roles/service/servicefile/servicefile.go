@@ -18,7 +18,7 @@ import (
 // ReadService reads a service.yaml and validates it with the function check. Errors name the file and, where there is one, the line.
 func ReadService(path string, r io.Reader, check func(model.Service) error) (model.Service, error) {
 	var ignored []string
-	kind := yamlfile.Document{Noun: "service", Needs: "a service needs run, or activate for one of files"}
+	kind := yamlfile.Document{Noun: "service", Needs: "a service needs run, or activate if it consists only of files"}
 	s, err := readDocument(path, r, kind, func(v *ron.Value) (err error) {
 		ignored, err = readCompose(v)
 		return err
@@ -120,7 +120,7 @@ func loosenService(name string, v *ron.Value) error {
 		}
 	case "args":
 		if text && strings.ContainsAny(v.Text, "\"'\\$") {
-			return v.Errorf("args: no shell reads them; write them as a list, like [serve, --port, \"8000\"]")
+			return v.Errorf("args: no shell splits them; write them as a list, like [serve, --port, \"8000\"]")
 		} else if text {
 			var words []ron.Value
 			for argument := range strings.FieldsSeq(v.Text) {

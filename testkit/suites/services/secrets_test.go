@@ -123,7 +123,7 @@ CREATE TRIGGER released BEFORE UPDATE ON forge.hosts FOR EACH ROW WHEN (NEW.name
 		var plan model.Plan
 		w.via.Call(http.MethodGet, envPath+"/plan?version="+w.release(withSecret), nil, &plan)
 		require.Empty(t, plan.Problems)
-		require.Equal(t, []string{"web3: its file PASSWORD wins over the stored secret"}, plan.Notes)
+		require.Equal(t, []string{"web3: its file PASSWORD overrides the stored secret"}, plan.Notes)
 		w.deploy()
 		w.via.Call(http.MethodPost, "/v1/secret-removals", stored.RemoveRequest{Scope: stored.Scope{Environment: production}, Names: []string{"PASSWORD"}}, nil)
 		w.Await("no values are left", func() bool { return len(secretFiles(web[0]))+len(secretFiles(web[2])) == 0 })

@@ -74,7 +74,7 @@ func (a API) Routes() []access.Route {
 		manage("/v1/environments", "env.set", access.JSON(a.set), access.Doc{
 			Summary: "Store an environment's settings", Request: access.JSONOf[model.Settings](), Response: environmentDoc,
 			Parameters: []access.Parameter{
-				access.Query[bool]("replace_access", "Replace an access rule that hosts have kept through a restore, even if the stored one does not change."),
+				access.Query[bool]("replace_access", "Replace the access rule that hosts kept after a database restore, even if the stored rule is unchanged."),
 				access.Query[bool]("replace_backup_first", "Remove rollout.backup_first if the settings lack it. By default it is kept."),
 			},
 		}),

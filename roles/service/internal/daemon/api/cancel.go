@@ -25,7 +25,7 @@ func (a API) cancelRoutes(environment string) []access.Route {
 		},
 		{
 			Method: http.MethodPost, Pattern: environment + "/tasks/{task}/cancel", Permission: access.EnvDeploy, Audit: "env.cancel",
-			Handler: access.JSON(a.cancelTask), Doc: &access.Doc{Summary: "Stop the running start of a task", Response: doc},
+			Handler: access.JSON(a.cancelTask), Doc: &access.Doc{Summary: "Stop the current run of a task", Response: doc},
 		},
 	}
 }

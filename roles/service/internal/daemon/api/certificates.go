@@ -171,7 +171,7 @@ func readCertificate(name string, in model.CertificateRequest, now time.Time) (s
 	case len(chain) == 0:
 		return refuse("the chain has no certificate in PEM")
 	case len(chain) < certificatesBegun(in.Chain):
-		return refuse("the chain has a certificate that is cut off or damaged: it begins or ends %d in PEM, and only %d can be read",
+		return refuse("the chain has a certificate that is cut off or damaged: it has PEM markers for %d certificates, and only %d can be read",
 			certificatesBegun(in.Chain), len(chain))
 	case len(keys) == 0:
 		return refuse("the key is not a private key in PEM")

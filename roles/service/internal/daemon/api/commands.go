@@ -45,23 +45,23 @@ func (a API) commandRoutes(environment string) []access.Route {
 			Activity: access.Write, Audit: "env.task", Handler: access.JSON(a.runTask),
 			Doc: &access.Doc{Summary: "Start a task now", Response: doc, Parameters: key}},
 		{Method: http.MethodGet, Pattern: environment + "/commands", Permission: access.EnvRead, Handler: access.JSON(a.listCommands),
-			Doc: &access.Doc{Summary: "List the starts of tasks and the commands of exec, newest first",
+			Doc: &access.Doc{Summary: "List task runs and exec commands, newest first",
 				Response: access.JSONOf[model.CommandList](), Parameters: []access.Parameter{
-					access.Query[string]("task", "Only the starts of this task."),
+					access.Query[string]("task", "Only the runs of this task."),
 					access.Query[int]("limit", "The size of a page, up to 500."),
 					access.Query[string]("after", "The field next of the previous page."),
 				}}},
 		{Method: http.MethodGet, Pattern: command, Permission: access.EnvRead, Handler: access.JSON(a.showCommand),
 			Doc: &access.Doc{Summary: "A command, with its log once it has ended", Response: doc}},
 		{Method: http.MethodGet, Pattern: command + "/output", Permission: access.EnvExec, Handler: access.JSON(a.commandOutput),
-			Doc: &access.Doc{Summary: "The next output of one's own exec; it waits up to a second",
+			Doc: &access.Doc{Summary: "Read the next output of an exec command that the caller started; waits up to a second",
 				Response: access.JSONOf[model.CommandOutput](), Parameters: []access.Parameter{
-					access.Query[int]("after", "The field next of the previous response."),
+					access.Query[int]("after", "The value of the field next in the previous response."),
 				}}},
 		// Input is not audited keystroke by keystroke, because the start of the exec is audited.
 		{Method: http.MethodPost, Pattern: command + "/input", Permission: access.EnvExec, Handler: access.JSON(a.commandInput),
 			Doc: &access.Doc{
-				Summary: "Send input, a signal or a window size to one's own exec",
+				Summary: "Send input, a signal or a window size to an exec command that the caller started",
 				Request: access.JSONOf[model.CommandInput](), Response: access.JSONOf[model.CommandInputResult](),
 			}},
 	}, slices.Concat(a.transferRoutes(command), a.cancelRoutes(environment))...)
@@ -201,10 +201,10 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 			return "", model.ErrState.Because("the host of %s that would run the command is stopping", p.Name).
 				Hinted("repeat the command when it is back; see: forgeyard env status %s", p.Name)
 		case len(present) == 0 && in.Host != "":
-			return "", model.ErrState.Because("%s is absent, or does not serve what is live in %s", in.Host, p.Name).
+			return "", model.ErrState.Because("%s is absent, or does not run the live revision of %s", in.Host, p.Name).
 				Hinted("see: forgeyard env status %s", p.Name)
 		case len(present) == 0:
-			return "", model.ErrState.Because("no present host serves what is live in %s", p.Name).Hinted("see: forgeyard env status %s", p.Name)
+			return "", model.ErrState.Because("no connected host runs the live revision of %s", p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		case len(able) == 0:
 			return "", model.ErrState.Because("%s", p.Incapable(present, p.CommandNeeds("")))
 		case len(others) >= maxExecs:
@@ -352,7 +352,7 @@ func (a API) commandInput(w http.ResponseWriter, r *http.Request) (int, model.Co
 	case in.Offset < 0 || len(in.Data) > model.MaxCommandData:
 		return 0, result, model.ErrInvalid.Because("data: send at most %d bytes, at an offset that is not negative", model.MaxCommandData)
 	case in.Signal != "" && (!slices.Contains(signals, in.Signal) || in.Serial < 1):
-		return 0, result, model.ErrInvalid.Because("signal: send one of %s, with a serial from 1 up", strings.Join(signals, ", "))
+		return 0, result, model.ErrInvalid.Because("signal: send one of %s, and a serial number of 1 or more", strings.Join(signals, ", "))
 	}
 	c, answer, err := a.stream(r, wire.StreamRequest{Input: &in})
 	result.Taken = answer.Taken || c.State.Final()

@@ -173,10 +173,10 @@ func (p place) planData(revision model.Revision, labels, hosts []string, feature
 		notes = append(notes, noBackupNote(s))
 	}
 	if b := p.Settings.Backup; b != nil && b.Keep == (model.Keep{}) {
-		notes = append(notes, "the backup has no keep, so its repository grows without end; add keep: {last: 10, hourly: 24, daily: 30}")
+		notes = append(notes, "the backup has no keep setting, so no snapshot is ever deleted; add keep: {last: 10, hourly: 24, daily: 30}")
 	}
 	if copiesAll := len(s.Backup.Volumes) == 0 || len(s.Backup.Volumes) == len(s.Volumes); copiesAll && len(s.Backup.Dump) > 0 {
-		notes = append(notes, "backup: all volumes are copied, so the service's own writes can hide a dump that writes nothing; check the dump in a drill")
+		notes = append(notes, "backup: all volumes are copied, so the service's own writes can hide a dump that writes nothing; test it with a restore")
 	}
 	notes = slices.Concat(notes, p.judged().BackupProblems(s, hosts), pipes.Notes(s), p.portNotes(revision.Uses))
 	return slices.DeleteFunc(problems, func(problem string) bool { return problem == "" }), notes
@@ -223,7 +223,7 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 	}
 	if hosts := slices.Concat(s.Select(old.Live.Selector)); len(hosts) > 1 {
 		return model.ErrState.Because("an environment with a backup runs on one host, and %s runs on %s", settings.Name, record.Names(hosts)).
-			Hinted("choose the host whose volumes count; the others then stop: forgeyard env home %s HOST", settings.Name)
+			Hinted("choose the host whose volumes to keep using; the others then stop: forgeyard env home %s HOST", settings.Name)
 	}
 	return nil
 }

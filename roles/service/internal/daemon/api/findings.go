@@ -110,7 +110,7 @@ var (
 	hostsMetric = prometheus.NewDesc("forgeyard_service_hosts", "Hosts of services, by whether they are present; only on the coordinator.",
 		[]string{"present"}, nil)
 	problemsMetric = prometheus.NewDesc("forgeyard_service_problems",
-		"Cases of each finding about services, by its code; only on the coordinator.", []string{"code"}, nil)
+		"Number of current problems of services, by the code of their finding; only on the coordinator.", []string{"code"}, nil)
 )
 
 // Gauges reads the metrics from PostgreSQL when this daemon is scraped, but only if this daemon, named by self, owns the coordinator's role.
@@ -160,7 +160,7 @@ var (
 	diskFreeMetric = prometheus.NewDesc("forgeyard_service_disk_free_bytes",
 		"Free space of each file system that holds a host's folder, images or volumes; only on the coordinator.", []string{"host", "path"}, nil)
 	diskSizeMetric = prometheus.NewDesc("forgeyard_service_disk_size_bytes",
-		"Size of each of those file systems; only on the coordinator.", []string{"host", "path"}, nil)
+		"Size of each file system that holds a host's folder, images or volumes; only on the coordinator.", []string{"host", "path"}, nil)
 )
 
 func collectDisks(s record.Snapshot, out chan<- prometheus.Metric) {

@@ -96,7 +96,7 @@ func logQuery(r *http.Request) (query *model.LogQuery, lines int, err error) {
 		return &q, lines, err
 	}
 	if q != (model.LogQuery{}) {
-		return nil, 0, model.ErrInvalid.Because("paged: a search answers in pages; add paged=true")
+		return nil, 0, model.ErrInvalid.Because("paged: a search requires pagination; add paged=true")
 	}
 	lines, err = number(r, "lines", 100, 2000)
 	return nil, lines, err

@@ -25,7 +25,7 @@ func (a API) maintenanceRoutes(environment string) []access.Route {
 			Audit: "env.maintenance.on", Handler: access.JSON(a.beginMaintenance),
 			Doc: &access.Doc{
 				Summary: "Answer an environment's visitors with a maintenance page", Request: access.JSONOf[model.MaintenanceRequest](), Response: doc,
-				Parameters: []access.Parameter{access.Query[string]("keep", "The fields, separated by commas, that a maintenance in progress keeps.")},
+				Parameters: []access.Parameter{access.Query[string]("keep", "Comma-separated fields to keep from the maintenance in progress.")},
 			},
 		},
 		{

@@ -86,9 +86,9 @@ func (a API) move(w http.ResponseWriter, r *http.Request) (int, model.Rollout, e
 		switch {
 		case err != nil:
 		case in.To == "":
-			err = model.ErrInvalid.Because("to: name the host that is to be the home").Hinted("see: forgeyard host list")
+			err = model.ErrInvalid.Because("to: name the host that should hold the environment's data").Hinted("see: forgeyard host list")
 		case !p.Serves() || !p.HasHome():
-			err = model.ErrState.Because("%s runs nothing, or has no home to move from", p.Name).Hinted("start it first: forgeyard env deploy %s", p.Name)
+			err = model.ErrState.Because("%s is not running, or has no home to move from", p.Name).Hinted("start it first: forgeyard env deploy %s", p.Name)
 		case in.To == p.Home.Host:
 			err = model.ErrState.Because("%s is the home of %s already", in.To, p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		default:
@@ -248,7 +248,7 @@ func (a API) setHome(w http.ResponseWriter, r *http.Request) (int, model.Environ
 	}
 	if host := p.Host(in.Host); !host.Carries(p.Settings.Hosts) && (p.Live == nil || !host.Carries(p.Live.Selector)) {
 		return 0, model.Environment{}, model.ErrState.Because("there is no host %s with the labels of %s", in.Host, p.Name).
-			Hinted("give them first: forgeyard host label %s %s", in.Host, labelWords(p.Settings.Hosts))
+			Hinted("add the labels first: forgeyard host label %s %s", in.Host, labelWords(p.Settings.Hosts))
 	}
 	if err := a.mayChangeHome(p, "a home"); err != nil {
 		return 0, model.Environment{}, err

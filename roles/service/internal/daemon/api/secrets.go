@@ -61,7 +61,7 @@ func judgeSecrets(answer model.HostLog, stored map[string]int64) (problems, note
 		if i := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(line, wire.NoSecret(name)) }); i >= 0 {
 			lines = slices.Delete(lines, i, i+1)
 		} else {
-			notes = append(notes, fmt.Sprintf("%s: its file %s wins over the stored secret", answer.Host, name))
+			notes = append(notes, fmt.Sprintf("%s: its file %s overrides the stored secret", answer.Host, name))
 		}
 	}
 	for _, line := range lines {

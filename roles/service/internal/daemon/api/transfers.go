@@ -23,7 +23,7 @@ func (a API) transferRoutes(command string) []access.Route {
 		{
 			Method: http.MethodGet, Pattern: command + "/output/raw", Permission: access.EnvExec, Handler: access.HandlerFunc(a.rawOutput),
 			Doc: &access.Doc{
-				Summary: "Up to 8 MiB of the output of one's own exec; each chunk has a byte (1: output, " +
+				Summary: "Up to 8 MiB of the output of the caller's exec command; each chunk has a byte (1: output, " +
 					"2: errors), its length in 4 bytes, big-endian, and its data",
 				Response: raw, Parameters: []access.Parameter{access.Query[int]("after", "The number of chunks that have been read.")},
 			},
@@ -31,7 +31,7 @@ func (a API) transferRoutes(command string) []access.Route {
 		{
 			Method: http.MethodPost, Pattern: command + "/input/raw", Permission: access.EnvExec, Upload: model.MaxTransfer, Handler: access.JSON(a.rawInput),
 			Doc: &access.Doc{
-				Summary: "Send up to 8 MiB of input to one's own exec", Request: raw, Response: access.JSONOf[model.CommandInputProgress](),
+				Summary: "Send up to 8 MiB of input to the caller's exec command", Request: raw, Response: access.JSONOf[model.CommandInputProgress](),
 				Parameters: []access.Parameter{access.Query[int]("offset", "Where the body begins in the whole input.")},
 			},
 		},
@@ -47,7 +47,7 @@ func (a API) transfer(r *http.Request, t wire.Transfer, use func(keeper io.ReadW
 	defer cancel()
 	t.Environment, t.Command = c.Environment, c.ID
 	if err := a.Transfer(ctx, host, t, use); err != nil {
-		a.Logger.Debug("a transfer has broken off", "command", c.ID, "err", err)
+		a.Logger.Debug("a transfer was interrupted", "command", c.ID, "err", err)
 	}
 	return nil
 }

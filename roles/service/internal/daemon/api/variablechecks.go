@@ -41,7 +41,7 @@ func (p place) checkSecretVariables(who access.Caller, in model.VariableRequest)
 			return model.ErrInvalid.Because("%s is the password of the site", name).
 				Hinted("choose another name, or change the password with: forgeyard secret set %s --env %s", name, p.Name)
 		case isNew && value == "":
-			return model.ErrInvalid.Because("the value of %s is empty", name).Hinted("check the command that was to write it")
+			return model.ErrInvalid.Because("the value of %s is empty", name).Hinted("check the command that should have produced the value")
 		case len(value) > maxSecretBytes:
 			return model.ErrInvalid.Because("the value of %s has more than %d bytes", name, maxSecretBytes).Hinted("encrypt the file, and store only its key")
 		}
@@ -127,7 +127,7 @@ func (p place) refuseBusy(endWatch bool) error {
 		watched = watched || r.Watching
 	}
 	if watched && !endWatch && (live.Action != model.Restart || live.VariableChange != nil) {
-		return model.ErrBusy.Because("the last rollout is in its watch of %s, which --end-watch would cut short", live.Policy.WatchTime())
+		return model.ErrBusy.Because("the last rollout is still in its watch period of %s; --end-watch ends that early", live.Policy.WatchTime())
 	}
 	return nil
 }

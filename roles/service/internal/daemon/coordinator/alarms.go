@@ -202,7 +202,7 @@ func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Sna
 		query.Structs(b, &counts, record.ErringCountsSQL)
 	})
 	if err != nil {
-		return fmt.Errorf("read the conditions of running services: %w", err)
+		return fmt.Errorf("read the stored alarms of running services: %w", err)
 	}
 	s.Generation = uint64(g.Generation())
 	byCause := r.View().Feature >= fsm.Feature8

@@ -21,9 +21,9 @@ import (
 var (
 	requestsMetric = prometheus.NewDesc("forgeyard_service_requests_total", "Requests to an environment, on the hosts that are linked to this daemon.",
 		[]string{"environment"}, nil)
-	errorsMetric = prometheus.NewDesc("forgeyard_service_request_errors_total", "Those of the requests that were answered with 500 or above.",
+	errorsMetric = prometheus.NewDesc("forgeyard_service_request_errors_total", "Requests to an environment that were answered with a status of 500 or above.",
 		[]string{"environment"}, nil)
-	latencyMetric = prometheus.NewDesc("forgeyard_service_request_seconds", "Time from a request to the header of its answer.", []string{"environment"}, nil)
+	latencyMetric = prometheus.NewDesc("forgeyard_service_request_seconds", "Time from a request to its response header.", []string{"environment"}, nil)
 )
 
 // Traffic adds up what hosts have counted. It implements prometheus.Collector.

@@ -73,7 +73,7 @@ func (g *Gateway) servePeerTransfer(ctx context.Context, from transport.Peer, s 
 		})
 	})
 	if err != nil {
-		g.Logger.Debug("a transfer of another daemon has broken off", "daemon", from.Subject.ID, "err", err)
+		g.Logger.Debug("a transfer relayed for another daemon was interrupted", "daemon", from.Subject.ID, "err", err)
 	}
 }
 

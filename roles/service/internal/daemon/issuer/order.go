@@ -286,7 +286,7 @@ func (a *attempt) askForRenewal(ctx, calls context.Context) error {
 		info, err = a.client().GetRenewalInfo(calls, pair.Leaf)
 	}
 	if err != nil { // the stored time stays valid
-		a.Logger.Warn("cannot learn when to renew a certificate", "domain", a.Name, "err", err)
+		a.Logger.Warn("cannot get a certificate's renewal time from the ACME authority", "domain", a.Name, "err", err)
 	}
 	next := a.Issuance
 	a.applyRenewalInfo(&next, info)

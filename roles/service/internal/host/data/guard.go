@@ -120,7 +120,7 @@ func (g *Guard) Load(s Stored, running bool) {
 	h.Stop, h.Generation, g.used = s.Stop, s.Generation, running
 	var err error
 	if h.Record, err = g.file.load(); err != nil {
-		g.cfg.Logger.Error("the record of the home cannot be read", "err", err)
+		g.cfg.Logger.Error("cannot read the record of which host holds the data", "err", err)
 	}
 	if h.Swap, err = volumes.Pending(g.cfg.Folder); err != nil {
 		h.SwapUnknown, g.swapProblem = true, err.Error()

@@ -104,7 +104,7 @@ func Receive[T any]() (*T, error) {
 		err = json.Unmarshal(text, &doc)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read what the last binary has handed over: %w", err)
+		return nil, fmt.Errorf("read the state from the keeper's previous binary: %w", err)
 	}
 	for _, fd := range doc.FDs {
 		syscall.CloseOnExec(fd)

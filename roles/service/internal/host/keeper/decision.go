@@ -298,7 +298,7 @@ func (d *decision) judgeWatch() {
 	}
 	switch {
 	case why != "" && w.prior == nil:
-		d.log.Warn("the watch has failed, and there is nothing to switch back to", "version", u.Revision.Version, "why", why)
+		d.log.Warn("the new revision failed in its watch period, with no earlier one to switch back to", "version", u.Revision.Version, "why", why)
 		d.WatchFailure = why
 		d.endWatch()
 	case why != "":

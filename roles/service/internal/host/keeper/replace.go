@@ -42,7 +42,7 @@ func (r replacer) run(ctx context.Context, requests <-chan os.Signal) {
 			}
 		}
 		if ctx.Err() == nil {
-			r.log.Error("the keeper continues with its present binary", "err", err)
+			r.log.Error("the upgrade has failed, and the keeper continues with its current binary", "err", err)
 		}
 	}
 }
@@ -59,7 +59,7 @@ func (r replacer) resume(ctx context.Context, healthy []string) {
 		e.loop.Ask(func() bool { return true }) // wait for one more pass, so that the loop has updated its routes
 	}
 	if err := r.succession.Resume(); err != nil {
-		r.log.Error("the hand-over from the last binary is incomplete", "err", err)
+		r.log.Error("the hand-over from the keeper's previous binary is incomplete", "err", err)
 		return
 	}
 	r.log.Info("took over from the last binary")

@@ -141,7 +141,7 @@ func (s server) serveTransfer(ctx context.Context, conn *local.Conn, request jso
 		err = e.tasks.Transfer(ctx, t, conn)
 	}
 	if err != nil {
-		s.Logger.Debug("a transfer has broken off", "command", t.Command, "err", err)
+		s.Logger.Debug("a transfer was interrupted", "command", t.Command, "err", err)
 	}
 }
 

@@ -252,7 +252,7 @@ func (s *session) handleDaemon(ctx context.Context, frame []byte) error {
 		s.orders[order.Environment] = m.Order
 	}
 	if err != nil {
-		return fmt.Errorf("a frame of the daemon: %w", err)
+		return fmt.Errorf("decode a frame from the daemon: %w", err)
 	}
 	s.complete = s.complete || m.Complete
 	delete(s.orders, m.Forget)
@@ -366,7 +366,7 @@ func (s *session) fetchElsewhere(ctx context.Context, f wire.Fetch, refusal wire
 		}
 		stream, answer := s.fetch(ctx, address, f)
 		if stream != nil {
-			s.Logger.Warn("the linked daemon lacks a key for secrets, so another one has answered", "linked", s.address, "other", address)
+			s.Logger.Warn("the connected daemon lacks a key for secrets, so they were fetched from another daemon", "linked", s.address, "other", address)
 			return stream, answer
 		} else if answer.NoKey {
 			lacking = append(lacking, address)

@@ -28,6 +28,6 @@ func (s *session) transfer(ctx context.Context, id string) {
 		}
 	}
 	if err != nil {
-		s.Logger.Debug("a transfer has broken off", "err", err)
+		s.Logger.Debug("a transfer was interrupted", "err", err)
 	}
 }

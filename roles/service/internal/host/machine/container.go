@@ -52,7 +52,7 @@ func (m *Machine) UseRuntime(command, runArgs []string) {
 		return
 	}
 	if err := c.removeLeftovers(); err != nil { // only log the error, because the other services must still start
-		m.log.Warn("cannot remove the containers of the last keeper", "err", err)
+		m.log.Warn("cannot remove the containers that the previous keeper left", "err", err)
 	}
 }
 

@@ -131,7 +131,7 @@ func (m *Machine) Resume() error {
 	m.running.mu.Unlock()
 	err := m.front.Resume()
 	for key, s := range left {
-		m.log.Warn("a process of the last binary is no longer wanted", "process", key)
+		m.log.Warn("killing a process of the keeper's previous binary that is no longer needed", "process", key)
 		err = errors.Join(err, s.orders.Close(), s.output.Close(), s.reports.Close())
 		_, _ = s.process().Wait() // the supervisor kills the process and exits
 	}

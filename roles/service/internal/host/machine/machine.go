@@ -130,7 +130,7 @@ func (m *Machine) endLeftovers() error {
 	defer guard.Close()
 	for began := time.Now(); syscall.Flock(int(guard.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil; <-time.After(5 * time.Millisecond) {
 		if time.Since(began) > killTimeout {
-			return fmt.Errorf("processes of the last keeper are still running: they hold %s", m.guard())
+			return fmt.Errorf("processes of the previous keeper are still running: they hold a lock on %s", m.guard())
 		}
 	}
 	return supervisor.KillMarked([]string{m.mark()}, killTimeout)

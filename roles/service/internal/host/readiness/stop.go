@@ -66,7 +66,7 @@ func (m *Monitor) Leave(ctx context.Context, configured time.Duration) (balanced
 			continue
 		}
 		if r.quiet < quietPeriod {
-			m.log.Warn("visitors still arrive, and the host stops anyway; make the balancer check more often, or raise balancer_wait in fleet.yaml")
+			m.log.Warn("requests still arrive, but the host stops anyway; make the balancer check more often, or raise balancer_wait in fleet.yaml")
 		}
 		break
 	}
