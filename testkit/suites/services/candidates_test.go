@@ -146,7 +146,7 @@ func TestWorkerAndFileServicesGoLiveOrRevert(t *testing.T) {
 	})
 }
 
-func TestTwoOperatorsAtOnce(t *testing.T) {
+func TestNewerOfTwoConcurrentDeploymentsSupersedesTheOther(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.deploy()
