@@ -35,7 +35,7 @@ func readDecoders(t *testing.T) map[string]string {
 // generalDecoders names the functions that decode into any type.
 var generalDecoders = []string{"Unmarshal", "Decode", "ReadJSON", "optionalJSON", "DecodeRequest"}
 
-func TestEveryDecoderHasItsTarget(t *testing.T) {
+func TestEveryDecoderHasAFuzzTarget(t *testing.T) {
 	functions, targets := map[string]bool{}, map[string]bool{}
 	root, decoders := moduleRoot(t), readDecoders(t)
 	walkModule(t, root, func(path string) {

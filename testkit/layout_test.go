@@ -95,7 +95,7 @@ func checkImport(importer, imported string) error {
 	return nil
 }
 
-func TestImportsOnlyGoDown(t *testing.T) {
+func TestPackagesImportOnlyLowerLayers(t *testing.T) {
 	for _, p := range productPackages(t) {
 		importer := strings.TrimPrefix(p.ImportPath, module+"/")
 		assert.GreaterOrEqual(t, layerOf(importer), 0, "%s is in no layer", importer)
@@ -140,7 +140,7 @@ func TestOnlyAllowedPackagesImportEngineLibraries(t *testing.T) {
 	}
 }
 
-func TestNoSecondCoordinator(t *testing.T) {
+func TestProductLinksNoExternalCoordinationService(t *testing.T) {
 	for _, p := range productPackages(t) {
 		for _, d := range p.Deps {
 			for _, other := range []string{"go.etcd.io/etcd", "k8s.io/", "github.com/hashicorp/consul", "github.com/go-zookeeper", "github.com/samuel/go-zookeeper"} {
@@ -165,7 +165,7 @@ func TestFSMIsPure(t *testing.T) {
 	t.Fatal("package fsm was not listed")
 }
 
-func TestTopLevelIsFixed(t *testing.T) {
+func TestRepositoryHasOnlyTheKnownTopLevelFolders(t *testing.T) {
 	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
 	require.NoError(t, err)
 	dir := strings.TrimSpace(string(root))

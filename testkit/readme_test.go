@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPrintedScenarioIsCompiled(t *testing.T) {
+func TestReadmeExampleMatchesACompiledTest(t *testing.T) {
 	page, err := os.ReadFile("README.md")
 	require.NoError(t, err)
 	file, err := os.ReadFile(filepath.Join("bubble", "forgets_test.go"))

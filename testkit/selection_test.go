@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestE2ESelectsWhatRaceLeavesOut(t *testing.T) {
+func TestE2ERunsTheTestsThatTheRaceTierSkips(t *testing.T) {
 	tool, dir := filepath.Join(t.TempDir(), "e2etests"), t.TempDir()
 	out, err := exec.Command("go", "build", "-C", moduleRoot(t), "-o", tool, "./.ci/e2etests").CombinedOutput()
 	require.NoError(t, err, "%s", out)

@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/migration"
 )
 
-func TestMigrateCommands(t *testing.T) {
+func TestMigrateCommandsShowAndApplyPendingSteps(t *testing.T) {
 	db, dir := newDatabase(t), t.TempDir()
 	file := filepath.Join(dir, "forgeyard.ron")
 	require.NoError(t, os.WriteFile(file, fmt.Appendf(nil, `(data_dir: %q, postgres: (owner: %q, app: %q))`, filepath.Join(dir, "data"), db.Owner, db.App), 0o600))

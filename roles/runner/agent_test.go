@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// TestJobFromOfferToResult follows one lease through offer, start, output and completion.
-func TestJobFromOfferToResult(t *testing.T) {
+// TestOfferedJobRunsAndItsResultIsStored follows one lease through offer, start, output and completion.
+func TestOfferedJobRunsAndItsResultIsStored(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
@@ -71,7 +71,7 @@ func TestJobSurvivesAnAgentsReconnect(t *testing.T) {
 }
 
 // The agent connects to any daemon that answers, and gets a new transport session each time.
-func TestTransportSessionChanges(t *testing.T) {
+func TestAgentGetsANewTransportSessionOnEachReconnect(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
@@ -90,7 +90,7 @@ func TestTransportSessionChanges(t *testing.T) {
 }
 
 // The agent's session ID identifies its process. It survives a reconnect, but not a restart.
-func TestAgentSessionStable(t *testing.T) {
+func TestAgentSessionIDSurvivesAReconnectButNotARestart(t *testing.T) {
 	dir := t.TempDir()
 	hellos := func(s scripted) string {
 		l := <-s.links
@@ -111,7 +111,7 @@ func TestAgentSessionStable(t *testing.T) {
 }
 
 // After a reconnect, the leases that the new daemon confirms keep running. The others are killed and reported.
-func TestAgentResyncLeases(t *testing.T) {
+func TestReconnectedAgentKeepsOnlyConfirmedLeases(t *testing.T) {
 	t.Parallel()
 	ex := newGate()
 	l, s, _ := script(t, t.TempDir(), ex, runner.Welcome{})
@@ -196,7 +196,7 @@ func TestRestartedAgentStartsNothingTwice(t *testing.T) {
 
 // The agent's journal loses the entry of a start. A daemon offers an accepted lease only to the process that accepted
 // it, so the lease expires and the job gets a new attempt.
-func TestForgottenStartIsNotRepeated(t *testing.T) {
+func TestLeaseIsNotStartedAgainAfterItsJournalEntryIsLost(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
 	dir := t.TempDir()

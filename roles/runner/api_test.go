@@ -15,7 +15,7 @@ import (
 )
 
 // An operator's changes to an agent are visible, audited and idempotent.
-func TestAgentsOverHTTP(t *testing.T) {
+func TestAgentStateChangesAreVisibleAuditedAndIdempotent(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	a := d.speak("a", "d1")
@@ -80,8 +80,8 @@ func TestSubmissionBeyondTheQueueLimitIsRefused(t *testing.T) {
 	require.Equal(t, 10, one[int](d.plane, `SELECT count(*) FROM forge.jobs`))
 }
 
-// TestCancelOverHTTP cancels a job, and then its run.
-func TestCancelOverHTTP(t *testing.T) {
+// TestAPICancelsAJobOrAWholeRun cancels a job, and then its run.
+func TestAPICancelsAJobOrAWholeRun(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	run := d.submit(runner.JobSpec{Name: "a"}, runner.JobSpec{Name: "b"})

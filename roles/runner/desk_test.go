@@ -169,7 +169,7 @@ func TestFailedAttemptsAreRepeated(t *testing.T) {
 }
 
 // Cancelling a run marks its unfinished jobs, sends a cancellation for each lease, and starts no further job.
-func TestCancelRun(t *testing.T) {
+func TestCancellingARunStopsItsUnfinishedJobs(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")

@@ -18,7 +18,7 @@ import (
 )
 
 // An upload that races with the completion of its lease waits for that transaction, and is then refused.
-func TestNoOutputAfterTheCompletion(t *testing.T) {
+func TestOutputUploadIsRefusedAfterTheLeaseCompletes(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	d.speak("a", "d1")

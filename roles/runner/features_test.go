@@ -90,7 +90,7 @@ func TestSecretsStayOnTheAgent(t *testing.T) {
 }
 
 // Schedulers of every release lease a job only to agents that have all its stored labels.
-func TestNewFieldsFitOnlyAgentsThatAdvertiseThem(t *testing.T) {
+func TestJobsWithNewFieldsGoOnlyToAgentsThatSupportThem(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	d.speak("old", "d1")
@@ -113,7 +113,7 @@ func TestNewFieldsFitOnlyAgentsThatAdvertiseThem(t *testing.T) {
 	}
 }
 
-func TestOutputsArriveOrTheLogSaysWhyNot(t *testing.T) {
+func TestOutputsAreStoredOrTheLogSaysWhyNot(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	d := newStoreDaemon(t)
@@ -163,7 +163,7 @@ func TestExitStatusesFollowShellConventions(t *testing.T) {
 	}
 }
 
-func TestWholeTreeGetsTheGracePeriod(t *testing.T) {
+func TestEveryChildProcessGetsTheGracePeriod(t *testing.T) {
 	t.Parallel()
 	// With this many detached tools, one would miss its signal if the order of parent and child were left to chance.
 	const detached = 40

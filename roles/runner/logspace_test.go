@@ -57,7 +57,7 @@ func spooled(t *testing.T, dir string) (bytes int64) {
 
 // Unsent logs stay within their shared quota, including those from before a restart. A notice replaces dropped output,
 // and storing a log frees its space.
-func TestLogsShareTheirSpace(t *testing.T) {
+func TestUnsentLogsStayWithinASharedQuota(t *testing.T) {
 	const most = 1_000_000
 	ends := func(n int, why string) string {
 		return strings.Repeat("x", n) + "\n== the log ends here: " + why + ", the rest of the output was dropped\n"

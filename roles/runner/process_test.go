@@ -83,7 +83,7 @@ func TestProcessReportsItsExitCode(t *testing.T) {
 
 // A step has its three standard files and nothing else,
 // also when the agent itself was given some.
-func TestNoInheritedFiles(t *testing.T) {
+func TestStepInheritsOnlyTheStandardFileDescriptors(t *testing.T) {
 	r, w, err := os.Pipe()
 	require.NoError(t, err)
 	defer r.Close()
@@ -158,7 +158,7 @@ func TestWholeProcessTreeIsKilled(t *testing.T) {
 }
 
 // A task's background processes are killed when it exits, and do not delay its result.
-func TestLeftoversAreKilled(t *testing.T) {
+func TestLeftoverProcessesAreKilled(t *testing.T) {
 	t.Parallel()
 	tk := task(t, `sleep 300 & echo $! > pids; (setsid sh -c '(setsid sleep 300 & echo $! >> pids)'); until [ $(wc -l < pids) = 2 ]; do sleep 0.01; done; echo over`)
 	var out bytes.Buffer
@@ -244,8 +244,8 @@ func playAgent(dir string) {
 
 const escapes = `setsid sh -c '(setsid sleep 300 & echo $! > own)'; until [ -s own ]; do sleep 0.01; done; echo $$ $(cat own) > pids; exec sleep 300`
 
-// TestTreeDiesWithItsAgent kills the process that executes a task, as the kernel or an operator would.
-func TestTreeDiesWithItsAgent(t *testing.T) {
+// TestJobProcessesDieWithTheirAgent kills the process that executes a task, as the kernel or an operator would.
+func TestJobProcessesDieWithTheirAgent(t *testing.T) {
 	t.Parallel()
 	agent, dir := agentProcess(t, escapes)
 	all := pids(t, dir, 2)
@@ -257,7 +257,7 @@ func TestTreeDiesWithItsAgent(t *testing.T) {
 }
 
 // A task must not outlive its lease, even while its agent is suspended.
-func TestTreeDiesAtItsDeadline(t *testing.T) {
+func TestJobProcessesDieAtTheLeaseDeadlineWhileTheAgentIsSuspended(t *testing.T) {
 	t.Parallel()
 	agent, dir := agentProcess(t, escapes)
 	all := pids(t, dir, 2)
@@ -271,7 +271,7 @@ func TestTreeDiesAtItsDeadline(t *testing.T) {
 
 // While the agent is suspended, the output pipe fills up, so writing the next step's heading blocks. The task must
 // still be killed at its deadline.
-func TestDeadlineHoldsBetweenSteps(t *testing.T) {
+func TestTaskBlockedBetweenStepsIsKilledAtItsDeadline(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	agent, dir := agentProcess(t, `

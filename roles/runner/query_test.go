@@ -12,7 +12,7 @@ import (
 )
 
 // When the output tails exceed the limit, those of failed attempts are kept first, and then the newest.
-func TestTailsAreBounded(t *testing.T) {
+func TestOutputTailsOfARunAreLimitedInSize(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	const tail, jobs = 64 << 10, runner.MaxTails/(64<<10) + 8

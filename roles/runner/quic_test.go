@@ -29,10 +29,10 @@ func (p *plane) served(ca *pki.Authority, by runner.TransferServer) *transport.E
 	return e
 }
 
-// TestAgentOverQUIC runs a job over the real transport, moves the agent to
+// TestAgentRunsAJobAndChangesDaemonsOverQUIC runs a job over the real transport, moves the agent to
 // another daemon in the middle of one, and shows that an agent is who its
 // certificate says, whatever its address.
-func TestAgentOverQUIC(t *testing.T) {
+func TestAgentRunsAJobAndChangesDaemonsOverQUIC(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	ca, err := pki.NewAuthority("", pki.AuthorityOptions{})

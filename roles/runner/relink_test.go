@@ -14,7 +14,7 @@ import (
 
 // An acceptance commits after the agent has begun to register with another daemon, so its Start goes to a closed link.
 // The new link must offer the lease again at once, instead of letting it expire.
-func TestAcceptanceDuringRelinkIsOfferedAgain(t *testing.T) {
+func TestLeaseAcceptedDuringAReconnectIsOfferedAgain(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")

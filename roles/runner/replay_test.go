@@ -53,7 +53,7 @@ func (d runsClient) submit(caller, key, spec string) (status int, run string, an
 
 // At a full queue, a repeated submission gets its original response. A new run and a changed one are refused with
 // different errors.
-func TestReplayAtAFullQueue(t *testing.T) {
+func TestRepeatedSubmissionSucceedsAtAFullQueue(t *testing.T) {
 	t.Parallel()
 	d := newRunsClient(newPlane(t), runner.APIConfig{Limits: runner.QueueLimits{Queue: 2}})
 	const spec = `{"name":"r","jobs":[{"name":"a","argv":["x"]},{"name":"b","argv":["x"]}]}`
@@ -127,7 +127,7 @@ func TestSubmissionProtectsAnOldSourceFromCollection(t *testing.T) {
 	require.Contains(t, w.Body.String(), "FY-RUN-004")
 }
 
-func TestResubmissionFromAFreshCheckout(t *testing.T) {
+func TestResubmissionFromAFreshCheckoutIsIdempotent(t *testing.T) {
 	t.Parallel()
 	blobs, err := artifact.Open(t.Context(), "file://"+t.TempDir(), cluster.NewClusterID(), artifact.Options{})
 	require.NoError(t, err)

@@ -31,7 +31,7 @@ func (a api) call(method, path, body string, header ...string) (int, string) {
 	return w.Code, w.Body.String()
 }
 
-func TestRunRoutes(t *testing.T) {
+func TestAPISubmitsAndReturnsRuns(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	woken := 0

@@ -177,7 +177,7 @@ func TestAgentEnforcesAndPersistsItsEpochWatermark(t *testing.T) {
 }
 
 // Without an answered heartbeat the agent kills its job Margin before its lease can end.
-func TestAgentKillsBeforeItsDeadline(t *testing.T) {
+func TestAgentKillsAJobBeforeItsLeaseExpires(t *testing.T) {
 	killed := make(chan time.Time, 1)
 	ex := runner.ExecutorFunc(func(ctx context.Context, _ runner.Task, _ io.Writer) runner.Exit {
 		<-ctx.Done()

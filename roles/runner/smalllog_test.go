@@ -23,7 +23,7 @@ func (d *storeDaemon) logOf(lease, offset string) (text string) {
 	return text
 }
 
-func TestCompletionCarriesASmallLog(t *testing.T) {
+func TestCompletionMessageIncludesASmallLog(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	s := d.speak("a", "d1")

@@ -19,7 +19,7 @@ import (
 
 // An attempt fetches its source and its inputs, runs its steps, and stores its outputs, in that order, before it
 // completes.
-func TestInputsAndOutputs(t *testing.T) {
+func TestAttemptFetchesInputsAndStoresOutputsBeforeCompleting(t *testing.T) {
 	t.Parallel()
 	w := newMemoryStore()
 	c := carry(t, t.TempDir(), w, processes())
@@ -236,7 +236,7 @@ func TestTruncatedLogGetsANotice(t *testing.T) {
 }
 
 // After a power loss during the job, only the length of the stored log shows that the spool was truncated.
-func TestShortenedLogOfUnknownLength(t *testing.T) {
+func TestLogTruncatedByAPowerLossGetsANotice(t *testing.T) {
 	t.Parallel()
 	w, dir := newMemoryStore(), t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "logs"), 0o700))

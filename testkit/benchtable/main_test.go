@@ -27,7 +27,7 @@ func TestTableShowsWhichGoalsWereMet(t *testing.T) {
 		"absent  not measured  ≤ 10 ms\n", out.String())
 }
 
-func TestRatioNeedsBothFigures(t *testing.T) {
+func TestRatioIsComputedOnlyIfBothResultsExist(t *testing.T) {
 	results := map[metric]float64{{"FirstCommand", "p50-ms"}: 10, {"Nomad/FirstCommand", "p50-ms"}: 400, {"ShortJobs", "jobs/s"}: 200}
 	compare(results)
 	require.EqualValues(t, 40, results[metric{"FirstCommand", "x-nomad"}])

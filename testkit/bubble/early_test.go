@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestEarlyElection(t *testing.T) {
+func TestDeadLeaderIsReplacedBeforeTheElectionTimeout(t *testing.T) {
 	sample.Long(t)
 	for name, c := range map[string]struct {
 		do    func(*Fleet, *Node)

@@ -51,9 +51,9 @@ func run(name string, jobs int) runner.RunSpec {
 	return spec
 }
 
-// TestLeaderIsolated cuts the leader off from its peers but not from PostgreSQL. It stops its role within the
+// TestIsolatedLeaderStopsItsRoleAndTheMajorityTakesOver cuts the leader off from its peers but not from PostgreSQL. It stops its role within the
 // confirmation bound by its own clock, the majority owns the role under a higher epoch, and no attempt starts twice.
-func TestLeaderIsolated(t *testing.T) {
+func TestIsolatedLeaderStopsItsRoleAndTheMajorityTakesOver(t *testing.T) {
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := New(t, db, 3, 1)

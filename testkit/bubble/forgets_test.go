@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-func TestLeaderForgetsNothing(t *testing.T) {
+func TestNoJobIsLostOrRepeatedWhenTheLeaderDies(t *testing.T) {
 	db := pgtest.New(t) // outside of the bubble
 	synctest.Test(t, func(t *testing.T) {
 		f := New(t, db, 3, 1) // three voters; the 1 seeds the network

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestMaintenanceStates(t *testing.T) {
+func TestEachMaintenanceStateSuspendsTheRightWork(t *testing.T) {
 	operate(t, 1, 1, func(t *testing.T, f *Fleet) {
 		n, ran := f.Nodes[0], &starts{count: map[string]int{}}
 		f.StartAgent("agent-1", 4, ran.executor(0))
@@ -88,7 +88,7 @@ func TestMaintenanceOutlivesRestartsAndExpires(t *testing.T) {
 	})
 }
 
-func TestRevokedLeaderIsCutOff(t *testing.T) {
+func TestLeaderWithARevokedCertificateIsDisconnected(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		old, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, f.Nodes...)
@@ -110,7 +110,7 @@ func TestRevokedLeaderIsCutOff(t *testing.T) {
 
 // In this test, only the leader itself finds its certificate invalid, so no connection breaks and no election would
 // help.
-func TestUnfitLeaderHandsOver(t *testing.T) {
+func TestLeaderWithAnInvalidCertificateTransfersLeadership(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		old, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, f.Nodes...)

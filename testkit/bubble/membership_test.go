@@ -22,9 +22,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// TestGrowAndShrinkUnderFaults goes from 1 to 3 to 5 to 3 voters. The leader is
+// TestClusterGrowsAndShrinksDespiteLeaderFaults goes from 1 to 3 to 5 to 3 voters. The leader is
 // killed or cut off at a seeded moment of every change.
-func TestGrowAndShrinkUnderFaults(t *testing.T) {
+func TestClusterGrowsAndShrinksDespiteLeaderFaults(t *testing.T) {
 	sample.Costly(t)
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -115,7 +115,7 @@ func TestTwoLostVotersCanBeRemoved(t *testing.T) {
 	})
 }
 
-func TestTwoOperatorsAtOnce(t *testing.T) {
+func TestConcurrentMembershipChangeWithAnOutdatedPlanIsRefused(t *testing.T) {
 	sample.Long(t)
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
 		// Either change alone is safe, and so are both: only the plan that each operator saw is outdated.
@@ -225,7 +225,7 @@ func TestObserverServesTheAPIWithoutALog(t *testing.T) {
 }
 
 // A learner is offline while the only voter that it knows is replaced.
-func TestTrustAdmitsAnUnknownLeader(t *testing.T) {
+func TestTrustCommandLetsALearnerFollowAnUnknownLeader(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 1, 1, func(t *testing.T, f *Fleet) {
 		founder, sleeper := f.Nodes[0], f.start(false)

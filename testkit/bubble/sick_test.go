@@ -48,7 +48,7 @@ func TestDeadLeaderIsReplacedOnSlowDisks(t *testing.T) {
 	}
 }
 
-func TestVoterWithAHungDiskDoesNotCount(t *testing.T) {
+func TestVoterWithAHungDiskDoesNotCountAsHealthy(t *testing.T) {
 	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		leader := f.Leader()
@@ -142,7 +142,7 @@ func TestTimeoutsGrowWhileLeadersKeepPausing(t *testing.T) {
 	})
 }
 
-func TestWorkLeavesTheOneSickDaemon(t *testing.T) {
+func TestWorkMovesOffTheOnlySlowDaemon(t *testing.T) {
 	sample.Long(t)
 	type scenario struct {
 		measure string
@@ -182,7 +182,7 @@ func TestWorkLeavesTheOneSickDaemon(t *testing.T) {
 	}
 }
 
-func TestSickDaemonIsFoundAlthoughTheOthersHavePeaks(t *testing.T) {
+func TestSlowDaemonIsDetectedDespiteLatencySpikesOnOthers(t *testing.T) {
 	sample.Long(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		sick := f.Leader()
@@ -201,7 +201,7 @@ func TestSickDaemonIsFoundAlthoughTheOthersHavePeaks(t *testing.T) {
 	})
 }
 
-func TestWorkLeavesTheDaemonThatLosesPackets(t *testing.T) {
+func TestWorkMovesOffTheDaemonThatLosesPackets(t *testing.T) {
 	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		sick := f.Leader()

@@ -12,7 +12,7 @@ import (
 )
 
 // The goals name exactly the kinds of fault, including those that this machine cannot inject.
-func TestEveryFaultHasAGoal(t *testing.T) {
+func TestEveryFaultKindHasATargetCount(t *testing.T) {
 	var made, owed []string
 	for _, f := range append(processFaults(), privilegedFaults()...) {
 		made = append(made, f.Name)
@@ -25,7 +25,7 @@ func TestEveryFaultHasAGoal(t *testing.T) {
 	require.ElementsMatch(t, made, owed)
 }
 
-func TestSeedDeterminesTheDeckOrder(t *testing.T) {
+func TestSeedDeterminesTheOrderOfFaults(t *testing.T) {
 	all := append(processFaults(), privilegedFaults()...)
 	names := func(seed uint64, n int) (dealt []string) {
 		d := NewDeck(rand.New(rand.NewPCG(seed, 0)), all, func(f Fault) int { return f.Often })

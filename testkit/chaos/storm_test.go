@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSeedDecidesTheStorm(t *testing.T) {
+func TestSeedDeterminesTheTimingAndKindsOfFaults(t *testing.T) {
 	kinds := []Kind{{"a", 3, time.Second, 2 * time.Second}, {"b", 1, 0, time.Minute}, {"c", 1, time.Hour, time.Hour}}
 	draw := func(seed, stream uint64, n int) (blows []Blow) {
 		s := NewStorm(seed, stream, time.Second, 3*time.Second, kinds)

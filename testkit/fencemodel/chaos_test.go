@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-func TestThreeOwnersUnderEveryFault(t *testing.T) {
+func TestFencingIsSafeWithThreeOwnersUnderEveryFault(t *testing.T) {
 	const suite = "models"
 	counts := record.Begin(t, suite)
 	for _, c := range []struct {

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRightProtocolIsSafe(t *testing.T) {
+func TestCorrectFencingProtocolIsSafe(t *testing.T) {
 	for name, c := range map[string]struct {
 		protocol Protocol
 		bounds   Bounds
@@ -43,8 +43,8 @@ func prove(t *testing.T, p Protocol, b Bounds, least int) int {
 	return r.States
 }
 
-// TestWrongProtocolsAreRefuted needs no fault at all for most of them.
-func TestWrongProtocolsAreRefuted(t *testing.T) {
+// TestModelCheckerFindsViolationsInIncorrectProtocols needs no fault at all for most of them.
+func TestModelCheckerFindsViolationsInIncorrectProtocols(t *testing.T) {
 	for _, p := range Wrong() {
 		t.Run(p.Name, func(t *testing.T) { refute(t, p, Bounds{Owners: 2, Mutations: 2, Crashes: 1, Losses: 1}) })
 	}
@@ -61,7 +61,7 @@ func refute(t *testing.T, p Protocol, b Bounds) string {
 }
 
 // Each incorrect agent is combined with correct owners, and must violate a property of the agent.
-func TestWrongAgentsAreRefuted(t *testing.T) {
+func TestModelCheckerFindsViolationsInIncorrectAgents(t *testing.T) {
 	for _, p := range WrongAgents() {
 		t.Run(p.Name, func(t *testing.T) {
 			require.Contains(t, refute(t, p, Bounds{Owners: 2, Mutations: 1, Agent: true, AgentRestarts: 1}), "the agent ")

@@ -100,7 +100,7 @@ func TestRouterCutsNetworkLinks(t *testing.T) {
 	require.NoError(t, ask(address, long))
 }
 
-func TestDiskIsFull(t *testing.T) {
+func TestFillDiskLeavesNoFreeSpace(t *testing.T) {
 	if !Privileged() {
 		t.Log("not privileged: no disk can be mounted")
 		return

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-func TestLosesTheReplyOfACommit(t *testing.T) {
+func TestProxyDropsOnlyTheReplyToACommit(t *testing.T) {
 	db := pgtest.New(t)
 	p, err := listenProxy("tcp", "127.0.0.1:0", "unix", filepath.Join(db.Host, socketName), net.Dial, true)
 	require.NoError(t, err)

@@ -154,7 +154,7 @@ func (r recorded) live() {
 }
 
 // Each change that record.sql names leaves its row, and no other does.
-func TestWhatIsRecorded(t *testing.T) {
+func TestOnlyTheListedChangesAreRecorded(t *testing.T) {
 	r := install(t)
 	r.live()
 	report := r.check()
@@ -246,7 +246,7 @@ func TestHTTPStatusMapsToAnOutcome(t *testing.T) {
 	}
 }
 
-func TestInstallHoldsNoTableWhileItWaitsForAnother(t *testing.T) {
+func TestInstallHoldsNoTableLockWhileItWaitsForAnother(t *testing.T) {
 	const tables = "coordination.fence, forge.leases, forge.jobs, forge.dispatch, forge.runs, coordination.audit"
 	for table := range strings.SplitSeq(tables, ", ") {
 		dsn := pgtest.New(t).Super

@@ -40,7 +40,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.GenerationReused, "two recoveries from one dump take the same generation, and agents refuse the second",
-			Test{"cmd/forgeyard/internal/storesite", "^TestTwoRecoveriesFromOneDump$"},
+			Test{"cmd/forgeyard/internal/storesite", "^TestTwoRecoveriesFromOneDumpGetDifferentGenerations$"},
 		},
 		{
 			mutant.NoBarrier, "a leader decides by a state that lacks committed entries",
@@ -52,7 +52,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.HungVoterCounts, "can-stop lets the leader go although the others cannot elect a new one",
-			Test{"testkit/bubble", "^TestVoterWithAHungDiskDoesNotCount$"},
+			Test{"testkit/bubble", "^TestVoterWithAHungDiskDoesNotCountAsHealthy$"},
 		},
 		{
 			mutant.GuardOutlivesLease, "an owner that is cut off goes on",
@@ -84,7 +84,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.BuildSubmittedTwice, "one push runs its jobs twice",
-			Test{"testkit/suites/builds", "^TestOwnerLostAtEachStep$/^killed$"},
+			Test{"testkit/suites/builds", "^TestBuildCompletesWhenTheCoordinatorIsLostAtAnyStep$/^killed$"},
 		},
 		{
 			mutant.LiveBeforeEveryCommit, "a receipt says live while a host has gone back to the old revision",
@@ -132,7 +132,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.ContractUngated, "a column is dropped under a member that runs an older build",
-			Test{"roles/migration", "^TestContractWaitsForOlderMembers$"},
+			Test{"roles/migration", "^TestDestructiveMigrationWaitsForOlderMembers$"},
 		},
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDialAs(t *testing.T) {
+func TestDialReportsDeadPeersAndPartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const asks, holds = "10.0.0.1:7443", "10.0.0.2:7443"
 		n := New(1)

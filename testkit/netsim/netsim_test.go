@@ -72,7 +72,7 @@ func TestPacketsArriveAfterTheirDelay(t *testing.T) {
 	})
 }
 
-func TestLagHoldsBothDirectionsOfOneAddress(t *testing.T) {
+func TestLagDelaysBothDirectionsOfOneAddress(t *testing.T) {
 	pair(t, 1, func(t *testing.T, n *netsim.Network, a, b net.PacketConn) {
 		n.Delay(20*time.Millisecond, 20*time.Millisecond)
 		for _, step := range []struct{ lag, took time.Duration }{{600 * time.Millisecond, 620 * time.Millisecond}, {0, 20 * time.Millisecond}} {
@@ -129,7 +129,7 @@ func TestLossFollowsTheSeed(t *testing.T) {
 	require.InDelta(t, 140, len(first), 30)
 }
 
-func TestRateBoundsADirection(t *testing.T) {
+func TestRateLimitsEachDirectionSeparately(t *testing.T) {
 	pair(t, 1, func(t *testing.T, n *netsim.Network, a, b net.PacketConn) {
 		n.Rate(10_000)
 		began := time.Now()

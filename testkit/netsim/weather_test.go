@@ -25,7 +25,7 @@ func received(t *testing.T, c net.PacketConn) (all []string) {
 	}
 }
 
-func TestWeatherIsCounted(t *testing.T) {
+func TestInjectedNetworkFaultsAreCounted(t *testing.T) {
 	pair(t, 5, func(t *testing.T, n *netsim.Network, a, b net.PacketConn) {
 		n.SetWeather(netsim.Weather{Duplicate: 1})
 		send(t, a, b, "twice")
@@ -57,7 +57,7 @@ func TestWeatherIsCounted(t *testing.T) {
 	})
 }
 
-func TestCutIsCountedByDirection(t *testing.T) {
+func TestPacketsDroppedByAPartitionAreCountedByDirection(t *testing.T) {
 	pair(t, 5, func(t *testing.T, n *netsim.Network, a, b net.PacketConn) {
 		n.CutOneWay(addrA, addrB)
 		send(t, a, b, "lost")

@@ -17,7 +17,7 @@ import (
 )
 
 // A run reports the targets of the faults that it adds, and its suite's other targets.
-func TestRunTakesItsTargetsFromOwed(t *testing.T) {
+func TestRunReportsTheTargetCountsOfItsFaults(t *testing.T) {
 	all := recorded(t)
 	r := &run{TB: t}
 	s := Begin(r, "agents")

@@ -13,7 +13,7 @@ import (
 )
 
 // Each suite runs in its own directory, so a relative path would give each a separate file.
-func TestFileIsTheSameForAllSuites(t *testing.T) {
+func TestRelativeRecordFilePathIsRefused(t *testing.T) {
 	t.Setenv(FileEnv, filepath.Join("bin", "record.jsonl"))
 	t.Chdir(t.TempDir())
 	r := &run{TB: t}

@@ -88,7 +88,7 @@ func begins(s ast.Stmt, what map[string]bool) (found bool) {
 
 // A suite's test must call Begin first, directly or through a helper, so that all other cleanups run before the counts
 // are saved.
-func TestBeginComesFirst(t *testing.T) {
+func TestBeginMustBeTheFirstCallOfATest(t *testing.T) {
 	suites := 0
 	for dir, folder := range testFunctions(t) {
 		if dir == filepath.Join("..", "..", "testkit", "record") {

@@ -32,7 +32,7 @@ func TestDecreasingLockEpochsAreDetected(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestFaultsThatNeverHappened(t *testing.T) {
+func TestTallyReportsFaultsThatNeverHappened(t *testing.T) {
 	tally := NewTally()
 	tally.Add(Loss, 3)
 	require.Equal(t, []Kind{Cut}, tally.Missing(map[Kind]int{Loss: 1, Cut: 2}))

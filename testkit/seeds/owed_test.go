@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-func TestEveryKindHasAGoal(t *testing.T) {
+func TestEveryFaultKindHasATargetCount(t *testing.T) {
 	made, owed := []string{aSeed}, []string{}
 	for _, kind := range slices.Concat(Kinds(), Effects()) {
 		made = append(made, string(kind))

@@ -24,9 +24,9 @@ const (
 // fixed lists seeds that together cover every kind of fault.
 var fixed = [...]uint64{5425, 868, 2025, 1273, 2660}
 
-// TestSeeds runs the fixed seeds. Every fault that a seed draws must occur, and the seeds together must produce the
+// TestFixedSeedsProduceTheirFaultsAndEffects runs the fixed seeds. Every fault that a seed draws must occur, and the seeds together must produce the
 // expected effects.
-func TestSeeds(t *testing.T) {
+func TestFixedSeedsProduceTheirFaultsAndEffects(t *testing.T) {
 	sample.Long(t)
 	total := NewTally()
 	for _, seed := range sample.Of(fixed[:]...) {
@@ -46,7 +46,7 @@ func TestSeeds(t *testing.T) {
 }
 
 // A daemon that is told to stop while its log hangs is started again, also when the hang ends in that very instant.
-func TestStoppedWhileItsLogHangs(t *testing.T) {
+func TestDaemonStoppedWhileItsLogHangsIsRestarted(t *testing.T) {
 	sample.Costly(t)
 	Run(t, Schedule{Seed: 1, Length: 20 * time.Second, Steps: []Step{
 		{At: time.Second, Kind: HungLog, Who: 1, Lasts: 15 * time.Second},

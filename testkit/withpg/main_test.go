@@ -24,7 +24,7 @@ func build(t *testing.T) string {
 	return bin
 }
 
-func TestRunsACommandWithAServer(t *testing.T) {
+func TestWithpgRunsACommandWithATemporaryPostgres(t *testing.T) {
 	bin := build(t)
 
 	cmd := exec.Command(bin, "--", "sh", "-c", `echo "$FORGEYARD_TEST_PG"; test -S "${FORGEYARD_TEST_PG%:*}/.s.PGSQL.5432" || exit 9; exit 7`)
@@ -42,7 +42,7 @@ func TestRunsACommandWithAServer(t *testing.T) {
 	require.Equal(t, 2, exit.ExitCode())
 }
 
-func TestPassesSignalsOn(t *testing.T) {
+func TestWithpgForwardsSignalsToTheCommand(t *testing.T) {
 	cmd := exec.Command(build(t), "--", "sh", "-c", `trap 'echo caught; exit 3' TERM; echo ready; while :; do sleep 0.05; done`)
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestFirstSignalShutsDownAndSecondHurries(t *testing.T) {
+func TestFirstSignalStartsShutdownAndSecondForcesIt(t *testing.T) {
 	ctx, shutDown := context.WithTimeout(t.Context(), time.Minute)
 	hurried, hurry := context.WithTimeout(t.Context(), time.Minute)
 	defer onSignals(shutDown, hurry)()

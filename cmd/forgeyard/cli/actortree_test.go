@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-func TestActorsAsATree(t *testing.T) {
+func TestActorsCommandPrintsATree(t *testing.T) {
 	const role, loop = "roles/SourceCoordinator/9", "roles/SourceCoordinator/9/build"
 	f := forest()
 	f.Actors = []actors.ActorInfo{

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBuildCheckKnowsWhatWouldBeReleased(t *testing.T) {
+func TestBuildCheckReportsWhatWouldBeReleased(t *testing.T) {
 	dir := t.TempDir()
 	check := func(releases string) string {
 		text := "on: {push: {}, schedule: {cron: '0 3 * * *'}}\njobs: {b: {run: make, outputs: [{name: x, path: x}, {name: y, path: y}]}}\nrelease: " + releases

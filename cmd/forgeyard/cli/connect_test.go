@@ -41,7 +41,7 @@ func fleetWithToken(t *testing.T, token, environment string) (address, authority
 	return server.URL, authority
 }
 
-func TestConnectRemembersOnlyWhatWorks(t *testing.T) {
+func TestConnectSavesSettingsOnlyAfterASuccessfulConnection(t *testing.T) {
 	home := t.TempDir()
 	var variables []string
 	run := func(input string, args ...string) (int, string) {
@@ -87,7 +87,7 @@ func TestConnectRemembersOnlyWhatWorks(t *testing.T) {
 	fails("FY-AUTH-010", "", "env", "list")
 }
 
-func TestConnectReadsAnAddress(t *testing.T) {
+func TestConnectNormalizesAddressesAndRefusesBadOnes(t *testing.T) {
 	for given, want := range map[string]string{
 		" Server.Example.org ":                         "https://server.example.org",
 		"server.example.org:7480":                      "https://server.example.org:7480",

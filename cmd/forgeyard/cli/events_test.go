@@ -91,7 +91,7 @@ func TestEventsResumeAfterDisconnects(t *testing.T) {
 }
 
 // Only the daemon can confirm that all events were sent.
-func TestSilenceIsNotTheEndOfEvents(t *testing.T) {
+func TestEventsCommandFailsIfTheStreamGoesSilent(t *testing.T) {
 	t.Parallel()
 	held := fleet{"GET /v1/events": func(w http.ResponseWriter, r *http.Request) {
 		serveEvents(w, r, 3, len("retry: 1000\nid: c1\n\n"))

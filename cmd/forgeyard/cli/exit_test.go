@@ -37,7 +37,7 @@ func dead(t *testing.T) string {
 	return fmt.Sprintf("127.0.0.1:%d", bound.(*syscall.SockaddrInet4).Port)
 }
 
-func TestCLIExitCodes(t *testing.T) {
+func TestEachKindOfFailureHasItsExitCode(t *testing.T) {
 	status := func(s health.ClusterStatus) fleet { return fleet{"GET /v1/cluster/status": s} }
 	promote := func(err error) fleet {
 		return fleet{"GET /v1/cluster/status": degraded(), "POST /v1/cluster/promote": err}
@@ -99,7 +99,7 @@ func TestCLIExitCodes(t *testing.T) {
 	}
 }
 
-func TestUsageErrors(t *testing.T) {
+func TestBadArgumentsAreUsageErrors(t *testing.T) {
 	for _, args := range []string{
 		"--bogus", "clutser", "cluster stats", "cluster status extra", "cluster status -o xml", "cluster status --color=blue",
 		"cluster status --timeout 0s", "cluster status --timeout soon", "cluster promote", "cluster add", "cluster add not-an-id",
@@ -153,7 +153,7 @@ func TestCommandFallsBackToTheNextEndpoint(t *testing.T) {
 }
 
 // A change is sent to a second daemon only if the first one certainly did nothing.
-func TestChangesAreNotRepeated(t *testing.T) {
+func TestWriteRequestIsResentOnlyIfItHadNoEffect(t *testing.T) {
 	var second int
 	counting := fleet{
 		"GET /v1/cluster/status": degraded(),
@@ -182,7 +182,7 @@ func TestChangesAreNotRepeated(t *testing.T) {
 	require.Equal(t, runner.IdempotencyHeader, client.IdempotencyHeader)
 }
 
-func TestUnixEndpoint(t *testing.T) {
+func TestCommandConnectsThroughAUnixSocket(t *testing.T) {
 	path := t.TempDir() + "/admin.sock"
 	l, err := net.Listen("unix", path)
 	require.NoError(t, err)
@@ -203,7 +203,7 @@ func TestInterruptedCommandSetsItsExitCode(t *testing.T) {
 }
 
 // Ctrl-C interrupts a prompt without further input.
-func TestInterruptedWhileReading(t *testing.T) {
+func TestCtrlCInterruptsACommandThatWaitsForInput(t *testing.T) {
 	single := healthy()
 	single.Quorum.VotersTotal, single.Members = 1, single.Members[:1]
 	for _, args := range []string{"run submit -", "cluster promote node-b"} {
@@ -220,7 +220,7 @@ func TestInterruptedWhileReading(t *testing.T) {
 	}
 }
 
-func TestNoQuorumBanner(t *testing.T) {
+func TestStatusShowsABannerWithoutAQuorum(t *testing.T) {
 	f := fleet{"GET /v1/cluster/roles": health.RoleList{Header: noQuorum().Header, Headline: health.NoQuorum, Roles: roleRows()}, "GET /v1/cluster/status": noQuorum()}
 	url := f.serve(t)
 	s := invoke(t, []string{url}, nil, "cluster", "roles")

@@ -27,7 +27,7 @@ func writeFleet(t *testing.T, dir, host string) []string {
 	return []string{"FORGEYARD_ENDPOINTS=https://" + host + ":7480", "FORGEYARD_CA=" + dir + "/admin/ca.crt"}
 }
 
-func TestCommandsInAShellWithTwoFleets(t *testing.T) {
+func TestFleetCommandsRefuseAFolderThatContradictsTheShellVariables(t *testing.T) {
 	home := t.TempDir()
 	t.Chdir(home)
 	t.Setenv("PATH", home) // Without ssh and sh, a command that is not refused still reaches no machine.
@@ -63,7 +63,7 @@ func TestCommandsInAShellWithTwoFleets(t *testing.T) {
 	require.Contains(t, run("token revoke ci --endpoint "+named).err.String(), "no such path", "the named daemon has answered")
 }
 
-func TestVariablesFromBeforeAMoveStillNameTheFolder(t *testing.T) {
+func TestOldShellVariablesStillSelectTheFleetAfterAnAddressChange(t *testing.T) {
 	dir := t.TempDir()
 	variables := writeFleet(t, dir, "127.250.0.1")
 	folder, err := setup.Open(dir)
@@ -76,7 +76,7 @@ func TestVariablesFromBeforeAMoveStillNameTheFolder(t *testing.T) {
 	require.Contains(t, s.err.String(), "it has 127.250.0.2")
 }
 
-func TestConsequencesArePrintedLineByLine(t *testing.T) {
+func TestConfirmationPromptPrintsEachConsequenceOnItsOwnLine(t *testing.T) {
 	for _, yes := range []bool{true, false} {
 		var shown strings.Builder
 		f := fleetApp{app: &app{&shell.App{IO: shell.IO{In: strings.NewReader("y\n"), Err: &shown, InTTY: true, OutTTY: true}}}}

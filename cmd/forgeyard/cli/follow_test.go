@@ -138,7 +138,7 @@ func watched(t *testing.T, tty bool, writes int, docs ...any) string {
 	return out.text.String()
 }
 
-func TestWatchInAPipe(t *testing.T) {
+func TestWatchPrintsOneLinePerChangeToAPipe(t *testing.T) {
 	t.Parallel()
 	later := healthy()
 	later.FreshnessMS, later.AppliedIndex, later.ObservedAt = 999, 99999, when().Add(1e9)
@@ -157,7 +157,7 @@ func TestWatchInAPipe(t *testing.T) {
 	require.NotContains(t, out, "\x1b")
 }
 
-func TestWatchOnATerminal(t *testing.T) {
+func TestWatchRedrawsTheScreenOnATerminal(t *testing.T) {
 	t.Parallel()
 	out := watched(t, true, 3, degraded(), cluster.ErrNoQuorum)
 	require.True(t, strings.HasPrefix(out, "\x1b[2J\x1b[HDEGRADED - "), out)

@@ -23,7 +23,7 @@ func savedAs(t *testing.T, text string) string {
 	return path
 }
 
-func TestSettingsAsPeopleWriteThem(t *testing.T) {
+func TestSettingsAcceptCommonSpellingsOfValues(t *testing.T) {
 	t.Setenv("HOME", "/home/u")
 	for _, c := range []struct{ file, env, setting, want string }{
 		{file: `(retention:(runs:"30d"))`, setting: "retention.runs", want: `"720h0m0s"`},
@@ -47,7 +47,7 @@ func TestSettingsAsPeopleWriteThem(t *testing.T) {
 	}
 }
 
-func TestConfigCheckRefusesWhatAStartWould(t *testing.T) {
+func TestConfigCheckRefusesSettingsThatWouldFailAtStartup(t *testing.T) {
 	for file, want := range map[string]string{
 		"# my fleet\n(data_dir: \"/a\")":                                         ":1:1: comments start with //",
 		`(data_dir: “/a”)`:                                                       "typographic quote",
@@ -72,7 +72,7 @@ func TestConfigCheckRefusesWhatAStartWould(t *testing.T) {
 	}
 }
 
-func TestTokenFileFromWindows(t *testing.T) {
+func TestTokenFileIsReadDespiteBOMQuotesOrUTF16(t *testing.T) {
 	for _, text := range []string{"\ufeffa.b\r\n", "\xff\xfea\x00.\x00b\x00\r\x00\n\x00", "Bearer a.b\n", `"a.b"`} {
 		got, err := shell.ReadToken(savedAs(t, text), "")
 		require.NoError(t, err)
@@ -80,7 +80,7 @@ func TestTokenFileFromWindows(t *testing.T) {
 	}
 }
 
-func TestFlagsTakeDaysAndHome(t *testing.T) {
+func TestFlagsAcceptDurationsInDaysAndTildePaths(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	s := invoke(t, nil, nil, "pki", "init", "--dir=~/pki", "--timeout", "1d")

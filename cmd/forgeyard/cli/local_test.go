@@ -78,7 +78,7 @@ func TestPKICommandsIssueCertificates(t *testing.T) {
 	require.Equal(t, shell.ExitFailed, s.code)
 }
 
-func TestConfigCommands(t *testing.T) {
+func TestConfigCommandsShowSettingsAndLocateErrors(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "forgeyard.ron")
 	example := invoke(t, nil, nil, "config", "example")
@@ -153,7 +153,7 @@ func TestClusterAddPrintsTheNextStep(t *testing.T) {
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 }
 
-func TestPromoteAsksBeforeTwoVoters(t *testing.T) {
+func TestPromoteAsksForConfirmationBeforeMakingASecondVoter(t *testing.T) {
 	single := healthy()
 	single.Quorum.VotersTotal, single.Members = 1, single.Members[:1]
 	f := fleet{"GET /v1/cluster/status": single, "POST /v1/cluster/promote": membership.Promoted{APIVersion: shell.APIVersion, Kind: "Promotion", Name: "node-b", Voters: 2}}

@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
 
-func TestRunsAreFoundByWhatPeopleType(t *testing.T) {
+func TestRunsAreFoundByNameOrID(t *testing.T) {
 	f := plane()
 	endpoint := f.serve(t)
 	for given, want := range map[string]string{
@@ -45,7 +45,7 @@ func TestRunsAreFoundByWhatPeopleType(t *testing.T) {
 	require.Contains(t, s.err.String(), "its jobs: vet, test")
 }
 
-func TestListAsksForPages(t *testing.T) {
+func TestRunListRequestsResultsPageByPage(t *testing.T) {
 	var got string
 	f := fleet{"GET /v1/runs": func(w http.ResponseWriter, r *http.Request) {
 		got = r.URL.RawQuery
@@ -145,13 +145,13 @@ func TestArtifactsAreFetchedAndVerified(t *testing.T) {
 	require.Equal(t, shell.ExitUsage, s.code)
 }
 
-func TestNamesOfJobsStayBelowTheDirectory(t *testing.T) {
+func TestJobNamesAreEscapedToPreventPathTraversal(t *testing.T) {
 	for name, want := range map[string]string{"..": "%2E%2E", ".": "%2E", "a/../../b": "a%2F..%2F..%2Fb", "build": "build", "": ""} {
 		require.Equal(t, want, runcmd.PlainName(name))
 	}
 }
 
-func TestWhyNamesTheFix(t *testing.T) {
+func TestRunWhyExplainsTheDelayAndSuggestsAFix(t *testing.T) {
 	until := when().Add(time.Minute)
 	reason := func(r scheduler.Reason) scheduler.WhyDocument {
 		return scheduler.WhyDocument{Run: waitingRun, At: when(), Scheduler: scheduler.RoleState{Active: r.Code != scheduler.WaitsForScheduler},
@@ -191,7 +191,7 @@ func TestWhyNamesTheFix(t *testing.T) {
 	require.Equal(t, "run "+waitingRun+" is not waiting: all its jobs have finished\n", s.out.String())
 }
 
-func TestCommandsThatChangeAnAgent(t *testing.T) {
+func TestAgentCommandsSendTheRequestedStateChange(t *testing.T) {
 	for act, state := range map[string]runner.AgentState{
 		"drain": runner.AgentDraining, "undrain": runner.AgentReady, "quarantine": runner.AgentQuarantined, "release": runner.AgentReady,
 	} {

@@ -51,7 +51,7 @@ func TestProseFitsTheTerminal(t *testing.T) {
 }
 
 // A long reason does not push the facts of an outage out of the table.
-func TestUnreachableMemberKeepsItsFacts(t *testing.T) {
+func TestLongReasonDoesNotHideTheColumnsOfAnUnreachableMember(t *testing.T) {
 	rows := memberRows()
 	rows[2].Reason = "dial 10.0.0.13:7443: timeout: no recent network activity, last reached 42 s ago"
 	endpoint := fleet{"GET /v1/cluster/members": health.MemberList{Header: header("MemberList"), Headline: health.Degraded, Members: rows}}.serve(t)
@@ -78,7 +78,7 @@ func TestStatusListsRolesThatNoMemberOffers(t *testing.T) {
 }
 
 // If a daemon does not run a role, its list of actors ends by naming the role's owner.
-func TestActorsNameTheOwner(t *testing.T) {
+func TestActorsCommandNamesTheDaemonThatRunsARole(t *testing.T) {
 	idle := forest()
 	idle.Actors = []actors.ActorInfo{{Path: "roles/SchedulerLeader", Kind: actors.KindRoleSupervisor, Role: fsm.SchedulerLeader, State: "running", StartedAt: when()}}
 	owned := func(owner fsm.NodeID, name string) health.ClusterStatus {

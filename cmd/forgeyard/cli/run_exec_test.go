@@ -51,7 +51,7 @@ func execution(end runner.RunDocument) fleet {
 	}
 }
 
-func TestExecExitsAsTheCommandDid(t *testing.T) {
+func TestExecExitsWithTheRemoteCommandsExitCode(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		end  runner.RunDocument
@@ -136,7 +136,7 @@ func TestCtrlCCancelsTheRun(t *testing.T) {
 	require.Contains(t, s.err.String(), "cancelled: interrupted\n")
 }
 
-func TestTwoCtrlCsDetach(t *testing.T) {
+func TestSecondCtrlCExitsWithoutWaitingForTheRun(t *testing.T) {
 	t.Parallel()
 	keys := make(presser, 2)
 	f := execution(one(runner.JobLeased, "", 0))
@@ -154,7 +154,7 @@ func TestTwoCtrlCsDetach(t *testing.T) {
 }
 
 // Ctrl-C stops the command at any step before submission completes, and the command says whether a run may exist.
-func TestCtrlCBeforeThereIsARun(t *testing.T) {
+func TestCtrlCDuringSubmissionSaysWhetherARunMayExist(t *testing.T) {
 	t.Parallel()
 	source := t.TempDir()
 	require.NoError(t, os.WriteFile(source+"/file", []byte("text"), 0o600))
@@ -182,7 +182,7 @@ func TestCtrlCBeforeThereIsARun(t *testing.T) {
 	}
 }
 
-func TestSubmitFollow(t *testing.T) {
+func TestSubmitWithFollowPrintsTheLogsOfAllJobs(t *testing.T) {
 	t.Parallel()
 	f := fleet{
 		"POST /v1/runs":                                 run(runner.RunRunning),

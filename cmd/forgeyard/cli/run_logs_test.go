@@ -22,13 +22,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-func TestLogsInAPipeAreTheBytesOfTheJob(t *testing.T) {
+func TestLogsAreWrittenUnchangedToAPipe(t *testing.T) {
 	s := invoke(t, []string{plane().serve(t)}, nil, "run", "logs", failedRun, "test")
 	require.Zero(t, s.code, s.err.String())
 	require.Equal(t, "\x1b[31mFAIL\x1b[0m TestX\x1b]0;evil\a\npanic: late\rend", s.out.String())
 }
 
-func TestLogsOnATerminal(t *testing.T) {
+func TestLogsOnATerminalKeepColoursButNoOtherEscapes(t *testing.T) {
 	endpoint := plane().serve(t)
 	coloured := invoke(t, []string{endpoint}, at(80), "run", "logs", failedRun, "test")
 	require.Equal(t, "\x1b[31mFAIL\x1b[0m TestX?]0;evil?\x1b[0m\npanic: late\nend\n", coloured.out.String(), "colours stay, nothing else can steer the terminal")
@@ -38,7 +38,7 @@ func TestLogsOnATerminal(t *testing.T) {
 	require.Equal(t, "vet  | vet: ok\ntest | FAIL TestX?]0;evil?\ntest | panic: late\ntest | end\n", several.out.String())
 }
 
-func TestLogsAsDocuments(t *testing.T) {
+func TestLogsCanBePrintedAsJSONOrYAML(t *testing.T) {
 	endpoint := plane().serve(t)
 	s := invoke(t, []string{endpoint}, nil, "run", "logs", failedRun, "-o", "json")
 	require.Zero(t, s.code, s.err.String())
@@ -56,7 +56,7 @@ func TestLogsAsDocuments(t *testing.T) {
 	require.Equal(t, "log/"+failedRun+"/vet\nlog/"+failedRun+"/test\n", s.out.String())
 }
 
-func TestLogsOfAJobThatHasNotBegun(t *testing.T) {
+func TestLogsOfAnUnstartedJobSuggestRunWhy(t *testing.T) {
 	s := invoke(t, []string{plane().serve(t)}, nil, "run", "logs", waitingRun, "test")
 	require.Zero(t, s.code)
 	require.Empty(t, s.out.String())
@@ -124,7 +124,7 @@ func TestLogsResumeAfterDisconnects(t *testing.T) {
 }
 
 // A response that starts at the wrong offset would corrupt the output.
-func TestLogFromTheWrongOffset(t *testing.T) {
+func TestLogResponseAtTheWrongOffsetIsAnError(t *testing.T) {
 	f := plane()
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set(runner.LogOffsetHeader, "5")
@@ -161,7 +161,7 @@ func TestLogsWithoutAStoreFailAtOnce(t *testing.T) {
 }
 
 // A later attempt ends the wait for the log of one that was lost.
-func TestLogsFollowAttempts(t *testing.T) {
+func TestFollowedLogSwitchesToTheJobsNextAttempt(t *testing.T) {
 	t.Parallel()
 	first, second := run(runner.RunRunning), run(runner.RunSucceeded)
 	first.Jobs = first.Jobs[:1]
@@ -187,7 +187,7 @@ func TestLogsFollowAttempts(t *testing.T) {
 }
 
 // Following a log ends with a summary on standard error. Structured output contains the result itself.
-func TestFollowedLogsEndWithAVerdict(t *testing.T) {
+func TestFollowedLogsEndWithTheRunsResult(t *testing.T) {
 	t.Parallel()
 	failed := run(runner.RunFailed)
 	failed.Jobs[0].FinishedAt, failed.Jobs[1].FinishedAt = later(time.Second), later(9700*time.Millisecond)

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
-func TestReasonsSurviveANarrowTerminal(t *testing.T) {
+func TestNarrowTablesStillShowReasons(t *testing.T) {
 	t.Parallel()
 	const reason = "the kernel update of the second rack, as planned"
 	endpoints := []string{fleet{

@@ -80,7 +80,7 @@ func with(environ ...string) func(*screen) {
 	return func(s *screen) { s.Environ = append(s.Environ, environ...) }
 }
 
-func TestTokenFromKeyToUse(t *testing.T) {
+func TestTokenSignedWithANewKeyIsAcceptedByTheDaemon(t *testing.T) {
 	g := serveGuarded(t)
 	mine := filepath.Join(t.TempDir(), "ops")
 	s := invoke(t, nil, nil, "token", "keygen", "--out", mine, "-o", "json")
@@ -133,7 +133,7 @@ func TestTokenFromKeyToUse(t *testing.T) {
 	require.Len(t, g.audit.rows, 2, "and nothing was granted")
 }
 
-func TestAdminCertificateOfTheCommandLine(t *testing.T) {
+func TestCLIAuthenticatesWithAnAdminButNotAnAgentCertificate(t *testing.T) {
 	g := serveGuarded(t)
 	caFile := filepath.Join(g.pki, pki.CAFile)
 	for kind, code := range map[string]string{"admin": "", "agent": "FY-AUTH-007"} {

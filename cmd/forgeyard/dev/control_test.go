@@ -42,7 +42,7 @@ func answering(t *testing.T, dir string) {
 	})
 }
 
-func TestFindsTheRunningFleet(t *testing.T) {
+func TestCommandsFindTheRunningDevFleet(t *testing.T) {
 	t.Setenv("TMPDIR", shortDir(t)) // The pointer file is in this directory.
 	t.Setenv("FORGEYARD_DEV", "")
 	_, err := connect()

@@ -39,7 +39,7 @@ func TestTextsFitTheTerminal(t *testing.T) {
 	}
 }
 
-func TestStatusAsData(t *testing.T) {
+func TestDevStatusIsPrintedAsJSONYAMLOrNames(t *testing.T) {
 	for _, format := range []string{"json", "yaml"} { // JSON is YAML
 		var out strings.Builder
 		require.NoError(t, printStatus(&out, running(), format))

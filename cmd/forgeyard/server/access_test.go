@@ -133,7 +133,7 @@ func TestCallersAreAuthenticatedAndAuthorized(t *testing.T) {
 	require.Contains(t, g.log.String(), "request refused")
 }
 
-func TestTLSOfTheAPI(t *testing.T) {
+func TestAPIRefusesOldTLSVersionsAndPlainHTTP(t *testing.T) {
 	g := newGate(t)
 	addr := strings.TrimPrefix(g.base, "https://")
 	old := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12}}}
@@ -215,7 +215,7 @@ func TestPlainHTTPIsRefusedOffLoopback(t *testing.T) {
 }
 
 // If tokens are configured, even callers on loopback need one.
-func TestTokensOnLoopback(t *testing.T) {
+func TestLoopbackCallersNeedATokenIfTokensAreConfigured(t *testing.T) {
 	g := newGate(t)
 	dir := t.TempDir()
 	_, err := token.Generate(dir)
@@ -250,7 +250,7 @@ func TestOpenLoopbackTrustsLocalCallers(t *testing.T) {
 	require.Equal(t, "\"loopback\"\n", body)
 }
 
-func TestHeaderAndContentType(t *testing.T) {
+func TestWrongContentTypesAndOversizedHeadersAreRefused(t *testing.T) {
 	ok := func(w http.ResponseWriter, r *http.Request) {
 		if _, err := io.Copy(io.Discard, r.Body); err != nil {
 			access.WriteError(w, err)
@@ -308,7 +308,7 @@ func TestHeaderAndContentType(t *testing.T) {
 }
 
 // The names by which a listener off loopback is reached.
-func TestHostsByName(t *testing.T) {
+func TestOnlyConfiguredHostnamesAndLoopbackAreServed(t *testing.T) {
 	ok := func(w http.ResponseWriter, _ *http.Request) { access.WriteJSON(w, 200, "ok") }
 	_, base, _ := serve(t, Config{Access: Access{Hosts: []string{"ci.example.org"}}, Routes: []access.Route{route("POST", "/x", ok)}})
 	for host, status := range map[string]int{

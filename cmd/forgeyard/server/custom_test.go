@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestCustomPermissionOpensItsRoute(t *testing.T) {
+func TestCustomPermissionGrantsAccessToItsRoute(t *testing.T) {
 	const read access.Permission = "counter.read"
 	c, custom := servertest.New(t), []access.Permission{read}
 	routes := []access.Route{{Method: http.MethodGet, Pattern: "/v1/counter", Permission: read, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}}

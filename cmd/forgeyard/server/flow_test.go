@@ -101,7 +101,7 @@ func TestStreamsEndWithTheServer(t *testing.T) {
 	}
 }
 
-func TestStreamEndsWithItsSignedToken(t *testing.T) {
+func TestStreamEndsWhenItsSignedTokenExpires(t *testing.T) {
 	g, tick := newGate(t), make(chan string)
 	dir := t.TempDir()
 	_, err := token.Generate(dir)
@@ -129,7 +129,7 @@ func TestStreamEndsWithItsSignedToken(t *testing.T) {
 }
 
 // A client that reads nothing does not hold up the stop of a server.
-func TestStalledStreamEnds(t *testing.T) {
+func TestClientThatStopsReadingDoesNotBlockShutdown(t *testing.T) {
 	blocked := make(chan struct{})
 	s, base, _ := serve(t, Config{Routes: []access.Route{streaming(func(w http.ResponseWriter, r *http.Request) {
 		block := []byte(strings.Repeat("x", 1<<20))
@@ -314,7 +314,7 @@ func TestUploadsAreBounded(t *testing.T) {
 }
 
 // A large upload gets its response even if storing it takes longer than an ordinary request may.
-func TestLargeUploadIsAnsweredLate(t *testing.T) {
+func TestLargeUploadGetsExtraTimeForItsResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 64 << 20
 		up := route("POST", "/up", func(w http.ResponseWriter, r *http.Request) {

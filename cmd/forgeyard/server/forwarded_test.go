@@ -44,7 +44,7 @@ func servePublic(t *testing.T, c *servertest.Cluster, public PublicName) func(ho
 	}
 }
 
-func TestPublicNameBelievesOnlyItsProxies(t *testing.T) {
+func TestForwardedHeadersAreTrustedOnlyFromConfiguredProxies(t *testing.T) {
 	c := servertest.New(t)
 	off := servePublic(t, c, PublicName{})
 	open := servePublic(t, c, PublicName{Name: publicName, Key: "key"})
@@ -67,7 +67,7 @@ func TestPublicNameBelievesOnlyItsProxies(t *testing.T) {
 	}
 }
 
-func TestGuessingIsLimitedForEachVisitorOfThePublicName(t *testing.T) {
+func TestTokenGuessingIsRateLimitedForEachVisitor(t *testing.T) {
 	c := servertest.New(t)
 	ask, token := servePublic(t, c, PublicName{Name: publicName, Key: "key"}), c.Token(t, nil)
 	for i := range visitor.Burst {

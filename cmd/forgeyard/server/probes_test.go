@@ -20,7 +20,7 @@ import (
 )
 
 // Only the probes are public, and /metrics where that is configured.
-func TestPublicEndpointSet(t *testing.T) {
+func TestOnlyProbesAndOptionallyMetricsArePublic(t *testing.T) {
 	for open, want := range map[bool][]string{
 		false: {"/livez", "/readyz", "/health"},
 		true:  {"/livez", "/readyz", "/health", "/metrics"},

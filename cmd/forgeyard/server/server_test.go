@@ -114,7 +114,7 @@ func TestErrorsMapToHTTPStatuses(t *testing.T) {
 }
 
 // A NoQuorum answer is a safe degraded response.
-func TestNoQuorumResponse(t *testing.T) {
+func TestLostQuorumIsAnsweredWith503AndRetryAfter(t *testing.T) {
 	err := cluster.ErrNoQuorum.Wrap(errors.New("dial 10.0.0.12:7443"), "")
 	_, base, _ := serve(t, Config{Routes: []access.Route{route("POST", "/x", fail(err))}})
 	resp, body := send(t, http.DefaultClient, "POST", base+"/x", nil)
@@ -127,7 +127,7 @@ func TestNoQuorumResponse(t *testing.T) {
 }
 
 // Clients are never sent to the leader: no 3xx, and no address in the answer.
-func TestNoLeaderRedirect(t *testing.T) {
+func TestClientsAreNeverRedirectedToTheLeader(t *testing.T) {
 	err := cluster.ErrNotLeader.Wrap(errors.New("leader is 10.0.0.11:7443"), "")
 	_, base, _ := serve(t, Config{Routes: []access.Route{route("POST", "/v1/x", fail(err))}})
 	for _, path := range []string{"/v1/x", "/v1/x/", "/v1//x", "/v1/../v1/x"} {
@@ -143,7 +143,7 @@ func TestNoLeaderRedirect(t *testing.T) {
 	}
 }
 
-func TestHostAndOrigin(t *testing.T) {
+func TestForeignHostAndOriginHeadersAreRefused(t *testing.T) {
 	ok := func(w http.ResponseWriter, _ *http.Request) { access.WriteJSON(w, 200, "ok") }
 	_, base, admin := serve(t, Config{Routes: []access.Route{route("POST", "/x", ok), route("GET", "/x", ok)}})
 	port := base[strings.LastIndex(base, ":"):]
@@ -185,7 +185,7 @@ func TestHostAndOrigin(t *testing.T) {
 	require.Equal(t, 200, resp.StatusCode, "a browser cannot reach the socket")
 }
 
-func TestNotLoopbackIsRefused(t *testing.T) {
+func TestUnprotectedListenerOffLoopbackIsRefused(t *testing.T) {
 	l, err := net.Listen("tcp", "0.0.0.0:0")
 	require.NoError(t, err)
 	_, err = New(Config{Listen: l})
@@ -253,7 +253,7 @@ func TestConflictingRoutesAreReported(t *testing.T) {
 	require.ErrorContains(t, err, "mount routes")
 }
 
-func TestPrivateRoutesOnTheAdministrationSocketAlone(t *testing.T) {
+func TestPrivateRoutesAreServedOnlyOnTheAdminSocket(t *testing.T) {
 	done := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }
 	_, base, admin := serve(t, Config{Private: []access.Route{route("POST", "/private", done)}})
 	resp, _ := send(t, admin, "POST", "http://admin/private", nil)
@@ -318,7 +318,7 @@ func TestCloseAbortsRequestsAfterItsTimeout(t *testing.T) {
 	require.Error(t, <-answer)
 }
 
-func TestAnswersThatCannotBeEncoded(t *testing.T) {
+func TestUnencodableResponseBecomesAnInternalError(t *testing.T) {
 	rec := httptest.NewRecorder()
 	access.WriteJSON(rec, 200, func() {})
 	require.Equal(t, 500, rec.Code)

@@ -12,7 +12,7 @@ import (
 )
 
 // Work that ignores deadlines, such as a write to a hung file system, does not keep the process alive.
-func TestProcessEndsInTime(t *testing.T) {
+func TestWatchdogEndsAProcessWhoseShutdownHangs(t *testing.T) {
 	const bound = 20 * time.Second
 	for name, c := range map[string]struct {
 		runs, takes time.Duration // the time before and after the request to stop

@@ -24,7 +24,7 @@ func TestEveryRefHasAValidVersion(t *testing.T) {
 	}
 }
 
-func TestTagsRankAsVersions(t *testing.T) {
+func TestTagsSortInVersionOrder(t *testing.T) {
 	tags := []string{"v0.9", "v1.0.0-alpha", "v1.0.0-rc.2", "1.0.0-rc.10", "v1.0.0", "v1.0.1", "v1.9.0", "v1.10.0", "release-2", "2026.01.02"}
 	require.True(t, slices.IsSortedFunc(tags, func(a, b string) int { return strings.Compare(TagRef(a).TagRank(), TagRef(b).TagRank()) }))
 	require.Equal(t, TagRef("v1.4").TagRank(), TagRef("1.4.0+build5").TagRank())
@@ -43,7 +43,7 @@ func TestPatternMatchesOneKindOfRef(t *testing.T) {
 	}
 }
 
-func TestHourlyScheduleIsDueInBothRepeatedHours(t *testing.T) {
+func TestHourlyScheduleIsDueTwiceWhenClocksGoBack(t *testing.T) {
 	s, at := Schedule{Cron: "30 * * * *", Zone: "Europe/Berlin"}, time.Date(2026, 10, 24, 23, 30, 0, 0, time.UTC)
 	for range 4 {
 		next, err := s.Next(at)

@@ -56,7 +56,7 @@ func TestCronMatchesEitherDayOfMonthOrDayOfWeek(t *testing.T) {
 	}
 }
 
-func TestEntriesOfOneProjectAgreeOnTheirFiles(t *testing.T) {
+func TestReleaseEntriesOfOneProjectMustListTheSameFiles(t *testing.T) {
 	check := func(second string, x, y Filter) error {
 		return File{
 			Run:     runs.RunSpec{Jobs: []runs.JobSpec{{Name: "b", Outputs: []runs.Output{{Name: "debug"}, {Name: "prod"}}}}},

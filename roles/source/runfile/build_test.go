@@ -13,7 +13,7 @@ import (
 
 const buildJobs = "\njobs:\n  a: {run: x, outputs: [{name: o, path: o}]}\n"
 
-func TestBuildFileSpellings(t *testing.T) {
+func TestBuildFileAcceptsAlternativeSpellings(t *testing.T) {
 	push, tag := model.Change{Event: model.PushEvent, Ref: model.BranchRef("main")}, model.Change{Event: model.TagEvent, Ref: model.TagRef("v1")}
 	pull := model.Change{Event: model.PullEvent, Ref: model.PullRef(1), Target: "main", Paths: &[]string{"docs/a.md"}}
 	for head, want := range map[string][3]bool{

@@ -16,7 +16,7 @@ func read(t *testing.T, text string) File {
 	return f
 }
 
-func TestMatrixIncludesAndExcludes(t *testing.T) {
+func TestMatrixAppliesIncludeAndExcludeEntries(t *testing.T) {
 	f := read(t, `
 jobs:
   test:
@@ -44,7 +44,7 @@ release: {project: app, files: test/o}`)
 	require.Contains(t, f.Notes[0], "all leave an output at r.xml")
 }
 
-func TestYAMLKeepsItsAuthorsMeaning(t *testing.T) {
+func TestYAMLValuesAreReadAsTheirAuthorMeantThem(t *testing.T) {
 	job := read(t, `
 jobs:
   - name: é

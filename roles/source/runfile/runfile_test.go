@@ -108,7 +108,7 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-func TestVersionDirectiveAndSharedSteps(t *testing.T) {
+func TestRunFileAcceptsAYAMLDirectiveAndAnchoredSteps(t *testing.T) {
 	f, err := Read("ci.yaml", strings.NewReader("%YAML 1.2\n---\nx-prepare: &prepare [echo one, echo two]\njobs:\n  a:\n    steps: [*prepare, echo three]\n"))
 	require.NoError(t, err)
 	require.Len(t, f.Spec.Jobs[0].Steps, 3)

@@ -25,7 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/targets"
 )
 
-func TestTargetsSurviveKilledActors(t *testing.T) {
+func TestDeploymentsSurviveKilledActors(t *testing.T) {
 	sample.Long(t)
 	db, cas := pgtest.New(t), t.TempDir()
 	rounds, seed := chaosRounds(t), chaosSeed(t)

@@ -86,7 +86,7 @@ var errLostReply = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST
 
 // Whatever is killed and however often, all roles work again by themselves under
 // higher epochs, no two epochs' loops ever overlap, and the process lives on.
-func TestKillEveryKind(t *testing.T) {
+func TestRolesRecoverWhicheverActorIsKilled(t *testing.T) {
 	counts := record.Begin(t, suite)
 	rounds, seed := chaosRounds(t), chaosSeed(t)
 	for _, v := range victims() {

@@ -179,7 +179,7 @@ func (d busyDaemon) crash(pattern string) {
 	d.await(pattern)
 }
 
-func TestEveryRowSurvivesAPanic(t *testing.T) {
+func TestDaemonSurvivesAPanicInEachActor(t *testing.T) {
 	withBusyDaemon(t, func(d busyDaemon) {
 		victims := d.victims()
 		for _, pattern := range victims {

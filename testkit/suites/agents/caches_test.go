@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
 )
 
-func TestCaches(t *testing.T) {
+func TestJobCachesAreKeptIsolatedAndBounded(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	for name, test := range map[string]func(*testing.T, *site){

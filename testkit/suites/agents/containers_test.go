@@ -21,7 +21,7 @@ import (
 
 const inImage = "image: " + image + "\n"
 
-func TestContainers(t *testing.T) {
+func TestContainerJobsRunIsolatedAndReportFailures(t *testing.T) {
 	t.Parallel()
 	s, p := newSite(t), newPodman(t)
 	for name, test := range map[string]func(*testing.T, *site, podman){

@@ -48,7 +48,7 @@ func webService(word string, port int) string {
 	return fmt.Sprintf(`{image: %s, port: %d, env: {WORD: %s}, argv: [sh, -c, 'echo starting $WORD; sleep 1; echo $WORD >/index.html; exec httpd -f -p %[2]d -h /']}`, serverImage, port, word)
 }
 
-func TestServicesOfJobs(t *testing.T) {
+func TestJobsReachTheirOwnServiceContainers(t *testing.T) {
 	t.Parallel()
 	s, p := newSite(t), newPodman(t)
 	importServers(t, p)

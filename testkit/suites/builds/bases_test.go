@@ -285,7 +285,7 @@ func seededTrees(t *testing.T, commits int) {
 	})
 }
 
-func TestEachJobHasItsCommitsTree(t *testing.T) {
+func TestEachJobGetsTheFilesOfItsCommit(t *testing.T) {
 	sample.Costly(t)
 	seededTrees(t, 12)
 }
@@ -296,7 +296,7 @@ func (g *grove) asSuperuser(sql string) {
 	require.NoError(g.t, err)
 }
 
-func TestBasesOutlastRetentionAndTheirOwner(t *testing.T) {
+func TestSharedSourceTreesSurviveRetentionAndFailover(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{size: 3}, func(t *testing.T, w *world) {
 		g := newGrove(w)

@@ -60,7 +60,7 @@ func TestEveryBuildEndsWithAReason(t *testing.T) {
 	})
 }
 
-func TestPathsAreChangedSinceTheLastSuccess(t *testing.T) {
+func TestPathFilterComparesWithTheLastSuccessfulBuild(t *testing.T) {
 	sample.Long(t)
 	const file = "jobs:\n  docs: {argv: [docs], only: {paths: docs}}\n  code: {needs: docs, argv: [%s, code], only: {paths: ['**.go', '**/*.go']}}"
 	inWorld(t, options{}, func(t *testing.T, w *world) {
@@ -118,7 +118,7 @@ func TestNoOlderCommitIsPromotedOverANewer(t *testing.T) {
 	})
 }
 
-func TestEachDueTimeMakesOneBuild(t *testing.T) {
+func TestEachScheduledTimeStartsOneBuild(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)

@@ -25,7 +25,7 @@ import (
 
 const oneJob = "jobs: {test: {argv: [test]}}"
 
-func TestWebhooksAreOnlyHints(t *testing.T) {
+func TestMissedOrRepeatedWebhooksNeitherLoseNorRepeatBuilds(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
@@ -57,7 +57,7 @@ func TestWebhooksAreOnlyHints(t *testing.T) {
 	})
 }
 
-func TestForgeIsDown(t *testing.T) {
+func TestForgeOutageIsReportedAndBuildsResumeAfterIt(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
@@ -117,7 +117,7 @@ func TestRateLimitIsRespected(t *testing.T) {
 	})
 }
 
-func TestPullRequestsOnManyPagesAsAnApp(t *testing.T) {
+func TestGitHubAppBuildsPullRequestsFromAPaginatedList(t *testing.T) {
 	sample.Costly(t)
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	require.NoError(t, err)

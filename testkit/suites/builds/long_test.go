@@ -20,11 +20,11 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-func TestEachJobHasItsCommitsTreeOver200Commits(t *testing.T) { seededTrees(t, 200) }
+func TestEachJobGetsItsCommitsFilesOver200Commits(t *testing.T) { seededTrees(t, 200) }
 
-func TestMakeWithACacheOver50Pushes(t *testing.T) { makeWithACache(t, 50) }
+func TestCachedMakeBuildsTheRightCommitOver50Pushes(t *testing.T) { makeWithACache(t, 50) }
 
-func TestReleasedAgentGetsTheWholeSource(t *testing.T) {
+func TestAgentOfAnOlderReleaseGetsTheWholeSource(t *testing.T) {
 	t.Parallel()
 	binary := filepath.Join(t.TempDir(), "forgeyard")
 	require.NoError(t, os.Symlink(scenario.Binary(t), binary))

@@ -257,7 +257,7 @@ func TestProductionWaitsForStaging(t *testing.T) {
 	})
 }
 
-func TestRollbackOnStagingClosesTheGate(t *testing.T) {
+func TestRollbackOnStagingBlocksPromotionToProduction(t *testing.T) {
 	sample.Long(t)
 	inStagedWorld(t, 1, func(t *testing.T, s *staged) {
 		first := s.ship(healthy)
@@ -280,7 +280,7 @@ func TestRollbackOnStagingClosesTheGate(t *testing.T) {
 	})
 }
 
-func TestResultsOutliveTheOwnerAndTheReceiver(t *testing.T) {
+func TestResultNotificationsSurviveFailoverAndReceiverOutages(t *testing.T) {
 	sample.Costly(t)
 	inStagedWorld(t, 3, func(t *testing.T, s *staged) {
 		killOwner := func(role fsm.Role) {

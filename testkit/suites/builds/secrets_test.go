@@ -216,7 +216,7 @@ WITH copied AS (UPDATE forge.secret_versions v SET ciphertext = o.ciphertext FRO
 	})
 }
 
-func TestMissingKeysAndKeyRotation(t *testing.T) {
+func TestMissingSecretKeysAreReportedAndKeysCanBeRotated(t *testing.T) {
 	sample.Costly(t)
 	inSecretWorld(t, func(t *testing.T, w secretWorld) {
 		_, err := w.set(shop, map[string]string{"TOKEN": token})

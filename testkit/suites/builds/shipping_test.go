@@ -148,7 +148,7 @@ func TestPathFilterComparesWithTheLastBuiltCommitOfTheRef(t *testing.T) {
 	})
 }
 
-func TestTagsAndTheirReleases(t *testing.T) {
+func TestTagsAreBuiltAndReleasedOnce(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
@@ -191,7 +191,7 @@ func TestTagsAndTheirReleases(t *testing.T) {
 	})
 }
 
-func TestRefWithoutRightsLeavesTheGroupsOfOthersAlone(t *testing.T) {
+func TestUnprivilegedRefCannotBlockOrCancelOtherRefsBuilds(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)

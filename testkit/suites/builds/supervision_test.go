@@ -25,7 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestBuildWhoseWorkerAlwaysPanics(t *testing.T) {
+func TestBuildWorkerThatKeepsPanickingBacksOffAndIsReported(t *testing.T) {
 	sample.Costly(t)
 	var poisoned atomic.Bool
 	o := options{outside: func(out *daemon.Outside) {

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestOwnerLostAtEachStep(t *testing.T) {
+func TestBuildCompletesWhenTheCoordinatorIsLostAtAnyStep(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	for _, fault := range sample.Of("killed", "cut off", "paused") {
@@ -124,7 +124,7 @@ func (w *world) bringForward() {
 }
 
 // A submission whose outcome is unknown can arrive after its build has been superseded.
-func TestLateRunIsCancelled(t *testing.T) {
+func TestRunSubmittedAfterItsBuildWasSupersededIsCancelled(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		trap := &trap{step: "packed", resume: make(chan struct{})}

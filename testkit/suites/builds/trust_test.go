@@ -26,7 +26,7 @@ jobs:
 release: {project: shop, files: build/app, promote: staging}
 `
 
-func TestOnlyRightsGiveSecretsReleasesAndAgents(t *testing.T) {
+func TestBuildsNeedRightsForSecretsReleasesAndTrustedAgents(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		secrets := filepath.Dir(w.secret("secrets/TOKEN", "the secret value").Name)
@@ -94,7 +94,7 @@ func TestOnlyRightsGiveSecretsReleasesAndAgents(t *testing.T) {
 	})
 }
 
-func TestRepositoryBeyondTheLimitsFailsAlone(t *testing.T) {
+func TestOversizedRepositoryFailsWithoutAffectingOthers(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestAPICertificateAndAdminRevocation(t *testing.T) {
+func TestAPICertificateIsRenewedAndAdminCertificateRevoked(t *testing.T) {
 	exe := product(t)
 	dir := filepath.Join(filepath.Dir(exe), "pki")
 	forgeyard := func(exit int, args ...string) outcome {

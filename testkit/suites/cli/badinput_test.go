@@ -222,7 +222,7 @@ func TestAgentRefusesToStartWithoutItsCertificate(t *testing.T) {
 }
 
 // A second process cannot use a data directory, even if it shares nothing else with the first.
-func TestDataDirectoryInUse(t *testing.T) {
+func TestDataDirectoryInUseIsRefused(t *testing.T) {
 	veteran := seasoned(t)
 	first := veteran.start(t).leads()
 	ctx, cancel := context.WithTimeout(t.Context(), commandBound)

@@ -17,9 +17,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// TestDev kills a fleet's parent first, so that the fleet under test starts over
+// TestDevFleetStartsAfterAKilledOne kills a fleet's parent first, so that the fleet under test starts over
 // what a killed one has left behind.
-func TestDev(t *testing.T) {
+func TestDevFleetStartsAfterAKilledOne(t *testing.T) {
 	exe, temp, logs := product(t), scratch(t), scratch(t)
 	victim := startDev(t, exe, temp, filepath.Join(logs, "first"))
 	require.GreaterOrEqual(t, len(processes(t, victim.dir)), 6, "three daemons, two agents, PostgreSQL")
@@ -69,7 +69,7 @@ func TestDev(t *testing.T) {
 }
 
 // A fleet that is interrupted while it starts must clean up like one that was ready.
-func TestDevInterruptedWhileStarting(t *testing.T) {
+func TestDevCleansUpWhenInterruptedWhileStarting(t *testing.T) {
 	exe, temp, logs := product(t), scratch(t), scratch(t)
 	out := filepath.Join(logs, "out")
 	p, err := fleet.StartProcess("dev", exe, []string{"dev", "--port", "0"}, []string{"TMPDIR=" + temp}, temp, out)

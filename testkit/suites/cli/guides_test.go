@@ -108,7 +108,7 @@ func receiveNotifications(t *testing.T, dir string) func() []string {
 	}
 }
 
-func TestGuides(t *testing.T) {
+func TestCommandsOfTheGuidesWork(t *testing.T) {
 	exe, temp := product(t), scratch(t)
 	received := receiveNotifications(t, temp)
 	startDev(t, exe, temp, filepath.Join(temp, "out"))

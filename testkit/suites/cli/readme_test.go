@@ -34,7 +34,7 @@ func readmeBlocks(t *testing.T) (blocks [][]string) {
 	return blocks
 }
 
-func TestReadme(t *testing.T) {
+func TestCommandsOfTheReadmeWork(t *testing.T) {
 	blocks := readmeBlocks(t)
 	require.Len(t, blocks, 4)
 	install, push, failover := blocks[0], blocks[2], blocks[3] // make hosttest runs the second block, which needs a server.

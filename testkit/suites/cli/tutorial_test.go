@@ -87,7 +87,7 @@ func (s terminal) enter(t require.TestingT, commands string) string {
 	return strings.TrimSuffix(text, "\x00")
 }
 
-func TestTutorial(t *testing.T) {
+func TestTutorialCommandsPrintWhatThePageShows(t *testing.T) {
 	all := lessons(t)
 	require.Greater(t, len(all), 10)
 

@@ -31,7 +31,7 @@ func unread(t *testing.T, file string) {
 }
 
 // A blocked log must not keep a daemon from working or exiting.
-func TestDaemonWhoseLogNobodyReads(t *testing.T) {
+func TestDaemonWorksAndExitsWhileItsLogIsBlocked(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, product(t))
 	unread(t, s.log())
@@ -40,7 +40,7 @@ func TestDaemonWhoseLogNobodyReads(t *testing.T) {
 	require.Zero(t, d.ExitCode())
 }
 
-func TestAgentWhoseLogNobodyReads(t *testing.T) {
+func TestAgentExitsWhileItsLogIsBlocked(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, product(t))
 	out, dir := filepath.Join(s.dir, "out"), filepath.Join(s.dir, "agent")

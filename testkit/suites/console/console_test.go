@@ -54,7 +54,7 @@ func (s *site) socket(i int) string {
 	return "unix://" + filepath.Join(s.Nodes()[i].DataDir(), "admin.sock")
 }
 
-func TestConsole(t *testing.T) {
+func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 	s := start(t, fleet.Options{})
 	nodeA, nodeB, nodeC := s.Nodes()[0], s.Nodes()[1], s.Nodes()[2]
 	api, home := nodeA.Endpoint(), nodeC.Endpoint()+"/console/"
@@ -94,7 +94,7 @@ func TestConsole(t *testing.T) {
 		b.open(home + page[0])
 		b.await("main", page[1])
 		b.noMarkup()
-		if page[0] != "" && page[0] != "releases" { // TestJourney inspects these pages with more content
+		if page[0] != "" && page[0] != "releases" { // TestUserTracesAFailedBuildInTheConsole inspects these pages with more content
 			b.inspect("healthy-" + name(page[0]))
 		}
 	}

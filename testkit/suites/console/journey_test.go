@@ -216,7 +216,7 @@ func (b *browser) inSight(line int) {
 		document.getElementById("L%d").getBoundingClientRect(), document.getElementById("log").getBoundingClientRect())`, line))
 }
 
-func TestJourney(t *testing.T) {
+func TestUserTracesAFailedBuildInTheConsole(t *testing.T) {
 	m, b := newTeam(t), newBrowser(t)
 	m.push("main", "success")
 	m.serves("main.1-")

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-func TestRunningService(t *testing.T) {
+func TestConsoleShowsARunningService(t *testing.T) {
 	s, b := start(t, fleet.Options{Nodes: 1, Hosts: 2, Secrets: true}), newBrowser(t)
 	m := &team{site: s, api: s.socket(0), home: s.Nodes()[0].Endpoint() + "/console/", port: freePort(t)}
 	exe, err := os.Executable()

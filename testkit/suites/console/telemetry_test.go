@@ -69,7 +69,7 @@ func (r *receiver) nestings() []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
-func TestMetricsAndSpans(t *testing.T) {
+func TestDaemonsExportTheirMetricsAndTraceSpans(t *testing.T) {
 	spans := &receiver{spans: map[string]span{}}
 	otlp := httptest.NewServer(spans)
 	t.Cleanup(otlp.Close)

@@ -64,7 +64,7 @@ func (s *site) tool(srv *postgres.Server, name string, args ...string) {
 const businessRows = `SELECT hashtext(concat((SELECT string_agg(r::text, '' ORDER BY id) FROM forge.runs r),
 	(SELECT string_agg(j::text, '' ORDER BY id) FROM forge.jobs j), (SELECT string_agg(l::text, '' ORDER BY id) FROM forge.leases l)))`
 
-func TestLostCommitsAndAnotherSystemNeedOneCommand(t *testing.T) {
+func TestOneCommandRecoversFromLostCommitsOrAReplacedDatabase(t *testing.T) {
 	s := start(t, fleet.Options{Dir: newDir(t)})
 	stop := s.load()
 	s.awaitLease()
@@ -131,7 +131,7 @@ func TestLostCommitsAndAnotherSystemNeedOneCommand(t *testing.T) {
 	}, patience, 200*time.Millisecond)
 }
 
-func TestOnLossContinue(t *testing.T) {
+func TestOnLossContinueResumesWorkAfterLostCommits(t *testing.T) {
 	s := start(t, fleet.Options{Dir: newDir(t), Nodes: 1, Env: []string{"FORGEYARD_POSTGRES_ON_LOSS=Continue"}})
 	s.load()
 	_, err := s.FailoverPostgres(t.Context(), true)

@@ -43,7 +43,7 @@ func pgbouncer(t *testing.T, server, mode string) (dsn string, cmd *exec.Cmd) {
 	return postgres.DSN(dir, 6432, "forgeyard_app", "forgeyard"), cmd
 }
 
-func TestAppDSNThroughPgBouncer(t *testing.T) {
+func TestDaemonWorksThroughPgBouncer(t *testing.T) {
 	for _, mode := range []string{"session", "transaction"} {
 		t.Run(mode, func(t *testing.T) {
 			dir := newDir(t)

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-func TestIsolatedLeaderAndLostQuorum(t *testing.T) {
+func TestFleetRecoversFromAnIsolatedLeaderAndALostQuorum(t *testing.T) {
 	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Env: []string{fleet.CheapJobs}, Namespaces: true})
 	stop := w.Traffic(t)

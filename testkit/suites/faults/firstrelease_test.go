@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 )
 
-func TestBesideTheFirstRelease(t *testing.T) {
+func TestMixedFleetWithTheFirstReleaseKeepsJobFields(t *testing.T) {
 	t.Parallel()
 	o := startReleased(t, released.BinaryOf(t, released.First), fleet.Options{})
 	releasedBuildsDropNoJobField(t, o)

@@ -14,7 +14,7 @@ import (
 // leasesBeforeKill is the least traffic before a kill: less would prove nothing.
 const leasesBeforeKill = 500
 
-func TestKillLeaderFailover(t *testing.T) {
+func TestJobsContinueWhenTheLeaderIsKilled(t *testing.T) {
 	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Agents: 4, Slots: 8, Env: []string{fleet.CheapJobs}})
 	stop := w.Traffic(t)

@@ -30,7 +30,7 @@ func (o operator) requireHealthyVoters(want int) {
 	})
 }
 
-func TestGrowAndShrinkWithProcesses(t *testing.T) {
+func TestClusterOfRealProcessesGrowsAndShrinks(t *testing.T) {
 	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Nodes: 1, Agents: 1, Env: []string{fleet.CheapJobs}})
 	o, stop := operatorOf(t, w.Fleet), w.Traffic(t)

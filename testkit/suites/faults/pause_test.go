@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-func TestPausedOwnerCrashedActorsAndFailedDisk(t *testing.T) {
+func TestFleetSurvivesPausesActorCrashesAndAFailedDisk(t *testing.T) {
 	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Env: []string{fleet.CheapJobs}})
 	stop := w.Traffic(t)

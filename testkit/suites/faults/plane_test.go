@@ -12,10 +12,10 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// TestJobPlane shares one fleet, because starting it takes longer than most scenarios. The client of the events listens
+// TestJobScenariosPassOnRealProcesses shares one fleet, because starting it takes longer than most scenarios. The client of the events listens
 // all the time; an agent is cut off while the pipeline runs on the others. No time is asserted here, so that it may run
-// beside TestLostAgents, which mostly waits.
-func TestJobPlane(t *testing.T) {
+// beside TestFleetRecoversFromKilledAndPausedAgents, which mostly waits.
+func TestJobScenariosPassOnRealProcesses(t *testing.T) {
 	t.Parallel()
 	const agents, slots = 3, 3
 	const canary = "f00tpr1nt"
@@ -54,8 +54,8 @@ func TestJobPlane(t *testing.T) {
 	w.Settle(t, 100)
 }
 
-// TestLostAgents has leases of 12 s, so that an agent loses one while it is watched.
-func TestLostAgents(t *testing.T) {
+// TestFleetRecoversFromKilledAndPausedAgents has leases of 12 s, so that an agent loses one while it is watched.
+func TestFleetRecoversFromKilledAndPausedAgents(t *testing.T) {
 	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Nodes: 1, Agents: 2, Env: []string{scenario.LeaseEnv}})
 	scenario.KillAgent(t, w)

@@ -89,7 +89,7 @@ func newFieldsAvoidReleasedBuilds(o installation, upgraded *fleet.Node) {
 }
 
 // It runs alone: a steady client does not slow down for a busy machine.
-func TestUpgradeFromTheReleasedCommit(t *testing.T) {
+func TestFleetUpgradesFromThePreviousRelease(t *testing.T) {
 	o := startReleased(t, released.Binary(t), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true, Git: true, Hosts: 2})
 	oldCLI, nodes := o.oldCLI(), o.leaderLast()
 	shop := openShop(oldCLI)
@@ -153,7 +153,7 @@ func TestUpgradeFromTheReleasedCommit(t *testing.T) {
 	o.requireEveryJobRanOnce()
 }
 
-func TestUpgradeSkipsARelease(t *testing.T) {
+func TestUpgradeCanSkipARelease(t *testing.T) {
 	t.Parallel()
 	o := startReleased(t, released.BinaryOf(t, released.Second), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true})
 	oldCLI, nodes := o.oldCLI(), o.leaderLast()
@@ -175,7 +175,7 @@ func TestUpgradeSkipsARelease(t *testing.T) {
 	o.requireEveryJobRanOnce()
 }
 
-func TestFirstReleaseComesUpWholeAfterAFullStop(t *testing.T) {
+func TestFirstReleaseUpgradesAfterAllDaemonsWereStopped(t *testing.T) {
 	t.Parallel()
 	o := startReleased(t, released.BinaryOf(t, released.First), fleet.Options{Agents: 1, Env: []string{fleet.CheapJobs}})
 	oldCLI, nodes := o.oldCLI(), o.leaderLast()

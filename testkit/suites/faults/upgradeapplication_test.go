@@ -59,7 +59,7 @@ const (
     outputs: [{name: image, image: true}, {name: service, path: service.yaml}]`
 )
 
-func TestUpgradeKeepsAnApplication(t *testing.T) {
+func TestUpgradeKeepsAnApplicationServing(t *testing.T) {
 	for name, commit := range map[string]string{"fifth release": released.Fifth, "last release": features.PreviousRelease} {
 		if released.InTier(commit) {
 			t.Run(name, func(t *testing.T) { upgradeApplication(t, commit) })

@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/miniotest"
 )
 
-func TestUpgradeKeepsAHomeAndItsSnapshots(t *testing.T) {
+func TestUpgradeKeepsVolumesAndTheirBackups(t *testing.T) {
 	t.Cleanup(miniotest.Stop)
 	for name, from := range map[string]homeRelease{
 		"sixth release":   {commit: released.Sixth, recorded: `"here":true`},

@@ -59,7 +59,7 @@ func (s backupSite) fails(script string) string {
 	return out
 }
 
-func TestAdviceOfARotationKeepsAnAbsentHome(t *testing.T) {
+func TestCARotationAdviceProtectsAnOfflineHostWithData(t *testing.T) {
 	s := newShop(t, "10.0.0.31")
 	s.run("mv fleet 'our fleet'") // The advice must name and quote the folder.
 	const admin, authority = ". 'our fleet/env'; ", " --dir 'our fleet/pki'"
@@ -96,7 +96,7 @@ func TestAdviceOfARotationKeepsAnAbsentHome(t *testing.T) {
 	s.await(hasRows)
 }
 
-func TestAdviceOfDoctorAndOfARestoreBringsAServerBack(t *testing.T) {
+func TestFollowingThePrintedAdviceRecoversAServer(t *testing.T) {
 	s := newShop(t, "10.0.0.11")
 	const sites = `(?m)^[\d.]+ serves shop/production$`
 	require.Regexp(t, sites, s.fails("forgeyard fleet remove --all"))

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestDeployHost(t *testing.T) {
+func TestInstalledHostHidesItsKeysFromServices(t *testing.T) {
 	if os.Geteuid() != 0 {
 		sample.Unavailable(t, "the keeper's unit runs as root")
 	}
@@ -34,7 +34,7 @@ func TestDeployHost(t *testing.T) {
 	s.run("setpriv --reuid $(id -u nobody) --regid $(id -g nobody) --clear-groups test -w " + socket)
 }
 
-func TestStandaloneIsAHost(t *testing.T) {
+func TestStandaloneServerAlsoRunsServices(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.env = append(s.env, "FORGEYARD_HTTP_LISTEN="+s.subnet+"1:7480", "FORGEYARD_AGENTS_LISTEN="+s.subnet+"1:7444", "FORGEYARD_ENDPOINTS=http://"+s.subnet+"1:7480")

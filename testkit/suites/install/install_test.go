@@ -19,7 +19,7 @@ const (
 	secretSums = `find fleet 10.0.0.* -type f \( -name '*.key' -o -name '*.crt' -o -name '*.url' -o -name '*.ron' \) | sort | xargs sha256sum`
 )
 
-func TestFleet(t *testing.T) {
+func TestInstalledFleetRunsAJob(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	page := manual(t, "A fleet")

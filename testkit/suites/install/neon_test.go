@@ -63,7 +63,7 @@ func (s *site) refuseHashes(refused *atomic.Int32) string {
 	return l.Addr().String()
 }
 
-func TestInitWhereHashesAreRefused(t *testing.T) {
+func TestInitWorksIfPostgresRefusesHashedPasswords(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	var refused atomic.Int32

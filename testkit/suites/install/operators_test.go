@@ -139,7 +139,7 @@ func (s *site) readdress(from, to int) {
 	s.run(fmt.Sprintf("rm 10.0.0.%d/usr/local/bin/forgeyard", to)) // it has the old path
 }
 
-func TestOnlyDaemonAndHomeGetAnotherAddress(t *testing.T) {
+func TestSingleServerKeepsItsDataAfterAnAddressChange(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.run("forgeyard init --cas file:///mnt/shared/forgeyard --daemon 10.0.0.11 --agent 10.0.0.11 --deploy-host 10.0.0.11" + adminURL + `
@@ -157,7 +157,7 @@ func TestOnlyDaemonAndHomeGetAnotherAddress(t *testing.T) {
 	s.run(asAdmin + `forgeyard run exec -- true; forgeyard env status db/production -o json | grep '"home": "10.0.0.11"'`)
 }
 
-func TestOneOfThreeDaemonsGetsAnotherAddress(t *testing.T) {
+func TestOneOfThreeDaemonsRejoinsAfterAnAddressChange(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.run("forgeyard init --daemon 10.0.0.11,10.0.0.12,10.0.0.13" + adminURL + "; forgeyard fleet apply")

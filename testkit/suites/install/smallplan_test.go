@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-func TestOneDaemonFitsASmallPlan(t *testing.T) {
+func TestOneDaemonFitsASmallPostgresConnectionLimit(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	const init = "forgeyard init --daemon 10.0.0.11 --agent 10.0.0.21 --cas file:///mnt/shared/store" + adminURL
@@ -42,7 +42,7 @@ func TestOneDaemonFitsASmallPlan(t *testing.T) {
 func unwrapped(text string) string { return strings.Join(strings.Fields(text), " ") }
 
 // Azure gives the schema public of every new database to a role of its own, so the database's owner may not create tables there.
-func TestFleetNeedsNothingOfTheSchemaPublic(t *testing.T) {
+func TestFleetDoesNotUseThePublicSchema(t *testing.T) {
 	t.Parallel()
 	s := newBackupSite(t, debianRestic(t))
 	s.sql(postgres.Superuser, "CREATE ROLE provider_admin ROLE admin")

@@ -1,5 +1,5 @@
 // This file reads the list of metrics from the source, because a running daemon serves some only after their first
-// event. TestTutorial compares the list with what real daemons serve.
+// event. TestTutorialCommandsPrintWhatThePageShows compares the list with what real daemons serve.
 
 package manual
 

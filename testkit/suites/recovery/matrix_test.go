@@ -27,7 +27,7 @@ func (s *site) coordinated() [3]int64 {
 	return [3]int64{s.number("SELECT count(*) FROM forge.leases"), s.held.Load(), s.number("SELECT count(*) FROM forge.deployments")}
 }
 
-func TestLossMatrix(t *testing.T) {
+func TestLosingOneComponentStopsOnlyTheWorkThatNeedsIt(t *testing.T) {
 	s := start(t)
 	a, b, c := s.Nodes()[0], s.Nodes()[1], s.Nodes()[2]
 	s.works("0")

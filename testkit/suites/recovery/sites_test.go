@@ -42,7 +42,7 @@ func (s *site) drillNode(n *fleet.Node, cas string) {
 		filepath.Join(tls, n.Name+".crt"), filepath.Join(tls, n.Name+".key"), filepath.Join(tls, "ca.crt")), 0o600))
 }
 
-func TestOneDumpManySites(t *testing.T) {
+func TestSeveralClustersCanBeRecoveredFromOneDump(t *testing.T) {
 	s := start(t)
 	a := s.Nodes()[0]
 	cas, dump := filepath.Join(s.Dir(), "cas"), filepath.Join(s.Dir(), "dump")
@@ -86,7 +86,7 @@ func TestOneDumpManySites(t *testing.T) {
 	}
 }
 
-func TestOneNodeInTrouble(t *testing.T) {
+func TestFaultsOfASingleNodeAreDiagnosedAndRepaired(t *testing.T) {
 	s := start(t)
 	a, c := s.Nodes()[0], s.Nodes()[2]
 	healthy := func() {

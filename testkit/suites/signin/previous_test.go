@@ -23,7 +23,7 @@ import (
 
 const lastWithoutScopes = "aa5b62f"
 
-func TestPreviousReleaseDoesNotWidenAScope(t *testing.T) {
+func TestPreviousReleaseDoesNotWidenATokensScope(t *testing.T) {
 	dir, err := os.MkdirTemp("", "fys") // short: a unix socket lives below it
 	require.NoError(t, err)
 	defer os.RemoveAll(dir)

@@ -14,7 +14,7 @@ import (
 
 const page = "/console/audit?action=session"
 
-func TestCredentials(t *testing.T) {
+func TestUsersSignInFromBrowserAndCommandLine(t *testing.T) {
 	s := start(t, `{"staff:developers": ["cluster.read", "run.read", "env.deploy:shop/staging"], "staff:operators": ["*"]}`)
 	for _, user := range []string{"alice", "bob", "carol"} {
 		s.gitea.AddUser(user)

@@ -24,7 +24,7 @@ import (
 const roomy = "420m"
 
 // The scenarios wait for minutes and use little CPU, so they all run at once, whatever -parallel says.
-func TestFleetThatIsLeftAlone(t *testing.T) {
+func TestUnattendedFleetReportsItsFailures(t *testing.T) {
 	var running sync.WaitGroup
 	for name, test := range map[string]func(*testing.T){
 		"dead daemon": deadDaemon, "lost quorum": lostQuorum, "dead PostgreSQL": deadPostgres, "coming failures": comingFailures,

@@ -27,7 +27,7 @@ func TestFailedBeforeCommandIsMarkedInItsOwnColumn(t *testing.T) {
 	require.Equal(t, []progress{passed, passed, notReached, notReached}, rows[1].Cells)
 }
 
-func TestARolloutShowsItsWarningAndAFailedFirstWatch(t *testing.T) {
+func TestRolloutPageShowsWarningsAndAFailureAfterGoingLive(t *testing.T) {
 	r := model.Rollout{State: model.Live, WatchFailure: "web1: exit status 7", WatchFailureHost: "web1", Receipt: &model.Receipt{
 		Warning: "the VOLUME /data is not kept", Hosts: []model.HostOutcome{{Name: "web1", Outcome: "committed"}, {Name: "web2", Outcome: "committed"}},
 	}}
@@ -42,7 +42,7 @@ func TestARolloutShowsItsWarningAndAFailedFirstWatch(t *testing.T) {
 	require.Contains(t, html.String(), "Failed its watch</strong> web1: exit status 7")
 }
 
-func TestAGreenRunOpensOnAJobThatRan(t *testing.T) {
+func TestPageOfASuccessfulRunSelectsAJobThatWasNotSkipped(t *testing.T) {
 	jobs := []*runner.Job{{Name: "notify", State: runner.JobSkipped}, {Name: "build", State: runner.JobSucceeded}}
 	slices.SortStableFunc(jobs, byAttention)
 	var page runPage

@@ -67,7 +67,7 @@ func mockGitHub(t *testing.T, account *atomic.Pointer[gitHubAccount]) string {
 	return mock.URL
 }
 
-func TestGitHubSignIn(t *testing.T) {
+func TestGitHubSignInAdmitsOnlyAuthorizedAccounts(t *testing.T) {
 	c, account := servertest.New(t), &atomic.Pointer[gitHubAccount]{}
 	node, _ := c.Node.NodeID()
 	backend, err := local.Open(local.Config{

@@ -13,7 +13,7 @@ import (
 	source "github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-func TestNavigationFoldsWhatIsNotInUse(t *testing.T) {
+func TestNavigationCollapsesUnusedSections(t *testing.T) {
 	const first, builds = "Home, Environments, Releases, Secrets, Audit, ", "Builds, Repositories, Runs, Agents, Queues, "
 	for _, c := range []struct {
 		path       string
@@ -38,7 +38,7 @@ func TestNavigationFoldsWhatIsNotInUse(t *testing.T) {
 	}
 }
 
-func TestHomeLeavesOutEmptyLists(t *testing.T) {
+func TestHomePageOmitsEmptyLists(t *testing.T) {
 	environments, builds := []model.Environment{{Name: "shop/production"}}, []source.Build{{Title: "Add coupons"}}
 	render := func(page homePage) string {
 		var html strings.Builder

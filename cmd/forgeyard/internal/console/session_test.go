@@ -32,7 +32,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestSignIn(t *testing.T) {
+func TestConsoleSessionNeedsValidCredentialsAndEndsWithThem(t *testing.T) {
 	c := servertest.New(t)
 	node, _ := c.Node.NodeID()
 	backend, err := local.Open(local.Config{

@@ -110,7 +110,7 @@ func overlay(claims, changes jwt.MapClaims) {
 	}
 }
 
-func TestProviderSignIn(t *testing.T) {
+func TestOIDCSignInAcceptsOnlyValidIDTokens(t *testing.T) {
 	c, p := servertest.New(t), newMockProvider(t)
 	node, _ := c.Node.NodeID()
 	backend, err := local.Open(local.Config{

@@ -64,7 +64,7 @@ func TestAlarmEndsOnlyIfItsSubjectWasExamined(t *testing.T) {
 	require.False(t, alarmsOf(w.input()).Ended(health.Finding{Code: codeSchema}))
 }
 
-func TestTimeoutOfTheModulesIsReportedAndEndsNoAlarm(t *testing.T) {
+func TestModuleCheckTimeoutIsReportedAndClearsNoAlarm(t *testing.T) {
 	w := healthy()
 	ofFleet, ofNode := health.Finding{Code: codeBackupFork}, health.Finding{Code: codeSecretKeys, Subject: "b"}
 	w.Nodes[1].FindingsIncomplete = true
@@ -80,7 +80,7 @@ func TestTimeoutOfTheModulesIsReportedAndEndsNoAlarm(t *testing.T) {
 	require.True(t, alarmsOf(w.input()).Ended(health.Finding{Code: codeSchema}))
 }
 
-func TestDatabaseOutageDuringMaintenanceIsPlanned(t *testing.T) {
+func TestDatabaseOutageDuringMaintenanceCountsAsPlanned(t *testing.T) {
 	w := healthy()
 	require.Empty(t, outageOf(w.input().Status).Active)
 	w.health.Own.PGWritable = false
@@ -89,7 +89,7 @@ func TestDatabaseOutageDuringMaintenanceIsPlanned(t *testing.T) {
 	require.Empty(t, outageOf(w.input().Status).Active)
 }
 
-func TestSeverityOfTheStoresSpace(t *testing.T) {
+func TestSeverityRisesAsTheArtifactStoreFills(t *testing.T) {
 	const gib = 1 << 30
 	for space, want := range map[diagnosis.Space]health.Severity{
 		{}:                                 "",

@@ -131,7 +131,7 @@ func TestReportListsTheRootCauseFirst(t *testing.T) {
 	require.Equal(t, "a cannot write to PostgreSQL", in.Status.Reasons[0])
 }
 
-func TestWhyNamesTheFirstBrokenLink(t *testing.T) {
+func TestRoleDiagnosisNamesTheFirstFailedPrecondition(t *testing.T) {
 	for broken, plant := range map[string]func(*world){
 		"quorum":    func(w *world) { w.health.View.Confirmed = w.Now.Add(-time.Minute) },
 		"grant":     func(w *world) { w.health.View.Roles = nil },

@@ -162,7 +162,7 @@ func TestEveryFindingHasANotificationAndAnAlert(t *testing.T) {
 	}
 }
 
-func TestCoverageHasEveryCodeOfAFinding(t *testing.T) {
+func TestCoverageTableListsEveryFindingCode(t *testing.T) {
 	makesFindings := regexp.MustCompile(`\bFinding\b|"FY-CHECK-`)
 	declaration := regexp.MustCompile(`\b[cC]ode\w+ += "(FY-[A-Z]+-\d+)"`)
 	declared := 0

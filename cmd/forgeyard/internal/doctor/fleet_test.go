@@ -46,7 +46,7 @@ func troubled(t *testing.T, n *bubble.Node) (ids []string) {
 	return ids
 }
 
-func TestDoctorOnAFleet(t *testing.T) {
+func TestDoctorFindsTheFaultsInjectedIntoAFleet(t *testing.T) {
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := bubble.NewWith(t, db, bubble.Options{Size: 3, Seed: 1, Log: io.Discard})
@@ -87,7 +87,7 @@ func TestDoctorOnAFleet(t *testing.T) {
 	})
 }
 
-func TestWhatIfAgreesWithRaft(t *testing.T) {
+func TestPredictedEffectOfLosingNodesMatchesRaft(t *testing.T) {
 	sample.Costly(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -24,7 +24,7 @@ func installed() Input {
 	return w.input()
 }
 
-func TestLossOfAMachineWithPostgresOrTheStore(t *testing.T) {
+func TestImpactOfLosingAMachineIncludesPostgresAndTheStore(t *testing.T) {
 	all := []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}
 	for name, c := range map[string]struct {
 		at    Locations
@@ -65,7 +65,7 @@ func TestLossOfAMachineWithPostgresOrTheStore(t *testing.T) {
 	}
 }
 
-func TestOneMachineWithAgentsIsASinglePoint(t *testing.T) {
+func TestOnlyMachineWithAgentsIsASinglePointOfFailure(t *testing.T) {
 	in := installed()
 	in.Locations.Standbys.Count = 1
 	in.Nodes[0].Connected = map[string]time.Time{"agent/a": in.Now, "agent/a-trusted": in.Now, "host/b": in.Now}

@@ -142,7 +142,7 @@ func (w *watched) value(sql string) (text string) {
 
 var succeed = runner.ExecutorFunc(func(context.Context, runner.Task, io.Writer) runner.Exit { return runner.Exit{Code: new(int)} })
 
-func TestJobsThatCannotStart(t *testing.T) {
+func TestDoctorReportsJobsThatNoAgentCanRun(t *testing.T) {
 	watch(t, func(t *testing.T, w *watched) {
 		run := w.submit()
 		require.Contains(t, w.shows(health.CodeNoAgent).Evidence, run.ID)
@@ -176,7 +176,7 @@ func TestSchedulerRejectedByAgentsIsReported(t *testing.T) {
 	})
 }
 
-func TestUnreadyVoterAndWrongPointerAreReported(t *testing.T) {
+func TestUnreadyVoterAndWrongChannelPointerAreReported(t *testing.T) {
 	sample.Costly(t)
 	watch(t, func(t *testing.T, w *watched) {
 		w.unready.Store(true)
@@ -205,7 +205,7 @@ func TestFrequentElectionsAreReported(t *testing.T) {
 	})
 }
 
-func TestEventsOfMembersAndMaintenance(t *testing.T) {
+func TestMembershipAndMaintenanceChangesEachEmitOneEvent(t *testing.T) {
 	watch(t, func(t *testing.T, w *watched) {
 		a, c := w.Nodes[0], w.Nodes[2]
 		told := func() string {

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-func TestHostKeyTellsAServerFromALaptop(t *testing.T) {
+func TestSSHHostKeyDistinguishesTheServerFromTheLocalMachine(t *testing.T) {
 	_, private, err := ed25519.GenerateKey(nil)
 	require.NoError(t, err)
 	signer, err := ssh.NewSignerFromKey(private)

@@ -171,7 +171,7 @@ func TestRebootWaitsUntilABalancerWouldUseTheHostAgain(t *testing.T) {
 	})
 }
 
-func TestRebootAllowsForTheBalancerWait(t *testing.T) {
+func TestRebootTimeoutIncludesTheLoadBalancerDelay(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.machines["h"].readyTime = 5 * time.Minute
 		in := w.open(dir)

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestRestoreExceedsTheGenerationThatSurvivorsHaveSeen(t *testing.T) {
+func TestRestoreUsesAGenerationAboveThatOfSurvivingMachines(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.backUp(dir)
 		w.lose()
@@ -63,7 +63,7 @@ func TestRestoreNotesARetiredAuthority(t *testing.T) {
 	})
 }
 
-func TestContinuedRestoreNamesANewerSnapshot(t *testing.T) {
+func TestResumedRestoreMentionsThatANewerSnapshotExists(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.backUp(dir)
 		w.lose()
@@ -84,7 +84,7 @@ func TestContinuedRestoreNamesANewerSnapshot(t *testing.T) {
 	})
 }
 
-func TestReplacingSharedKeysWarnsOfTheDaemonsCopy(t *testing.T) {
+func TestReplacingBackupKeysWarnsIfTheDaemonsShareThem(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		keys := func(id string) (r setup.Recovery) {
 			r.Secrets = map[string]string{"AWS_ACCESS_KEY_ID": id, "AWS_SECRET_ACCESS_KEY": id + "-secret"}

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-func TestTakenPortsNameTheirPrograms(t *testing.T) {
+func TestPortInUseErrorNamesTheListeningProgram(t *testing.T) {
 	const sockets = `udp UNCONN 0 0      0.0.0.0:443   0.0.0.0:* users:(("quic",pid=7,fd=3))
 udp UNCONN 0 0            *:7444        *:*
 tcp LISTEN 0 511    0.0.0.0:80    0.0.0.0:* users:(("nginx",pid=9,fd=5),("nginx",pid=8,fd=5))
@@ -29,7 +29,7 @@ tcp LISTEN 0 511 100.64.0.1%tun0:443 0.0.0.0:* users:(("a vpn",pid=11,fd=6))
 	require.Empty(t, takenPorts(""))
 }
 
-func TestNameMustLeadToThisMachine(t *testing.T) {
+func TestServerNameMustResolveToThisMachine(t *testing.T) {
 	addresses := func(list string) (all []netip.Addr) {
 		for word := range strings.FieldsSeq(list) {
 			all = append(all, netip.MustParseAddr(word))
@@ -63,7 +63,7 @@ func TestNameMustLeadToThisMachine(t *testing.T) {
 	}
 }
 
-func TestAnswerAtAnyPortIsNoticed(t *testing.T) {
+func TestProbeSucceedsIfAnyPortIsOpen(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer l.Close()

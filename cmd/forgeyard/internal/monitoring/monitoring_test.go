@@ -26,7 +26,7 @@ func findPromtool(t *testing.T) string {
 	return promtool
 }
 
-func TestDocumentedScrapeConfiguration(t *testing.T) {
+func TestPromtoolAcceptsTheDocumentedScrapeConfiguration(t *testing.T) {
 	page, err := os.ReadFile("../../../../docs/monitoring.md")
 	require.NoError(t, err)
 	example := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(page)

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAdviceUsesTheManagerInPath(t *testing.T) {
+func TestInstallAdviceUsesThePackageManagerInPath(t *testing.T) {
 	for program, want := range map[string]string{
 		"apt-get": "sudo apt-get install postgresql",
 		"dnf":     "sudo dnf install postgresql-server",

@@ -42,7 +42,7 @@ func jobsOf(t *testing.T, c CI) map[string]job {
 	return file.Jobs
 }
 
-func TestGitLabJobFollowsTheTests(t *testing.T) {
+func TestGitLabDeployJobRunsAfterTheTests(t *testing.T) {
 	for pipeline, want := range map[string]string{
 		"":                                      "deploy",
 		"---\n":                                 "deploy",
@@ -66,7 +66,7 @@ func TestGitLabJobFollowsTheTests(t *testing.T) {
 	}
 }
 
-func TestGitLabRecipeSaysThatAKeptPipelineLacksTheJob(t *testing.T) {
+func TestGitLabRecipeWarnsIfTheExistingPipelineLacksTheDeployJob(t *testing.T) {
 	c := plainJob(GitLab)
 	usual := c.Next(".")
 	c.Pipeline = []byte("tests: {script: [make]}")
@@ -101,7 +101,7 @@ func TestJobOnTheWrongArchitectureNamesTheRightRunner(t *testing.T) {
 	}
 }
 
-func TestJobAtTheConsolesNameNeedsOnlyItsToken(t *testing.T) {
+func TestCIJobThatUsesTheConsolesHostnameNeedsOnlyAToken(t *testing.T) {
 	for _, system := range []CISystem{GitHub, GitLab} {
 		c := plainJob(system)
 		c.Console = "console.example.org"

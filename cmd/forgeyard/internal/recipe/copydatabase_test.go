@@ -125,7 +125,7 @@ func TestCopyRefusesAnotherCollation(t *testing.T) {
 	f.copies(f.url("secret"), "--allow-other-collation")
 }
 
-func TestCopyTakesTheAuthorityIntoTheContainer(t *testing.T) {
+func TestDatabaseCopyPassesTheCACertificateIntoTheContainer(t *testing.T) {
 	f := newCopyFixture(t)
 	file := filepath.Join(t.TempDir(), "the db.crt")
 	url := f.url("secret") + "&sslrootcert=" + strings.ReplaceAll(file, " ", "%20")

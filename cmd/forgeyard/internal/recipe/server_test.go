@@ -38,7 +38,7 @@ func parse(t *testing.T, dir, settingsFile string) (model.Settings, model.Servic
 	return settings, service
 }
 
-func TestAppFilesSayWhatTheFlagsSay(t *testing.T) {
+func TestGeneratedAppFilesReflectTheFlags(t *testing.T) {
 	full := plainApp()
 	full.Port, full.Health, full.Database, full.Repository = 3000, "/up?a=#b", "db/production", bucket
 	full.Volumes = []string{"uploads=/www/my uploads", "cache=/cache"}
@@ -56,7 +56,7 @@ func TestAppFilesSayWhatTheFlagsSay(t *testing.T) {
 	}
 }
 
-func TestAppExamplesWorkWithoutTheirCommentSigns(t *testing.T) {
+func TestCommentedOutAppExamplesAreValidWhenUncommented(t *testing.T) {
 	full := plainApp()
 	full.Worker, full.Static = `celery -A "shop" worker`, []string{"/assets/=/app/public/assets"}
 	for _, a := range []App{plainApp(), full} {

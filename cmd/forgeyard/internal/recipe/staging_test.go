@@ -71,7 +71,7 @@ func writeCopy(t *testing.T, in StagingRequest) (map[string]model.Settings, stri
 	return copies, told
 }
 
-func TestCopyHasNothingThatLeadsToProduction(t *testing.T) {
+func TestStagingCopyHasNoReferenceToProduction(t *testing.T) {
 	enterProject(t)
 	copies, told := writeCopy(t, StagingRequest{Environment: "shop/staging", Domain: "staging.example.org", Shared: []string{"SECRET_KEY_BASE"}})
 	assert.Equal(t, map[string]model.Settings{
@@ -93,7 +93,7 @@ func TestCopyHasNothingThatLeadsToProduction(t *testing.T) {
 	assert.NotRegexp(t, "live|letmein", string(read(t, "staging", "shop-staging.yaml")))
 }
 
-func TestEachCopyGetsAndKeepsItsOwnPorts(t *testing.T) {
+func TestEachStagingCopyGetsAndKeepsItsOwnPorts(t *testing.T) {
 	enterProject(t)
 	for range 2 {
 		for _, c := range [][3]string{{"drill", "127.0.0.1:8081", "private:5433"}, {"staging", "127.0.0.1:8082", "private:5434"}} {
@@ -138,7 +138,7 @@ func TestStagingRefusesBadInput(t *testing.T) {
 	}
 }
 
-func TestRefillChangesNothingAfterAMixUp(t *testing.T) {
+func TestRefillScriptChangesNothingIfItsFilesNameProduction(t *testing.T) {
 	// This fleet has the three originals. Every command that would change something is recorded.
 	const fleet = `forgeyard() { case "$1 $2" in
 	"env list") printf 'environment/%s/production\n' shop db redis ;;
@@ -169,7 +169,7 @@ func TestRefillChangesNothingAfterAMixUp(t *testing.T) {
 	}
 }
 
-func TestRedisIsAddedToEachFormOfUses(t *testing.T) {
+func TestRedisIsAddedToEveryYAMLFormOfTheUsesField(t *testing.T) {
 	const fleet = `forgeyard() { [ "$1 $2" != "env settings" ] || echo 'name: shop/production'; [ "$3" != - ] || cat >/dev/null; }; bash install.sh`
 	const head = "name: shop/production\nhosts: [web]\n"
 	redis := plainRedis()

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPrivateAddressesInTheKeepersUnit(t *testing.T) {
+func TestPrivateAddressesAreValidatedAndWrittenToTheKeepersUnit(t *testing.T) {
 	for name, c := range map[string]struct{ text, host, want string }{
 		"a private address as the name": {"", "10.0.0.31", "PRIVATE_ADDRESS=10.0.0.31\nRestart"},
 		"none":                          {"", "one.example", "forgeyard-host\nRestart"},

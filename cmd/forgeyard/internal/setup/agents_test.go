@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnlyItsOwnSecretsReachAnAgent(t *testing.T) {
+func TestAgentMachineReceivesOnlyItsOwnSecrets(t *testing.T) {
 	f := Fleet{Dir: t.TempDir(), Agents: []string{"plain", "trusted", "team"}, agentFlags: map[string][]string{
 		"trusted": {"--secrets-dir", "/etc/forgeyard-agent/secrets/"}, "team": {"--secrets-dir=/etc/forgeyard-agent/team", "--containers-only"},
 	}}

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestAmendAddsOnlyWhatTheSettingsLack(t *testing.T) {
+func TestAmendAddsOnlyMissingSettings(t *testing.T) {
 	const own = `    notify: (receivers: [Slack(name: "team", url: "https://chat.example.org/own")]),` + "\n"
 	for name, c := range map[string]struct{ edit, receiver string }{
 		"as init wrote them": {"", "chat"},

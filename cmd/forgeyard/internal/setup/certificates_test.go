@@ -73,7 +73,7 @@ func TestEveryRenewedCertificateCanBeRevokedByItsHolder(t *testing.T) {
 	require.True(t, slices.ContainsFunc(recorded, unrecorded.Certificate.Equal))
 }
 
-func TestOnlyANewFleetGetsARetention(t *testing.T) {
+func TestOnlyANewFleetGetsADefaultRetention(t *testing.T) {
 	for newFleet, want := range map[bool]time.Duration{true: 30 * day, false: 0} {
 		f := writeFolder(t, "daemons: [a]", newFleet)
 		loaded, err := config.Load(config.Options{File: filepath.Join(f.HostDir("a"), "daemon", "forgeyard.ron")})

@@ -64,7 +64,7 @@ func TestBalancersChangeWithoutARestart(t *testing.T) {
 	}
 }
 
-func TestMistakenRangeOfBalancersIsRefusedExceptByARestore(t *testing.T) {
+func TestOverbroadProxyRangeIsRefusedExceptDuringARestore(t *testing.T) {
 	const machines = "daemons: [a]\ndeploy_hosts: [b]\n"
 	f := writeFolder(t, machines, true)
 	for settings, refusal := range map[string]string{

@@ -38,7 +38,7 @@ func TestRecoveryFileSurvivesChangedSpaces(t *testing.T) {
 	}
 }
 
-func TestCutOrChangedRecoveryFileIsRefused(t *testing.T) {
+func TestTruncatedOrModifiedRecoveryFileIsRefused(t *testing.T) {
 	text := strings.TrimSpace(string(someRecovery(t).text()))
 	for i := strings.Index(text, "RECOVERY:"); i < len(text); i++ {
 		_, err := parseRecovery([]byte(text[:i]))

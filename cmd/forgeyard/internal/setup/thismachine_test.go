@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/ospackage"
 )
 
-func TestOwnTranslatedAddressIsCalledOverLoopback(t *testing.T) {
+func TestOwnNATAddressIsReachedOverLoopback(t *testing.T) {
 	own := OwnAddresses{Interfaces: parseAddresses([]string{"10.0.0.2", "2001:db8::2"}), Translated: parseAddresses([]string{"203.0.113.2", "damaged"})}
 	for _, found := range [][]string{{"203.0.113.2"}, {"2001:db8::2", "203.0.113.2"}} {
 		require.Equal(t, []string{"127.0.0.1"}, own.shortCut(found))
@@ -35,7 +35,7 @@ func TestHostAsksItsOwnDaemonFirst(t *testing.T) {
 	}
 }
 
-func TestAdviceAboutLocalPostgres(t *testing.T) {
+func TestLocalPostgresErrorsComeWithAdvice(t *testing.T) {
 	require.Contains(t, loginHint(&pgconn.PgError{Code: "28000"}, "/data/pg_hba.conf"),
 		`"host all forgeyard_setup,forgeyard_owner,forgeyard_app samehost scram-sha-256" first in /data/pg_hba.conf`)
 	require.Contains(t, loginHint(syscall.ECONNREFUSED, "/data/pg_hba.conf"), "listen_addresses")

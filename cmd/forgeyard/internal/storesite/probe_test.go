@@ -93,7 +93,7 @@ func TestFollowerAnswersThroughABucketDespiteAFailedRead(t *testing.T) {
 	})
 }
 
-func TestBucketIsPolledEachSecondBesideThePreviousRelease(t *testing.T) {
+func TestBucketIsPolledEverySecondOnlyAtOlderFeatureVersions(t *testing.T) {
 	require.True(t, pollsBucket(fsm.Feature8, time.Second))
 	require.False(t, pollsBucket(fsm.Feature9, time.Second))
 }

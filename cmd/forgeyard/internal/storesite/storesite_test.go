@@ -98,7 +98,7 @@ func (s *site) recoverDatabase(publishers pointers.Publishers, patience time.Dur
 	return next, RecoverDatabase(s.t.Context(), survey, s.DB, db.Generation, next, c)
 }
 
-func TestASecondSiteNeitherRecoversNorDeletes(t *testing.T) {
+func TestSecondCopyOfAClusterCannotRecoverOrDeleteFromTheStore(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	for kind, url := range map[string]string{"file": "file://" + t.TempDir(), "s3": s3test.New(t).URL} {
@@ -128,7 +128,7 @@ func TestASecondSiteNeitherRecoversNorDeletes(t *testing.T) {
 	}
 }
 
-func TestTwoRecoveriesFromOneDump(t *testing.T) {
+func TestTwoRecoveriesFromOneDumpGetDifferentGenerations(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	ctx, id, url := t.Context(), cluster.NewClusterID(), "file://"+t.TempDir()
@@ -163,7 +163,7 @@ type heldScope struct{}
 func (heldScope) Check() error                   { return nil }
 func (heldScope) Complete(context.Context) error { return nil }
 
-func TestOnlyTheNamedSiteCollects(t *testing.T) {
+func TestOnlyTheStoresOwnerCollectsGarbage(t *testing.T) {
 	t.Parallel()
 	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()
 	living := newSite(t, id, "file://"+dir, false).open()
@@ -188,7 +188,7 @@ func TestOnlyTheNamedSiteCollects(t *testing.T) {
 }
 
 // A store of the previous release names no site, and its daemons answer no question.
-func TestAStoreOfThePreviousRelease(t *testing.T) {
+func TestRecoveredCopyCannotDeleteFromAStoreOfThePreviousRelease(t *testing.T) {
 	t.Parallel()
 	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "cluster"), []byte(id.String()+"\n"), 0o600))

@@ -61,7 +61,7 @@ func TestOrdinaryUseIsNeverLimited(t *testing.T) {
 	}
 }
 
-func TestParallelGuessesCountBeforeTheyEnd(t *testing.T) {
+func TestGuessesInProgressCountTowardsTheRateLimit(t *testing.T) {
 	var g Guesses
 	now := time.Now()
 	for i := range Burst + 1 {

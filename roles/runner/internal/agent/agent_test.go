@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-func TestOnlyAnAgentWithContainersOffersServices(t *testing.T) {
+func TestOnlyAnAgentWithContainersOffersServiceContainers(t *testing.T) {
 	cfg := AgentConfig{SecretsDir: t.TempDir()}
 	require.NoError(t, os.Chmod(cfg.SecretsDir, 0o700))
 	labels, err := advertised(cfg)

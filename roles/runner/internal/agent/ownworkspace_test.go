@@ -20,7 +20,7 @@ import (
 )
 
 // A container can hold a directory as a mount, as this test holds it open. It must not become a later attempt's.
-func TestProcessesShareNoDirectory(t *testing.T) {
+func TestAgentProcessesUseSeparateDirectories(t *testing.T) {
 	u := newUnlinkedAgent(t, "")
 	close(u.syncs)
 	var held []*os.Root

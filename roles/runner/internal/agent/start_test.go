@@ -77,7 +77,7 @@ func (u *unlinkedAgent) finish() {
 
 // A job runs only after a sync that began after its entry was written, and one
 // sync serves all that wait.
-func TestStartsShareASync(t *testing.T) {
+func TestConcurrentJobStartsShareOneJournalSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")
 		for i := range 20 {
@@ -94,7 +94,7 @@ func TestStartsShareASync(t *testing.T) {
 	})
 }
 
-func TestFailedSyncStartsNothing(t *testing.T) {
+func TestNoJobStartsIfTheJournalSyncFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")
 		u.begin(t, "first")
@@ -108,7 +108,7 @@ func TestFailedSyncStartsNothing(t *testing.T) {
 }
 
 // While the sync hangs, no heartbeat extends the lease, and the job does not start after the lease has expired.
-func TestHungSyncHoldsNoLease(t *testing.T) {
+func TestLeaseExpiresUnstartedWhileTheJournalSyncHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")
 		u.begin(t, "l1")
@@ -121,7 +121,7 @@ func TestHungSyncHoldsNoLease(t *testing.T) {
 }
 
 // The sync of the replaced file fails, but the entries are durable in the new one.
-func TestCompactionDuringASync(t *testing.T) {
+func TestJobStartsIfTheJournalIsCompactedDuringItsSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")
 		require.NoError(t, u.journal.Close())

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/prepared"
 )
 
-func TestTreesTakeOnlySpareRoom(t *testing.T) {
+func TestPreparedSourceTreesUseOnlySpareCacheSpace(t *testing.T) {
 	dir, key := t.TempDir(), strings.Repeat("0", 32)
 	s := NewStore(dir, 4*BlockSize, 0)
 	putTree := func(base byte) {

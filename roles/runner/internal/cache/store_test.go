@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDirectoryStaysWhileItIsRead(t *testing.T) {
+func TestCacheDirectoryIsNotRemovedWhileItIsRead(t *testing.T) {
 	s, trash := NewStore(t.TempDir(), 100, 0), t.TempDir()
 	put := func(key string) bool {
 		kept, err := s.Put(Item{Key: key}, 60, Memory{}, t.TempDir(), trash)
@@ -36,7 +36,7 @@ func TestDirectoryStaysWhileItIsRead(t *testing.T) {
 	require.EqualValues(t, 60, got.Bytes)
 }
 
-func TestCopyIsFaithfulAndSeparate(t *testing.T) {
+func TestCacheCopyIsIdenticalAndIndependent(t *testing.T) {
 	from, to := t.TempDir(), filepath.Join(t.TempDir(), "copy")
 	file, old := filepath.Join(from, "tool"), time.Unix(1_700_000_000, 0)
 	require.NoError(t, os.WriteFile(file, []byte("x"), 0o755))

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnlyRememberedFilesKeepTheirTimes(t *testing.T) {
+func TestOnlyUnchangedSourceFilesKeepTheirModificationTimes(t *testing.T) {
 	store := NewStore(filepath.Join(t.TempDir(), "cache"), 1<<30, 0)
 	var lastProduct time.Time
 	// job returns the files that are newer than the last job's product. A file is NAME=CONTENT, and a link NAME>TARGET.

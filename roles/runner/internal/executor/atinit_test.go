@@ -15,7 +15,7 @@ import (
 )
 
 // This binary's main would refuse the argument, which it reaches only if no agent has started the process.
-func TestSuperviseAtInit(t *testing.T) {
+func TestSupervisorRunsFromInitWithoutReachingMain(t *testing.T) {
 	var out bytes.Buffer
 	x := Process{Supervisor: []string{os.Args[0], supervisor.AtInit}}.Run(t.Context(), Task{Lease: "l", Dir: t.TempDir(), Steps: []model.Step{
 		{Name: "first", Argv: []string{"sh", "-c", "echo one$FORGEYARD_SUPERVISOR"}}, {Name: "second", Argv: []string{"sh", "-c", "exit 3"}},

@@ -27,7 +27,7 @@ func (w *firstWrite) Write(p []byte) (int, error) {
 }
 
 // A task that ignores SIGTERM must not overlap with the job's next attempt.
-func TestNoGraceWithoutALease(t *testing.T) {
+func TestTaskIsKilledWithoutGraceWhenItsLeaseIsLost(t *testing.T) {
 	for _, why := range []error{ErrDeadline, ErrDropped} {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		out := &firstWrite{up: make(chan struct{})}

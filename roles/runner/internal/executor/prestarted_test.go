@@ -110,7 +110,7 @@ func TestModifiedSupervisorIsNotReused(t *testing.T) {
 }
 
 // The last idle supervisor declines a task, and the next task still finds one.
-func TestChangedSupervisorIsReplaced(t *testing.T) {
+func TestTaskGetsANewSupervisorIfTheIdleOneWasModified(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	defer p.Close()
 	runScript(t, p, "true")

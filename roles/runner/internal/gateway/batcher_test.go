@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-func TestMalformedMessages(t *testing.T) {
+func TestMalformedAgentMessagesAreRefused(t *testing.T) {
 	const lease = "00000000-0000-0000-0000-00000000000a"
 	for name, m := range map[string]wire.Message{
 		"lease id":     {Answer: &wire.Answer{Lease: "'; DROP TABLE", Verdict: wire.Accepted}},
@@ -65,7 +65,7 @@ func TestLocksArePerAgent(t *testing.T) {
 	require.Empty(t, d.byAgent, "nothing is remembered")
 }
 
-func TestHangingBatcherIsStalled(t *testing.T) {
+func TestHangingBatcherIsReportedAsStalled(t *testing.T) {
 	db := make(treetest.HangingDatabase)
 	s := NewSessions(SessionsConfig{Store: db})
 	s.batcher.in[0] <- inbound{from: &session{}, message: wire.Message{Release: &wire.Release{Lease: "00000000-0000-0000-0000-00000000000a"}}}
@@ -75,7 +75,7 @@ func TestHangingBatcherIsStalled(t *testing.T) {
 	treetest.RequireStall(t, backend, s.Run, "/batcher-1", func() { close(db) })
 }
 
-func TestHangingDispatchIsStalled(t *testing.T) {
+func TestHangingDispatchLoopIsReportedAsStalled(t *testing.T) {
 	s := NewSessions(SessionsConfig{})
 	s.mu.Lock()
 	backend, err := local.Open(local.Config{})

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/registry"
 )
 
-func TestPushesBecomeOutputs(t *testing.T) {
+func TestPushedImagesBecomeJobOutputs(t *testing.T) {
 	const hash = "-0123456789abcdef0123456789abcdef"
 	for name, c := range map[string]struct {
 		outputs string // the outputs' names, which are also their tags

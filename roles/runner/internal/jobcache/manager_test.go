@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-func TestWhoMayReadACache(t *testing.T) {
+func TestCacheAccessDependsOnBranchAndTrust(t *testing.T) {
 	main := model.Extras{CacheScope: "main"}
 	for name, c := range map[string]struct {
 		next   model.Extras

@@ -142,7 +142,7 @@ func TestDamagedFilesAreDetectedOrHarmless(t *testing.T) {
 }
 
 // Files without checksums are read once, and rewritten with them.
-func TestFilesOfAnEarlierBuild(t *testing.T) {
+func TestJournalWithoutChecksumsIsReadAndRewritten(t *testing.T) {
 	whole := journalFiles(t)
 	want, err := readState(t, lay(t, whole))
 	require.NoError(t, err)

@@ -49,7 +49,7 @@ func sealed(t *testing.T) (*Seal, string, sourcebase.Header) {
 	return seal, dir, h
 }
 
-func TestClaimLeavesWhatTheCommitKeeps(t *testing.T) {
+func TestClaimedTreeKeepsOnlyPathsThatTheCommitKeeps(t *testing.T) {
 	for removed, want := range map[string]string{
 		"":                        "a a/b a/b/file a/other empty lib lib/file link",
 		"a/b/file never/packed":   "a a/other empty lib lib/file link",
@@ -80,7 +80,7 @@ func TestClaimLeavesWhatTheCommitKeeps(t *testing.T) {
 	}
 }
 
-func TestClaimNoticesEveryChange(t *testing.T) {
+func TestClaimDetectsAnyChangeToAPreparedTree(t *testing.T) {
 	for name, change := range map[string]func(dir string) error{
 		"content":       func(dir string) error { return os.WriteFile(dir+"/a/other", []byte("test"), 0) },
 		"length":        func(dir string) error { return os.Truncate(dir+"/a/other", 5) },

@@ -24,7 +24,7 @@ type noJournal struct{ Journal }
 
 func (noJournal) ForgetLog(string) {}
 
-func TestSpoolStaysOnlyForTheNextProcess(t *testing.T) {
+func TestSpoolIsKeptOnlyIfTheNextAgentProcessMustUploadIt(t *testing.T) {
 	away := &wire.Refused{Retry: true}
 	for name, c := range map[string]struct {
 		offset               int64 // what the daemon has already

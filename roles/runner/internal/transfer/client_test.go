@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-func TestDownloadRetries(t *testing.T) {
+func TestDownloadRetriesOnlyTemporaryFailures(t *testing.T) {
 	type try []wire.Frame // what the daemon sends before it closes the stream
 	ready, end := wire.Frame{Ready: &wire.Ready{}}, wire.Frame{End: &wire.End{}}
 	data := func(text string) wire.Frame { return wire.Frame{Data: []byte(text)} }

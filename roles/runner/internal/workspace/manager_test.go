@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPathIsReusedOnlyByTheNextJobOfTheSameCacheFamily(t *testing.T) {
+func TestWorkspacePathIsReusedOnlyByTheNextJobWithTheSameCaches(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, second string // the cache families of the two attempts
 		overlap, same bool

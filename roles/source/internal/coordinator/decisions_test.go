@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-func TestWhichRefsHaveMoved(t *testing.T) {
+func TestChangedRefsAreDetected(t *testing.T) {
 	const main, topic, pull = "refs/heads/main", "refs/heads/topic", "refs/pull/1/head"
 	request := func(target string) head {
 		return head{Ref: pull, Commit: "b", Pull: &model.PullRequest{Target: target}}
@@ -57,7 +57,7 @@ func TestBuildResultFollowsItsJobs(t *testing.T) {
 	}
 }
 
-func TestBuildsThatEndEarly(t *testing.T) {
+func TestCancelledDeclinedAndSupersededBuildsEndWithAReason(t *testing.T) {
 	for name, c := range map[string]struct {
 		build build
 		want  *ending
@@ -72,7 +72,7 @@ func TestBuildsThatEndEarly(t *testing.T) {
 	}
 }
 
-func TestRightsThatAreWithdrawnAfterThePlan(t *testing.T) {
+func TestRightsWithdrawnAfterPlanningAreDetected(t *testing.T) {
 	plan := model.Plan{Run: runs.RunSpec{Jobs: []runs.JobSpec{{Secrets: []string{"TOKEN"}}}}}
 	only := func(name string) model.Rights {
 		return model.Rights{Secrets: []model.SecretRight{{Refs: model.DefaultBranch, Names: []string{name}}}}
@@ -96,7 +96,7 @@ func TestRightsThatAreWithdrawnAfterThePlan(t *testing.T) {
 	}
 }
 
-func TestWhenABuildGivesUpOnItsCommit(t *testing.T) {
+func TestBuildGivesUpOnlyOnCommitsThatStayUnavailable(t *testing.T) {
 	for name, c := range map[string]struct {
 		err  error
 		age  time.Duration
@@ -113,7 +113,7 @@ func TestWhenABuildGivesUpOnItsCommit(t *testing.T) {
 	}
 }
 
-func TestStatusOfAJobThatHasEnded(t *testing.T) {
+func TestJobResultMapsToACommitStatus(t *testing.T) {
 	for name, c := range map[string]struct {
 		job     job
 		passing bool
@@ -130,7 +130,7 @@ func TestStatusOfAJobThatHasEnded(t *testing.T) {
 	}
 }
 
-func TestDescriptionsFitTheForge(t *testing.T) {
+func TestStatusDescriptionsFitTheForgesLengthLimit(t *testing.T) {
 	for text, want := range map[string]string{
 		"two\nlines":             "#7 two lines",
 		"shipped \U0001F680":     "#7 shipped ?",

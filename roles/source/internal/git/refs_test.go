@@ -20,7 +20,7 @@ func advertised() string {
 		packet(a+" refs/heads/\xff") + packet(b+" refs/pull/1/head") + packet(b+" refs/tags/v1") + packet(a+" refs/tags/v1^{}") + "0000"
 }
 
-func TestListThatIsCutShortIsAnError(t *testing.T) {
+func TestTruncatedRefListIsAnError(t *testing.T) {
 	whole := advertised()
 	listing, err := readAdvertisement(strings.NewReader(whole))
 	require.NoError(t, err)

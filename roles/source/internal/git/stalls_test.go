@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestFolderWhoseReadBlocks(t *testing.T) {
+func TestBlockedReadOfALocalRepositoryTimesOut(t *testing.T) {
 	folder, g := t.TempDir(), New(t.TempDir(), nil)
 	pipe := filepath.Join(folder, "HEAD")
 	require.NoError(t, syscall.Mkfifo(pipe, 0o600))
@@ -29,7 +29,7 @@ func TestFolderWhoseReadBlocks(t *testing.T) {
 	require.NoError(t, os.WriteFile(pipe, nil, 0o600)) // Unblock the abandoned read.
 }
 
-func TestHungForgeHoldsOnlyItsOwnSlots(t *testing.T) {
+func TestHungForgeDoesNotBlockOtherForges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New("", nil)
 		for range allSlots {
@@ -57,7 +57,7 @@ func mirrorWith(t *testing.T, g *Git, repository int64, name string) (m *Mirror,
 	return m, path
 }
 
-func TestRefusedTokenKeepsTheMirrorAndNoBrokenPack(t *testing.T) {
+func TestRefusedFetchKeepsTheMirrorAndRemovesPartialPacks(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("WWW-Authenticate", `Basic realm="git"`)
 		w.WriteHeader(http.StatusUnauthorized)

@@ -43,7 +43,7 @@ func TestMemberReasonsArePrintedOnce(t *testing.T) {
 }
 
 // The headline must reflect whether users can submit work, and not only whether there is consensus.
-func TestHeadlineWithoutPostgres(t *testing.T) {
+func TestStatusHeadlineSaysWhetherJobsStartDuringAPostgresOutage(t *testing.T) {
 	var s health.ClusterStatus
 	s.Headline, s.Quorum.CanLose = health.Degraded, 1
 	s.PostgreSQL.Writable, s.PostgreSQL.Missing = []string{"node-a"}, []string{"node-b"}

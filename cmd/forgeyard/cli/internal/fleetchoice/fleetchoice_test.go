@@ -85,7 +85,7 @@ func sourcesOf(names []string) (s Sources) {
 	return s
 }
 
-func TestWhichFleetACommandActsOn(t *testing.T) {
+func TestFleetIsChosenFromFlagsVariablesAndFolder(t *testing.T) {
 	for _, row := range strings.Split(table, "\n")[2:] {
 		cells := strings.Fields(row)
 		for i, command := range []Command{{}, {Changes: true}, {NeedsFolder: true}, {NeedsFolder: true, Changes: true}} {
@@ -102,7 +102,7 @@ func TestWhichFleetACommandActsOn(t *testing.T) {
 	}
 }
 
-func TestNoCombinationActsAgainstAFlagOrTheVariables(t *testing.T) {
+func TestChosenFleetNeverContradictsAFlagOrTheShellVariables(t *testing.T) {
 	for n := range 3 * 3 * 3 * 3 * 3 * 3 {
 		var names []string
 		for ; len(names) < 6; n /= 3 {

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
-func TestFileGetsOnlyThePortAndHealthThatItOmits(t *testing.T) {
+func TestPortAndHealthAreAddedOnlyIfTheServiceFileOmitsThem(t *testing.T) {
 	const (
 		frontPage = "health: {front_page: true}"
 		check     = `"Healthcheck": {"Test": ["CMD-SHELL", "test $A > 'b'"], "StartPeriod": 30000000000}`
@@ -66,7 +66,7 @@ func TestOlderFleetGetsNoNewHealthField(t *testing.T) {
 	require.Contains(t, s.Notes[0], "feature version 10")
 }
 
-func TestFileOfTheLiveReleaseAsksForAnImage(t *testing.T) {
+func TestShippingTheLiveServiceFileWithoutAnImageIsRefused(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "service.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("image: image\nport: 3000"), 0o600))
 	s := Shipment{To: &Uploader{Plan: model.ShipmentPlan{Live: &model.LiveService{Image: "image"}}}}

@@ -69,7 +69,7 @@ func gather(t *testing.T, files tree, from Sources) (*Shipment, error) {
 	return s, s.Gather(t.Context(), &shell.App{IO: shell.IO{Err: io.Discard}}, from, service.Settings{Name: "shop/production", Listen: ":80"})
 }
 
-func TestImageIsFoundWhereverItIsNamed(t *testing.T) {
+func TestImageIsFoundThroughFlagsOrTheServiceFile(t *testing.T) {
 	const pulled = "127.0.0.1:5000/shop:1"
 	for name, c := range map[string]struct {
 		service string
@@ -141,7 +141,7 @@ func TestMistakesAreRefusedBeforeAnUpload(t *testing.T) {
 	}
 }
 
-func TestVersionFollowsTheContent(t *testing.T) {
+func TestVersionChangesOnlyWhenTheContentChanges(t *testing.T) {
 	version := func(files tree, image string) string {
 		s, err := gather(t, files, Sources{Image: image})
 		require.NoError(t, err)

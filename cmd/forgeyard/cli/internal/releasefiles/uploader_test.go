@@ -67,7 +67,7 @@ func TestSmallFilesAreUploadedConcurrently(t *testing.T) {
 	})
 }
 
-func TestUploadsWaitForADaemonWithFewSlots(t *testing.T) {
+func TestUploadsWaitWhileTheDaemonHasNoFreeUploadSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &slowDaemon{slots: make(chan struct{}, 16), takes: time.Second}
 		d.upload(t, 1000)

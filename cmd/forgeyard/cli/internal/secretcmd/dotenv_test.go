@@ -67,7 +67,7 @@ func TestDotenvWarnsOfWhatOtherToolsExpand(t *testing.T) {
 	}
 }
 
-func TestWrongDotenvNamesItsLineAndNoValue(t *testing.T) {
+func TestDotenvErrorNamesTheLineButNotTheValue(t *testing.T) {
 	for text, want := range map[string]string{
 		"A=1\nB=\"hunter2\n":                     ".env:2: the value of B has no closing quote",
 		"A=\"hunter2\nB=\"hunter2\"\n":           ".env:1: the value of A has text after its closing quote",

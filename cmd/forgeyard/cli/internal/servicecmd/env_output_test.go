@@ -37,12 +37,12 @@ func TestTaskOutputIsReadableWithAndWithoutColour(t *testing.T) {
 	}
 }
 
-func TestFailedWatchQuotesOutputWithoutColour(t *testing.T) {
+func TestOutputOfAFailedRevisionIsQuotedWithoutColourCodes(t *testing.T) {
 	got := quoteLastLines([]string{"\x1b[31m\x1b[KERROR\x1b[m\tno database\r", "bye"})
 	require.Equal(t, "\nthe candidate's last lines:\n  ERROR\tno database\n  bye", got)
 }
 
-func TestSlowReaderEndsATransferInTimeToConfirm(t *testing.T) {
+func TestTransferToASlowReaderStopsWhenItsConfirmationIsDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		written := 0
 		write := untilConfirmationIsDue(func(model.Chunk) error { written++; <-time.After(4 * time.Second); return nil })

@@ -37,7 +37,7 @@ func TestCommitComesFromTheFlagOrTheCISystem(t *testing.T) {
 	require.ErrorContains(t, err, "not the full hash")
 }
 
-func TestIndirectGitHubJobRecordsTheCommitThatItBuilt(t *testing.T) {
+func TestGitHubJobTriggeredByAnotherWorkflowRecordsTheCommitItBuilt(t *testing.T) {
 	newest, tested := strings.Repeat("a", 40), strings.Repeat("b", 40)
 	run := `{"workflow_run": {"head_sha": "` + tested + `"}}`
 	for name, c := range map[string]struct{ event, payload, head, want string }{
@@ -98,7 +98,7 @@ func TestJobRecordsTheCommitOfItsWorkspace(t *testing.T) {
 	expect(newest, "the workspace has another repository")
 }
 
-func TestOnlyAnOlderPipelineOfAnotherCommitIsOvertaken(t *testing.T) {
+func TestShipRefusesOnlyAnOlderPipelineOfAnotherCommit(t *testing.T) {
 	plan := release.ShipmentPlan{Current: []release.CommittedVersion{{Commit: release.Commit{ID: "live", Pipeline: 10, Repository: "shop"}}}}
 	for commit, refused := range map[release.Commit]bool{
 		{ID: "old", Pipeline: 9, Repository: "shop"}:  true,

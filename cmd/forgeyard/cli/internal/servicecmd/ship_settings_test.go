@@ -23,7 +23,7 @@ func TestNewEnvironmentSelectsAllHosts(t *testing.T) {
 	}
 }
 
-func TestShipWaitsForACertificateOnlyWhileOneMayCome(t *testing.T) {
+func TestShipWaitsForACertificateOnlyWhileOneCanStillBeIssued(t *testing.T) {
 	now := time.Now()
 	deadline := now.Add(time.Minute)
 	for name, c := range map[string]struct {

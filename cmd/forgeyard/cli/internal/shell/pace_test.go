@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSlowReadLengthensOnlyThePausesOfALongWait(t *testing.T) {
+func TestPollingBacksOffAfterSlowReadsOnlyInALongWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const read = 100 * time.Millisecond
 		p := NewQuickPace()

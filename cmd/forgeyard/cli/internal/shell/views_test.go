@@ -11,7 +11,7 @@ import (
 )
 
 // Right after a leader's death the status can be UNKNOWN while the answer that follows it is healthy.
-func TestOtherViewDoesNotClaimToAgreeWithTheAnswer(t *testing.T) {
+func TestStatusPrintsAnotherNodesViewWithoutClaimingAgreement(t *testing.T) {
 	var p Painter
 	p.OtherViews(FleetStatus{
 		ClusterStatus: health.ClusterStatus{Headline: health.Unknown},

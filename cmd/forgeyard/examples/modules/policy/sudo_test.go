@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-func TestSudoInScripts(t *testing.T) {
+func TestSudoIsDetectedInScripts(t *testing.T) {
 	for script, want := range map[string]bool{
 		"sudo true": true, "make\n  /usr/bin/sudo make install": true, "make && sudo make install": true, "echo x | sudo tee /etc/x": true,
 		"A=b sudo -E make": true, "if true; then sudo true; fi": true, "timeout 5 sudo true": true, `bash -c 'cd x; sudo true'`: true,

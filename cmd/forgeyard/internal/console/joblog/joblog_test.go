@@ -30,7 +30,7 @@ func outline(t *testing.T, log string, chunk int, steps ...string) Outline {
 	return o
 }
 
-func TestALineLooksAsInATerminal(t *testing.T) {
+func TestLogLineIsRenderedAsATerminalWouldShowIt(t *testing.T) {
 	for raw, want := range map[string][]Span{
 		"windows\r\n":                               {{"windows", ""}},
 		"10%\r50%\r100%":                            {{"100%", ""}},
@@ -71,7 +71,7 @@ func TestEveryLineIsFoundByItsNumber(t *testing.T) {
 	}
 }
 
-func TestLongLines(t *testing.T) {
+func TestOverlongLogLinesAreTruncated(t *testing.T) {
 	long := strings.Repeat("x", 3<<20) + "needle\n"
 	log := strings.Repeat("progress\r", 1<<16) + "finished\r\n" + long + "last"
 	read, o := chunked(log, 10_000), outline(t, log, 10_000)
@@ -89,7 +89,7 @@ func TestLongLines(t *testing.T) {
 	}
 }
 
-func TestTheFailureIsInTheLastStep(t *testing.T) {
+func TestFailureLineIsSearchedOnlyInTheLastStep(t *testing.T) {
 	const log = "== step one\nFAIL, as expected\nno newline== step two\n== step invented\nTestFAILover\n3 PASSED, 0 FAILED\nFAILED: 0\n\x1b[31mFAILED\x1b[0m a.py\nFAIL\n"
 	for _, chunk := range []int{1, 10, 1000} {
 		o := outline(t, log, chunk, "one", "two", "three")

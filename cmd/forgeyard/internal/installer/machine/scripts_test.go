@@ -22,7 +22,7 @@ func runIn(t *testing.T, root string, script Script, args ...string) string {
 	return string(out)
 }
 
-func TestReadyPrintsTheAnswerOrNothing(t *testing.T) {
+func TestReadyScriptPrintsTheHTTPResponseOrNothing(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { http.Error(w, r.URL.Path, http.StatusServiceUnavailable) }))
 	defer server.Close()
 	ip, port, err := net.SplitHostPort(server.Listener.Addr().String())

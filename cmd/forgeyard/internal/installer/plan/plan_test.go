@@ -62,7 +62,7 @@ func (m *Machine) changeKeeperUnit(text string) {
 	m.State.Texts[path] = "Environment=FORGEYARD_PRIVATE_ADDRESS=198.18.0.1\nExecStartPre=ip address replace 198.18.0.1/32 dev lo scope host"
 }
 
-func TestPlans(t *testing.T) {
+func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 	apply := func(f Facts) Plan { return Apply(f, false) }
 	overwrite := func(f Facts) Plan { return Apply(f, true) }
 	move := func(f Facts) Plan { return Move(f, []string{"h"}, false) }
@@ -158,7 +158,7 @@ func TestPlans(t *testing.T) {
 	}
 }
 
-func TestRestoreAndDrill(t *testing.T) {
+func TestRestoreAndDrillPlansRefuseUnsafeStates(t *testing.T) {
 	for name, c := range map[string]struct {
 		change         func(*fleet, *RestoreFacts)
 		restore, drill string // the expected refusals
@@ -191,7 +191,7 @@ func TestRestoreAndDrill(t *testing.T) {
 	require.ErrorContains(t, CheckReplacements([]string{"a", "b"}, map[string]string{"a": "b"}), "a new name")
 }
 
-func TestRepeatedRestore(t *testing.T) {
+func TestRepeatedRestorePlansOnlyTheRemainingSteps(t *testing.T) {
 	require.Equal(t, "[read-store place-folder restore-data]", fmt.Sprint(RestoreSteps(setup.NotBegun, nil, nil)[:3]))
 	require.Equal(t, "[allow-changes revoke-lost connect h connect agent succeed old resume-backups revive list-losses]",
 		fmt.Sprint(RestoreSteps(setup.DaemonsRun, []string{"agent", "h"}, map[string]string{"old": "h"})))

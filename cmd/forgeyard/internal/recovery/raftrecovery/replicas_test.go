@@ -24,7 +24,7 @@ func (d *direct) Call(ctx context.Context, _ fsm.NodeID, _ transport.Family, _ s
 	return err
 }
 
-func TestDivergenceIsAFinding(t *testing.T) {
+func TestDivergentRaftReplicasAreReported(t *testing.T) {
 	member := func(name string) fsm.Member {
 		return fsm.Member{Node: cluster.NewNodeID(), Incarnation: cluster.NewIncarnationID(), Name: name, Role: fsm.Learner, Endpoint: "127.0.0.1:1", Protocol: protocol}
 	}

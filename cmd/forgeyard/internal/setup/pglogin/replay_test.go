@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLoginWaitsOnlyForAStandby(t *testing.T) {
+func TestLoginIsRetriedOnlyIfAStandbyMayBeLagging(t *testing.T) {
 	for name, c := range map[string]struct {
 		dsn, code string
 		lag       time.Duration
