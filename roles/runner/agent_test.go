@@ -161,8 +161,8 @@ func TestDaemonWithoutDatabaseDisconnectsItsAgents(t *testing.T) {
 	require.Equal(t, 1, ex.starts(lease))
 }
 
-// A restarted agent has a new session. It releases the lease that it had started instead of running it again, and
-// reports the result that no daemon had received.
+// A restarted agent has a new session. It releases the lease that it had started instead of running it again, and reports
+// the result that no daemon had received before the restart.
 func TestRestartedAgentStartsNothingTwice(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
@@ -174,13 +174,13 @@ func TestRestartedAgentStartsNothingTwice(t *testing.T) {
 		p.accepted(l)
 		require.Eventually(t, func() bool { return ex.starts(l) == 1 }, soon, time.Millisecond)
 	}
-	p.net.Stop("d1") // nothing can be reported
+	p.net.Stop("d1") // Without a daemon, the agent cannot report its results.
 	first.stop()
 	require.Len(t, entries(t, dir, runner.EntryFinish), 2)
 	// Simulate a crash after the second lease had succeeded, between its last two journal entries.
 	code := 0
 	appendEntry(t, dir, runner.Entry{What: runner.EntryFinish, Lease: heard, Job: "job", Attempt: 1, Outcome: runner.Succeeded, ExitCode: &code})
-	p.exec(`UPDATE forge.dispatch SET state = 'open'`) // Make the daemon offer the leases again.
+	p.exec(`UPDATE forge.dispatch SET state = 'open'`) // Reopen the dispatches, so that the daemon offers the leases again.
 
 	p.daemon("d1")
 	again := newGate()
@@ -204,7 +204,7 @@ func TestLeaseIsNotStartedAgainAfterItsJournalEntryIsLost(t *testing.T) {
 	first := p.agent("a", dir, ex, "d1")
 	forgotten := p.lease("a", nil)
 	require.Eventually(t, func() bool { return ex.starts(forgotten) == 1 }, soon, time.Millisecond)
-	p.net.Stop("d1") // nothing can be reported
+	p.net.Stop("d1") // Without a daemon, the agent cannot report its results.
 	first.stop()
 	require.NoError(t, os.Truncate(filepath.Join(dir, runner.StartsFile), 0))
 

@@ -88,7 +88,7 @@ func completed(s *scriptedAgent, lease string) bool {
 	}).Accepted
 }
 
-// waits returns once some session waits for a lock that the test holds.
+// waits blocks until some database session is waiting for a lock that the test holds.
 func (p *plane) waits() {
 	p.Helper()
 	require.Eventually(p, func() bool {

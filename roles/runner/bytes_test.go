@@ -141,7 +141,7 @@ func tree(t *testing.T, files map[string]string) []byte {
 	return b.Bytes()
 }
 
-// keep stores an output as an agent would.
+// keep uploads a job's output as an agent would.
 func (d *storeDaemon) keep(agent, lease, name, path string, bytes []byte, digest string) error {
 	d.Helper()
 	s, _, err := d.open(agent, runner.Transfer{Store: &runner.Store{Lease: lease, Name: name, Path: path, Size: int64(len(bytes)), Digest: digest}})
@@ -259,7 +259,7 @@ func TestJobGetsItsSourceAndStoresArtifacts(t *testing.T) {
 	require.Contains(t, text, "FY-CAS-002")
 }
 
-// logs is a log stream of an agent under the test's control.
+// logs is an agent's log upload stream, which the test drives directly.
 type logs struct {
 	*storeDaemon
 	runner.TransferStream

@@ -29,7 +29,7 @@ type memoryStore struct {
 	final   map[string]bool
 	repeats int             // chunks that did not begin where the log ends
 	streams int             // the number of streams opened
-	cutLogs int             // the number of log streams to break after one chunk, before or after its acknowledgement
+	cutLogs int             // the number of log streams that the store aborts after one chunk, before or after acknowledging it
 	puts    int             // the number of outputs received completely
 	slow    []time.Duration // the delays for storing the next outputs
 }
@@ -46,7 +46,7 @@ func (w *memoryStore) locked(f func()) {
 
 func (w *memoryStore) setDown(down bool) { w.locked(func() { w.down = down }) }
 
-// keep stores a tree as a blob and returns its digest.
+// keep packs files into an archive, stores it as a blob and returns its digest.
 func (w *memoryStore) keep(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -169,7 +169,7 @@ func (w *memoryStore) awaitFinalLog(t *testing.T, lease string) string {
 	return log
 }
 
-// carried is a scripted daemon whose transfers a memoryStore serves.
+// carried is a scripted daemon that passes the agent's uploads and downloads to a memoryStore.
 type carried struct {
 	*testing.T
 	runner.Link
@@ -246,7 +246,7 @@ func (c *carried) begin(o *runner.Offer) {
 	say(c.T, c.Link, runner.Message{Start: &runner.Start{Lease: o.Lease, Granted: true}})
 }
 
-// ends waits for the completion of the attempt that runs.
+// ends waits for the running attempt's completion message, and returns it.
 func (c *carried) ends() runner.Complete {
 	c.Helper()
 	return hear(c.T, c.Link, completes)

@@ -38,7 +38,7 @@ func TestNoisyLogsDoNotStarveOtherTransfers(t *testing.T) {
 		for i := range chatty {
 			c.begin(order(fmt.Sprintf("chatty%d", i), 1, 1))
 		}
-		<-time.After(5 * time.Second) // Let the logs take all the streams that they may.
+		<-time.After(5 * time.Second) // Let the log uploads occupy as many streams as they are allowed.
 		o := order("l1", 1, 1)
 		o.Source, o.Timeout = w.keep(t, map[string]string{"given": "content"}), time.Minute
 		o.Outputs = []runner.Output{{Name: "made", Path: "made"}}

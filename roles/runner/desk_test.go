@@ -40,7 +40,7 @@ func (s *scriptedAgent) say(m runner.Message) {
 	require.NoError(s, s.Send(s.Context(), m))
 }
 
-// await reads messages until pick returns a value.
+// await reads the daemon's messages until the function pick returns a non-nil value for one.
 func await[T any](s *scriptedAgent, pick func(runner.Message) *T) *T {
 	s.Helper()
 	ctx, done := context.WithTimeout(s.Context(), soon)
@@ -112,7 +112,7 @@ func (p *plane) leaseJob(run, job, agent string) string {
 	return one[string](p, `SELECT l.id::text FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = $1 AND j.name = $2 AND l.state = 'active'`, run, job)
 }
 
-// stateOf formats a job as "state unmet failures reason".
+// stateOf returns a job's state, number of unmet dependencies, number of failures and reason, separated by spaces.
 func (p *plane) stateOf(run, job string) string {
 	p.Helper()
 	return one[string](p, `SELECT concat_ws(' ', state, unmet, failures, reason) FROM forge.jobs WHERE run_id = $1 AND name = $2`, run, job)

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// cable passes packets between one client and a server until it is cut, and returns the address to dial.
+// cable relays packets between one client and a server until the flag cut is set. It returns the address that the client should dial.
 func cable(t *testing.T, server net.Addr, cut *atomic.Bool) string {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -44,7 +44,7 @@ func cable(t *testing.T, server net.Addr, cut *atomic.Bool) string {
 	return conn.LocalAddr().String()
 }
 
-// noticing is a log that records whether a given message was written.
+// noticing is a log writer that records whether a given message was logged.
 type noticing struct {
 	slog.Handler
 	message string

@@ -64,7 +64,7 @@ func TestShutdownAbortsARequestForAPendingLog(t *testing.T) {
 	require.Zero(t, answer.Body.Len())
 }
 
-// stopping is a database that stops the daemon after a read.
+// stopping is a Database wrapper that stops the daemon right after a read.
 type stopping struct {
 	runner.Database
 	stop func()

@@ -40,6 +40,6 @@ func NewPrestarted(p Process) *Prestarted { return executor.NewPrestarted(p) }
 // Supervise forwards to [supervisor.Supervise].
 func Supervise() error { return supervisor.Supervise() }
 
-// SuperviseAtInit is the last argument of Process.Supervisor that turns a program that imports this package
-// into a supervisor before most of its packages are initialized. Its main function does not run.
+// SuperviseAtInit can be the last argument of Process.Supervisor. A program that imports this package and is started with it
+// becomes a job supervisor before most of its packages are initialized. Its main function does not run.
 const SuperviseAtInit = supervisor.AtInit

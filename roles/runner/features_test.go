@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// realAgent links an agent that runs processes.
+// realAgent connects an agent that runs its jobs as real processes.
 func (d *storeDaemon) realAgent(id, secrets string) {
 	a, err := runner.NewAgent(runner.AgentConfig{
 		Endpoints: []string{"d1"}, Dialer: d.net.Dialer(id), Dir: d.TempDir(), Slots: 4, Executor: processes(), Timing: quick, SecretsDir: secrets,
@@ -89,7 +89,7 @@ func TestSecretsStayOnTheAgent(t *testing.T) {
 	require.Contains(t, j.Reason, "this agent has no secret ABSENT")
 }
 
-// Schedulers of every release lease a job only to agents that have all its stored labels.
+// A scheduler of any release leases a job only to an agent that has all of the job's labels. So a job that uses a new field requires a label.
 func TestJobsWithNewFieldsGoOnlyToAgentsThatSupportThem(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
@@ -165,7 +165,7 @@ func TestExitStatusesFollowShellConventions(t *testing.T) {
 
 func TestEveryChildProcessGetsTheGracePeriod(t *testing.T) {
 	t.Parallel()
-	// With this many detached tools, one would miss its signal if the order of parent and child were left to chance.
+	// Start many detached processes, so that at least one would miss its signal if parents and children were signalled in random order.
 	const detached = 40
 	tk := task(t, fmt.Sprintf(`for i in $(seq %d); do setsid sh tool detached-$i & done; sh tool child; echo after`, detached))
 	tool := `trap 'sleep 0.3; touch $1; exit' TERM; sh -c 'echo $$ >> pids; exec sleep 300' & wait`

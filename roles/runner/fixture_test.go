@@ -60,7 +60,7 @@ func processes() runner.Process {
 
 const soon = 30 * time.Second
 
-// quick shortens the protocol's timers to a fifth or less.
+// quick is a Timing for tests, whose intervals and timeouts are at most a fifth of the defaults.
 var quick = runner.Timing{
 	LeaseTTL: 20 * time.Second, Heartbeat: 100 * time.Millisecond, Margin: time.Second,
 	Retry: 100 * time.Millisecond, Poll: 10 * time.Millisecond, Claim: 200 * time.Millisecond, Blind: 300 * time.Millisecond,
@@ -97,7 +97,7 @@ func (p *plane) raise(epoch int64) {
 	p.exec(`SELECT coordination.raise_fence(1::smallint, 1, $1, 'node', 'process')`, epoch)
 }
 
-// fenced runs leader-owned SQL as the scheduler would.
+// fenced runs SQL that only the leader may run, in a fenced transaction, as the scheduler would.
 func (p *plane) fenced(sql string, args ...any) {
 	p.Helper()
 	b := &pgx.Batch{}
@@ -175,7 +175,7 @@ func (p *plane) agent(id, dir string, ex runner.Executor, endpoints ...string) *
 	return r
 }
 
-// awaitLeaseState waits for a lease's state.
+// awaitLeaseState waits until a lease has the given state.
 func (p *plane) awaitLeaseState(lease, state string) {
 	p.Helper()
 	require.Eventually(p, func() bool {
@@ -232,7 +232,7 @@ func (g *gate) Run(ctx context.Context, t runner.Task, out io.Writer) runner.Exi
 	}
 }
 
-// let releases all blocked tasks. shut makes later tasks block again.
+// let unblocks all tasks that wait at the gate. After a call of shut, later tasks block again.
 func (g *gate) let() { close(g.open) }
 
 func (g *gate) shut() {

@@ -19,8 +19,7 @@ import (
 // ImageReceiver takes the blobs of a pushed image. Its methods are called concurrently.
 type ImageReceiver interface {
 	registry.Store
-	// Tee returns a writer that gets a copy of one blob while that arrives, or nil. The writer is closed only if the blob
-	// has arrived whole.
+	// Tee returns a writer that receives a copy of one blob during its upload, or nil. The writer is closed only if the upload completes.
 	Tee() io.WriteCloser
 }
 
@@ -29,7 +28,8 @@ type ImageReceiver interface {
 // the caller must write a manifest of its own. The blobs are kept in the temporary directory, unless the receiver names another
 // with a method ScratchDir() string.
 func ReceiveImage(ctx context.Context, to ImageReceiver, push func(name, configDir string) error) (image v1.Descriptor, err error) {
-	const repository, tag = "forgeyard/ship", "latest" // Docker remembers by the address and the repository which layers it has pushed
+	// The name is constant, because Docker caches which layers it has pushed by registry address and repository.
+	const repository, tag = "forgeyard/ship", "latest"
 	parent := ""
 	if chooser, ok := to.(interface{ ScratchDir() string }); ok {
 		parent = chooser.ScratchDir()

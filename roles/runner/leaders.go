@@ -14,7 +14,7 @@ import (
 // lostFor is how long a former leader counts as lost. By then its agents' connections have timed out.
 const lostFor = 5 * time.Second
 
-// leaders remembers the last two leaders.
+// leaders tracks the current and the previous Raft leader.
 type leaders struct {
 	backend cluster.Backend
 
@@ -51,7 +51,7 @@ func (l *leaders) observe(leader fsm.NodeID, now time.Time) (lost fsm.NodeID) {
 		if l.leaderless.IsZero() {
 			l.leaderless = now
 		}
-		// A daemon that stays without a leader is probably cut off itself, and must not draw agents from a healthy one.
+		// Report the loss only briefly. A daemon that stays leaderless is probably partitioned itself, and must not draw agents away from a healthy daemon.
 		if now.Sub(l.leaderless) < lostFor {
 			return l.last
 		}
@@ -67,7 +67,7 @@ func (l *leaders) observe(leader fsm.NodeID, now time.Time) (lost fsm.NodeID) {
 	return lost
 }
 
-// lost reports whether node has led until a moment ago.
+// lost reports whether node was the Raft leader until this daemon lost it a moment ago.
 func (l *leaders) lost(node string) bool {
 	lost := l.refresh()
 	return !lost.IsZero() && lost.String() == node

@@ -20,7 +20,7 @@ func TestLeaderCountsAsLostOnlyBriefly(t *testing.T) {
 		after        time.Duration
 		leader, lost fsm.NodeID
 	}{
-		{0, a, none}, {time.Hour, none, a}, {lostFor, none, none}, // cut off from a healthy leader
+		{0, a, none}, {time.Hour, none, a}, {lostFor, none, none}, // This daemon is partitioned from a healthy leader.
 		{time.Hour, a, none}, {time.Hour, none, a}, {time.Second, b, a}, {lostFor, b, none},
 	} {
 		now = now.Add(step.after)

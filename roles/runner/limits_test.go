@@ -20,8 +20,8 @@ func TestTaskThatExceedsALimitIsKilled(t *testing.T) {
 	neighbour := task(t, `echo $$ > pids; exec sleep 300`)
 	end, exits := started(t, processes(), neighbour)
 	pid := pids(t, neighbour.Dir, 1)[0]
-	// The group returns when its parallel cases have ended. A cleanup function could not make the last check,
-	// because the test's context, and with it the neighbour, ends before the cleanup.
+	// Run the parallel cases in a group, so that the final check of the other task comes after them. A cleanup function cannot
+	// make that check, because the test's context, and so the other task, ends before cleanups run.
 	t.Run("beside a neighbour", func(t *testing.T) {
 		for name, c := range map[string]struct {
 			limits runner.Limits
@@ -54,7 +54,7 @@ func TestTaskThatExceedsALimitIsKilled(t *testing.T) {
 	exitSoon(t, exits)
 }
 
-// A fork bomb and a flood affect only their own jobs, while the agent keeps serving another one.
+// A fork bomb and a flood of output affect only their own jobs, while the agent keeps serving another one.
 func TestHostileJobDoesNotAffectOtherJobs(t *testing.T) {
 	ex := processes()
 	ex.Limits = runner.Limits{Processes: 64}

@@ -146,13 +146,13 @@ func (b *bench) finish(lease string) {
 	b.running[lease] = make(chan struct{}) // It stays open until Run has returned.
 }
 
-// offered is the model's state of a lease.
+// offered is the test model's state of one offered lease.
 type offered struct {
 	generation int  // the generation of the newest offer that was accepted before the start
 	granted    bool // a Start was sent for it
 }
 
-// session is the state machine that rapid drives.
+// session is the state machine that the property-testing library rapid drives.
 type session struct {
 	dir   string
 	peer  *peer
@@ -266,7 +266,7 @@ func sessionMachine(t *rapid.T, done map[string]int) {
 		s.peer.serves.Wait()
 		_ = os.RemoveAll(dir)
 	})
-	some := func(t *rapid.T, do func(lease string)) { // It does nothing while there is no lease.
+	some := func(t *rapid.T, do func(lease string)) { // some calls do with a random lease, if there is one.
 		if len(s.leases) > 0 {
 			do(s.leases[rapid.IntRange(0, len(s.leases)-1).Draw(t, "lease")])
 		}

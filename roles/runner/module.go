@@ -24,9 +24,9 @@ const beatsPerLease = 6
 type ModuleConfig struct {
 	Admit    Admit         // nil admits every run
 	LeaseTTL time.Duration // LeaseTTL must match the scheduler's. Zero selects the default.
-	// Patience is how long a follower waits for a silent leader; with 0, agents leave a dead daemon only when their connection times out.
+	// Patience is how long a follower waits for a silent leader; with 0, agents disconnect from a dead daemon only when their connection times out.
 	Patience time.Duration
-	// Secrets returns the stored secrets of an agent's lease; nil refuses them.
+	// Secrets returns the secret values that the job of an agent's lease has requested. If it is nil, such requests are refused.
 	Secrets func(ctx context.Context, agent, lease string) (map[string]string, error)
 }
 

@@ -210,7 +210,7 @@ func TestJobCannotEscapeByKillingOrStoppingItsSupervisor(t *testing.T) {
 	})
 }
 
-// next names the script of an optional second step. With that step, both steps have names.
+// next is the file name of the script for an optional second step. If that script exists, both steps get names.
 const next = "next"
 
 // agentProcess plays an agent in a process of its own: it runs a task, of one step or

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// served attaches a daemon's sessions to a socket for agents.
+// served opens a socket for agents, and serves a daemon's sessions on it.
 func (p *plane) served(ca *pki.Authority, by runner.TransferServer) *transport.Endpoint {
 	e := runnertest.Endpoint(p.T, ca, pki.Node(ca.Cluster(), cluster.NewNodeID()), pki.KindAgent)
 	s := runner.NewSessions(runner.SessionsConfig{Store: p.store, Node: e.Addr().String(), Transfers: by, Timing: quick})
@@ -29,9 +29,8 @@ func (p *plane) served(ca *pki.Authority, by runner.TransferServer) *transport.E
 	return e
 }
 
-// TestAgentRunsAJobAndChangesDaemonsOverQUIC runs a job over the real transport, moves the agent to
-// another daemon in the middle of one, and shows that an agent is who its
-// certificate says, whatever its address.
+// TestAgentRunsAJobAndChangesDaemonsOverQUIC runs a job over the real transport, moves the agent to another daemon during
+// a job, and checks that an agent is identified by its certificate, not by its address.
 func TestAgentRunsAJobAndChangesDaemonsOverQUIC(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
@@ -65,7 +64,7 @@ func TestAgentRunsAJobAndChangesDaemonsOverQUIC(t *testing.T) {
 	require.Equal(t, 1, ex.starts(lease))
 	require.Equal(t, "done\n", w.awaitFinalLog(t, lease), "on a stream of its own")
 
-	// A graceful stop gives a running lease up at once.
+	// An agent that stops gracefully releases its running lease at once.
 	ex.shut()
 	last := p.lease("builder-1", nil)
 	require.Eventually(t, func() bool { return ex.starts(last) == 1 }, soon, time.Millisecond)

@@ -73,7 +73,7 @@ func TestRestartedAgentKillsOrphans(t *testing.T) {
 	require.False(t, ended(foreign))
 }
 
-// appendNew is appendEntry in a directory that no agent has used.
+// appendNew is like appendEntry, for a directory that no agent has used yet.
 func appendNew(t *testing.T, dir string, e runner.Entry) {
 	t.Helper()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, runner.StartsFile), nil, 0o600))

@@ -109,7 +109,7 @@ func (s scripted) accept(w runner.Welcome) runner.Link {
 	return l
 }
 
-// say sends one message; hear returns the next one that pick finds interesting.
+// say sends one message to the agent. Its counterpart, hear, returns the next message that the function pick selects.
 func say(t *testing.T, l runner.Link, m runner.Message) {
 	t.Helper()
 	require.NoError(t, l.Send(t.Context(), m))
@@ -128,7 +128,7 @@ func hear[T any](t *testing.T, l runner.Link, pick func(runner.Message) *T) T {
 	}
 }
 
-// answerTo picks the answer to a lease's offer; acceptances of others are repeated at any time.
+// answerTo returns a filter for hear that selects the answer to one lease's offer. It is needed because the agent may resend other acceptances at any time.
 func answerTo(lease string) func(runner.Message) *runner.Answer {
 	return func(m runner.Message) *runner.Answer {
 		if m.Answer == nil || m.Answer.Lease != lease {
@@ -142,8 +142,7 @@ func order(lease string, generation, epoch int) *runner.Offer {
 	return &runner.Offer{Lease: lease, Role: 1, Generation: fsmGeneration(generation), Epoch: fsmEpoch(epoch), Job: "job-" + lease, Attempt: 1, Timeout: time.Hour, Steps: []runner.Step{{Argv: []string{"x"}}}}
 }
 
-// The agent compares the generation and then the epoch with its watermark, accepts equal values, and keeps the
-// watermark across a restart.
+// The agent compares the generation and then the epoch with the highest that it has seen, accepts equal values, and remembers them across a restart.
 func TestAgentEnforcesAndPersistsItsEpochWatermark(t *testing.T) {
 	dir := t.TempDir()
 	ex := newGate()
@@ -176,7 +175,7 @@ func TestAgentEnforcesAndPersistsItsEpochWatermark(t *testing.T) {
 	require.Equal(t, 1, ex.starts("l1"))
 }
 
-// Without an answered heartbeat the agent kills its job Margin before its lease can end.
+// If no heartbeat is answered, the agent kills its job Timing.Margin before the lease can expire.
 func TestAgentKillsAJobBeforeItsLeaseExpires(t *testing.T) {
 	killed := make(chan time.Time, 1)
 	ex := runner.ExecutorFunc(func(ctx context.Context, _ runner.Task, _ io.Writer) runner.Exit {
@@ -190,7 +189,7 @@ func TestAgentKillsAJobBeforeItsLeaseExpires(t *testing.T) {
 	say(t, l, runner.Message{Offer: order("l1", 1, 1)})
 	hear(t, l, answerTo("l1"))
 	say(t, l, runner.Message{Start: &runner.Start{Lease: "l1", Granted: true}})
-	var last time.Time // answered heartbeats keep it alive past its first deadline
+	var last time.Time // Answered heartbeats keep the job running past its first deadline.
 	for time.Since(began) < ttl {
 		sent := time.Now()
 		b := hear(t, l, func(m runner.Message) *runner.Beat { return m.Beat })

@@ -106,7 +106,7 @@ func TestAttemptWaitsForAnUnavailableStore(t *testing.T) {
 }
 
 // Output arrives while the job runs. No line is lost or duplicated when streams break before or after an
-// acknowledgement.
+// The log arrives without gaps or duplicates, even if its streams break before or after an acknowledgement.
 func TestLogIsStreamedWithoutLossOrDuplicates(t *testing.T) {
 	t.Parallel()
 	w := newMemoryStore()

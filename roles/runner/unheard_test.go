@@ -20,7 +20,7 @@ import (
 // replyLosingDatabase is a database that commits every batch, but loses the first replies for each distinct sequence of statements.
 type replyLosingDatabase struct {
 	runner.Database
-	each int // replies lost of each kind
+	each int // how many replies are lost for each distinct sequence of statements
 
 	mu   sync.Mutex
 	lost map[uint64]int

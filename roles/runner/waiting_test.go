@@ -81,7 +81,7 @@ func TestTransfersDoNotCountAgainstTheJobTimeout(t *testing.T) {
 	}
 }
 
-// over waits for the report of the attempt that runs, however long it takes.
+// over waits without a timeout for the running attempt's report, and returns it.
 func (c *carried) over() runner.Message {
 	c.Helper()
 	for {

@@ -11,10 +11,10 @@ type AgentState string
 
 // These are the states of an agent. If several apply, the first one is reported.
 const (
-	AgentQuarantined AgentState = "quarantined" // gets nothing until an operator releases it
+	AgentQuarantined AgentState = "quarantined" // gets no jobs until an operator releases it
 	AgentAway        AgentState = "away"        // it is disconnected, or has been silent for AgentSilence
 	AgentClosing     AgentState = "closing"     // its process is stopping
-	AgentDraining    AgentState = "draining"    // finishes what it runs and gets nothing new
+	AgentDraining    AgentState = "draining"    // finishes its running jobs and gets no new ones
 	AgentReady       AgentState = "ready"
 )
 
@@ -22,13 +22,13 @@ const (
 type AgentInfo struct {
 	ID               string       `json:"id"` // the ID in its certificate
 	State            AgentState   `json:"state"`
-	Node             string       `json:"node,omitempty"` // the daemon that holds its link
+	Node             string       `json:"node,omitempty"` // the daemon to which it is connected
 	Slots            int          `json:"slots"`
-	Held             int          `json:"held"` // active leases
+	Held             int          `json:"held"` // the number of its active leases
 	Labels           []string     `json:"labels"`
 	Features         []string     `json:"features,omitempty"` // labels that the agent adds by itself
 	Pool             string       `json:"pool,omitempty"`     // it takes only this pool's jobs
-	Trusted          bool         `json:"trusted,omitempty"`  // it gets stored secrets
+	Trusted          bool         `json:"trusted,omitempty"`  // whether it may receive the secrets that the fleet stores
 	Build            string       `json:"build,omitempty"`
 	Session          string       `json:"session"` // identifies the agent's process
 	Unaccepted       int          `json:"unaccepted"`

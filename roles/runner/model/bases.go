@@ -2,6 +2,6 @@
 
 package model
 
-// FeatureBases is carried by an agent that can assemble a source from a base and the changes to it. No job asks for
-// it: for any other agent, the daemon assembles the source.
+// FeatureBases is the label of an agent that can rebuild a source tree from a cached base archive plus changes. No job
+// requires it, because the daemon assembles the complete source for other agents.
 const FeatureBases = "forgeyard:bases"

@@ -53,7 +53,7 @@ type Counts struct {
 	Cancelled int `json:"cancelled"`
 	Skipped   int `json:"skipped"`
 
-	AllowedFailures int `json:"allowed_failures,omitempty"` // those of Failed that have allow_failure
+	AllowedFailures int `json:"allowed_failures,omitempty"` // how many of the failed jobs have allow_failure
 }
 
 // Open returns the number of unfinished jobs.
@@ -84,7 +84,7 @@ type Run struct {
 	State       RunState  `json:"state"`
 	SubmittedBy string    `json:"submitted_by,omitempty"`
 	SubmittedAt time.Time `json:"submitted_at"`          // database time
-	AdmittedBy  string    `json:"admitted_by,omitempty"` // revision of the modules that admitted it
+	AdmittedBy  string    `json:"admitted_by,omitempty"` // the revision of the policy modules that admitted the run
 	Counts      Counts    `json:"counts"`
 	Jobs        []Job     `json:"jobs,omitempty"` // in submission order; only GET /v1/runs/{id} fills it
 
@@ -107,7 +107,7 @@ type Job struct {
 	Timeout      Duration   `json:"timeout"`
 	State        JobState   `json:"state"`
 	Reason       string     `json:"reason,omitempty"` // why it did not succeed
-	Attempt      int        `json:"attempt"`          // leases made so far
+	Attempt      int        `json:"attempt"`          // the number of attempts so far
 	AttemptLimit int        `json:"attempt_limit"`
 	Retries      int        `json:"retries,omitempty"`
 	Failures     int        `json:"failures,omitempty"`            // attempts that failed so far
@@ -127,7 +127,7 @@ type Job struct {
 // FailsRun reports whether the job has failed and was not allowed to.
 func (j Job) FailsRun() bool { return j.State == JobFailed && !j.AllowFailure }
 
-// LeaseState says whether an attempt may still report.
+// LeaseState says whether an attempt is still active, has completed, or has expired.
 type LeaseState string
 
 // These are the states of a lease. An active lease is done once its agent completes it. Only the scheduler can mark it
@@ -171,7 +171,7 @@ type Artifact struct {
 	Path   string `json:"path"` // below the working directory
 	Digest string `json:"digest"`
 	Size   int64  `json:"size"` // bytes of the stored form, a tar in zstd
-	// Image says that it is an image. Digest is then that of its index.json, and Size that of all its blobs.
+	// Image is true if the artifact is a container image. Digest is then the digest of its index.json, and Size is the total size of its blobs.
 	Image   bool      `json:"image,omitempty"`
 	Attempt int       `json:"attempt"`
 	At      time.Time `json:"at"`

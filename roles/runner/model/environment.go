@@ -49,7 +49,7 @@ func (j JobSpec) validateEnvironment() error {
 	return nil
 }
 
-// cleanCache is cleanPath for a cache, which may also begin with $HOME.
+// cleanCache normalizes a cache's path as cleanPath does. The path may also begin with $HOME.
 func cleanCache(dir string) string {
 	for _, home := range []string{"$HOME/", "${HOME}/"} {
 		if below, ok := strings.CutPrefix(dir, home); ok {

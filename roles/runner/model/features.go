@@ -38,7 +38,7 @@ const (
 	alwaysVariable  = "FORGEYARD_JOB_ALWAYS"
 )
 
-// More reserved variables. Every release refuses a name with "=" from a user, so not even an older daemon stores a forged one.
+// These reserved variables have "=" in their names. Every release refuses such a name from a user, so not even an older daemon stores a forged value.
 const (
 	imageVariable         = "=image"
 	servicesVariable      = "=services" // JSON
@@ -48,7 +48,7 @@ const (
 	jobNameVariable       = "=job-name"
 )
 
-// Extras are the fields that travel as reserved variables.
+// Extras holds the job fields that are encoded as reserved environment variables, so that older daemons pass them on.
 type Extras struct {
 	Secrets  []string
 	Always   []string // names of the outputs that are kept after a failure too
@@ -56,10 +56,10 @@ type Extras struct {
 	Caches   []string
 	Services map[string]Service
 
-	StoredSecrets bool // the agent asks its daemon for Secrets
+	StoredSecrets bool // the agent fetches the values of Secrets from its daemon
 
-	CacheScope    string // whose caches the job reads and writes; "" means none are kept
-	CacheFallback string // whose caches it may copy when its own are empty; it never writes them
+	CacheScope    string // the namespace, such as a branch, whose caches the job reads and writes; "" means that none are kept
+	CacheFallback string // a namespace whose caches the job may copy if its own are empty; it never writes them
 	JobName       string // set only for a job that pushes or needs an image
 }
 
@@ -101,7 +101,7 @@ func (j JobSpec) Stored() (env map[string]string, labels []string) {
 	return env, slices.Compact(labels)
 }
 
-// SplitExtras separates stored variables into the job's own and the extras. own is a new map.
+// SplitExtras splits a job's stored variables into the user's own variables and the reserved ones, which it decodes into Extras. own is a new map.
 func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 	own = map[string]string{}
 	for name, value := range env {
@@ -131,7 +131,7 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 	return own, x
 }
 
-// SplitFeatures separates stored labels into those that a user gave and those of features and confinements.
+// SplitFeatures splits a job's stored labels into those that the user gave, and the reserved labels for features, pools and trust.
 func SplitFeatures(labels []string) (own, features []string) {
 	own = labels[:0:0]
 	for _, l := range labels {

@@ -44,7 +44,7 @@ type Rerun struct {
 // Waits lists the jobs that must end before this one starts.
 func (j JobSpec) Waits() []string { return slices.Concat(j.Needs, j.After) }
 
-// FlowField names a field of the run that schedulers before feature version 3 would ignore; "" if it has none.
+// FlowField returns the name of a field that the run uses and that schedulers before feature version 3 would ignore. It returns "" if there is none.
 func (s RunSpec) FlowField() string {
 	if s.Concurrency != nil {
 		return "concurrency"
@@ -76,8 +76,7 @@ func (j JobSpec) validateWhen() error {
 	return nil
 }
 
-// orderFinalJobs makes each job with a condition and no dependencies run last. It then waits for every job that does
-// not itself depend on such a job.
+// orderFinalJobs makes each job with a `when` condition and no dependencies run last. It then waits for every job that does not itself depend on such a job.
 func orderFinalJobs(jobs []JobSpec) {
 	final := map[string]bool{}
 	for _, j := range jobs {
@@ -127,7 +126,7 @@ func WithDependents(jobs []JobSpec, names map[string]bool) map[string]bool {
 	return all
 }
 
-// InMatrix reports whether a job is the named one, or one of the jobs that its matrix makes: "test (linux, 1.26)".
+// InMatrix reports whether job is called name, or was expanded from the matrix of that name, as "test (linux, 1.26)" is from "test".
 func InMatrix(job, name string) bool {
 	return job == name || len(job) > len(name)+2 && job[:len(name)+2] == name+" (" && job[len(job)-1] == ')'
 }

@@ -8,16 +8,17 @@ import (
 	"strings"
 )
 
-// FeatureImages is the label of an agent that takes pushes. The jobs that push or need an image ask for it.
+// FeatureImages is the label of an agent to which jobs can push container images. Jobs that push or need an image require it.
 const FeatureImages = "forgeyard:images"
 
-// ImageVariable holds the name under which a job pushes its first image, or else pulls the first that it needs.
+// ImageVariable is the environment variable with the reference to which a job pushes its first image. For a job that
+// pushes none, it is the reference of the first image that the job needs.
 const ImageVariable = "FORGEYARD_IMAGE"
 
 // MaxImageBlobs limits the manifests, configurations and layers of one image, for all its platforms.
 const MaxImageBlobs = 900
 
-// ImageVariableOf returns the variable that holds the name of one of several images.
+// ImageVariableOf returns the name of the environment variable that holds the image reference for the given output.
 func ImageVariableOf(output string) string {
 	return ImageVariable + "_" + strings.NewReplacer("-", "_", ".", "_").Replace(strings.ToUpper(output))
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// MaxInputBytes limits the names and paths of all outputs that one job is given, with inputEnvelope for each.
+// MaxInputBytes limits the total length of the names and paths of a job's inputs. Each input counts inputEnvelope bytes extra.
 const MaxInputBytes = 96 << 10
 
 // inputEnvelope is the overhead of an input in an offer, in bytes, for its digest and encoding.
@@ -24,7 +24,7 @@ func (s RunSpec) validateNeeds(at map[string]int) error {
 		if err := j.validateAfter(at); err != nil {
 			return fmt.Errorf("jobs[%d].%w", i, err)
 		}
-		from := map[string]string{} // path → job that puts something there
+		from := map[string]string{} // maps each input path to the job that provides it
 		inputs, size := 0, 0        // the number and size of the inputs in the job's offer
 		for k, need := range j.Needs {
 			n, known := at[need]

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// The labels under which a confinement is stored. No user, agent or policy module can write a label with "@".
+// These reserved labels store a job's Confinement. No user, agent or policy module can set a label that contains "@".
 const (
 	poolLabelPrefix = "@pool="
 	NoSecretsLabel  = "@no-secrets"
@@ -29,8 +29,8 @@ type Confinement struct {
 	Pool      string `json:"pool,omitempty"`       // restricts the job to the agents of this pool
 	NoSecrets bool   `json:"no_secrets,omitempty"` // restricts the job to agents that hold no secrets
 
-	CacheScope    string `json:"cache_scope,omitempty"`    // as in Extras
-	CacheFallback string `json:"cache_fallback,omitempty"` // as in Extras
+	CacheScope    string `json:"cache_scope,omitempty"`    // see Extras.CacheScope
+	CacheFallback string `json:"cache_fallback,omitempty"` // see Extras.CacheFallback
 	GroupScope    string `json:"group_scope,omitempty"`    // the namespace of the run's concurrency group
 }
 

@@ -1,4 +1,4 @@
-// This file expands the shorthand forms of a job.
+// This file expands the shorthand forms in a job's specification, such as a script in place of argv.
 
 package model
 

@@ -20,7 +20,7 @@ import (
 // These are the limits of a run specification. All sizes are in bytes.
 const (
 	MaxJobs           = 2000
-	MaxRunBytes       = 8 << 20 // all strings of a run together, plus textCost for each
+	MaxRunBytes       = 8 << 20 // the total size of all strings in a run, where each string counts textCost bytes extra
 	MaxName           = 128
 	MaxSteps          = 64
 	MaxArguments      = 256      // for each step
@@ -40,7 +40,7 @@ const (
 	MaxTimeout        = 24 * time.Hour
 
 	DefaultTimeout      = time.Hour
-	DefaultAttemptLimit = 3 // on top of the retries, and never above MaxAttemptLimit
+	DefaultAttemptLimit = 3 // the attempts allowed in addition to a job's retries; the sum never exceeds MaxAttemptLimit
 	DefaultQueue        = "default"
 )
 
@@ -62,10 +62,11 @@ func (d *Duration) UnmarshalText(b []byte) error {
 
 // RunSpec is the body of POST /v1/runs.
 type RunSpec struct {
-	Name   string    `json:"name"`
-	Queue  string    `json:"queue,omitempty"`  // defaults to DefaultQueue; queues share the agents fairly
-	Source string    `json:"source,omitempty"` // digest of an uploaded source, unpacked where each job starts; "" means none
-	Jobs   []JobSpec `json:"jobs"`             // 1 to MaxJobs
+	Name  string `json:"name"`
+	Queue string `json:"queue,omitempty"` // defaults to DefaultQueue; queues share the agents fairly
+	// the digest of an uploaded source archive, which is unpacked into each job's working directory; "" means none
+	Source string    `json:"source,omitempty"`
+	Jobs   []JobSpec `json:"jobs"` // 1 to MaxJobs
 
 	Concurrency *Concurrency `json:"concurrency,omitempty"` // nil: the run waits for no other
 }
@@ -79,24 +80,25 @@ type Step struct {
 
 // JobSpec describes a job, whose steps run in one working directory on one agent.
 type JobSpec struct {
-	Name         string            `json:"name"`                    // unique within the run
-	Argv         []string          `json:"argv,omitempty"`          // short for one step without a name
-	Run          string            `json:"run,omitempty"`           // short for one step that is a script
-	Steps        []Step            `json:"steps,omitempty"`         // 1 to MaxSteps, in order; the first that fails ends the attempt
-	Env          map[string]string `json:"env,omitempty"`           // added to the agent's small base environment
-	Secrets      []string          `json:"secrets,omitempty"`       // variables whose values the agent holds
-	Labels       []string          `json:"labels,omitempty"`        // the agent must carry all of them
-	Needs        []string          `json:"needs,omitempty"`         // jobs of the run that must succeed first; their outputs are put in place
-	Outputs      []Output          `json:"outputs,omitempty"`       // what is kept of the working directory
-	Priority     int               `json:"priority,omitempty"`      // -100 to 100, higher first
-	Timeout      Duration          `json:"timeout,omitempty"`       // 0 means DefaultTimeout
-	AttemptLimit int               `json:"attempt_limit,omitempty"` // includes lost leases; 1 to MaxAttemptLimit, or 0 for the default
-	Retries      int               `json:"retries,omitempty"`       // how often a failed attempt is repeated, 0 to MaxRetries
-	After        []string          `json:"after,omitempty"`         // like Needs, without their outputs
-	When         When              `json:"when,omitempty"`          // how the jobs that it waits for must have ended; "" means OnSuccess
-	AllowFailure bool              `json:"allow_failure,omitempty"` // its failure fails neither the run nor the jobs that wait for it
-	Cache        []string          `json:"cache,omitempty"`         // directories that the agent keeps between jobs; "~/" is HOME
-	Image        string            `json:"image,omitempty"`         // the steps run in a container of this image
+	Name    string            `json:"name"`              // unique within the run
+	Argv    []string          `json:"argv,omitempty"`    // short for one step without a name
+	Run     string            `json:"run,omitempty"`     // short for one step that is a script
+	Steps   []Step            `json:"steps,omitempty"`   // 1 to MaxSteps, in order; the first that fails ends the attempt
+	Env     map[string]string `json:"env,omitempty"`     // added to the agent's small base environment
+	Secrets []string          `json:"secrets,omitempty"` // the names of the secrets that the job gets as environment variables
+	Labels  []string          `json:"labels,omitempty"`  // the agent must carry all of them
+	// jobs of this run that must succeed first; their outputs are unpacked into the working directory
+	Needs        []string `json:"needs,omitempty"`
+	Outputs      []Output `json:"outputs,omitempty"`       // the files in the working directory that are stored when the job ends
+	Priority     int      `json:"priority,omitempty"`      // -100 to 100, higher first
+	Timeout      Duration `json:"timeout,omitempty"`       // 0 means DefaultTimeout
+	AttemptLimit int      `json:"attempt_limit,omitempty"` // includes lost leases; 1 to MaxAttemptLimit, or 0 for the default
+	Retries      int      `json:"retries,omitempty"`       // how often a failed attempt is repeated, 0 to MaxRetries
+	After        []string `json:"after,omitempty"`         // jobs that must succeed first, as with Needs, but whose outputs this job does not get
+	When         When     `json:"when,omitempty"`          // the result of its dependencies for which the job runs; "" means OnSuccess
+	AllowFailure bool     `json:"allow_failure,omitempty"` // its failure fails neither the run nor the jobs that wait for it
+	Cache        []string `json:"cache,omitempty"`         // directories that the agent keeps between jobs; "~/" is HOME
+	Image        string   `json:"image,omitempty"`         // the steps run in a container of this image
 
 	Services map[string]Service `json:"services,omitempty"` // containers that run beside the steps, by name
 }
@@ -396,8 +398,8 @@ func isNotNameRune(r rune) bool {
 type Output struct {
 	Name string `json:"name" cbor:"1,keyasint"`           // unique within the job
 	Path string `json:"path,omitempty" cbor:"2,keyasint"` // a file, directory or glob pattern; relative and slash-separated
-	When When   `json:"when,omitempty" cbor:"-"`          // "" means OnSuccess; agents learn it from Extras
-	// Image makes the output the image that the job pushes to $FORGEYARD_IMAGE, in place of a path.
+	When When   `json:"when,omitempty" cbor:"-"`          // when the output is stored; "" means OnSuccess
+	// If Image is true, the output is the container image that the job pushes to $FORGEYARD_IMAGE, and has no path.
 	Image bool `json:"image,omitempty" cbor:"3,keyasint,omitempty"`
 }
 

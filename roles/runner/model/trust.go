@@ -9,14 +9,14 @@ const (
 	FeatureStoredSecrets = "forgeyard:stored-secrets"
 	// TrustedLabel is on the agents that an operator trusts, and on the jobs that only those may run.
 	TrustedLabel = "@trusted"
-	// SecretRightLabel is on every agent, and on the jobs of builds that have a right to secrets. A trusted agent takes no other job.
+	// SecretRightLabel marks the jobs of builds that may use secrets. Every agent has this label, and a trusted agent runs only jobs that have it.
 	SecretRightLabel = "@secret-right"
 
 	storedVariable = "=stored-secrets"
 )
 
-// Admits reports whether an agent with these placement labels may take a job, if it carries the job's labels. It is
-// the rule of forge.fits.
+// Admits reports whether the pool and trust labels of an agent allow it to run a job. It assumes that the agent has the
+// job's other labels, and mirrors the SQL function forge.fits.
 func Admits(agent, job []string) bool {
 	return PoolOf(agent) == PoolOf(job) && (!slices.Contains(agent, TrustedLabel) || slices.Contains(job, SecretRightLabel))
 }

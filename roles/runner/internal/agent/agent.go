@@ -77,7 +77,7 @@ func (a *Agent) Run(ctx context.Context) error {
 
 	a.cfg.Phase("jobs have their grace")
 	idle := p.leases.close()
-	p.link.BeatNow() // tells the daemon to send no more offers
+	p.link.BeatNow() // Send a heartbeat now, which tells the daemon to stop offering jobs.
 	if a.cfg.Grace > 0 && j.Failed() == nil {
 		select {
 		case <-idle:
@@ -93,7 +93,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	p.flush(a.cfg.Timing.Request)
 	quit()
 	a.cfg.Phase("bringing logs away")
-	linked.Wait() // the link's reader may still begin to ship a log
+	linked.Wait() // Wait for the connection's reader first, because it may still start a log upload.
 	p.logs.Wait()
 	a.cfg.Phase("closing the agent's directory")
 	housekeeping.Wait()

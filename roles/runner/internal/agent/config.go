@@ -20,30 +20,30 @@ import (
 
 const defaultCacheSpace = 10 << 30
 
-// spareLogs is the number of full logs that the default quota allows in addition to one for each slot.
+// spareLogs is how many logs of the maximum size fit into the default LogSpace, in addition to one log for each job slot.
 const spareLogs = 16
 
 // AgentConfig holds an agent's settings and dependencies.
 type AgentConfig struct {
-	Endpoints []string // host:port of daemons' agent sockets, tried in turn; names may resolve to several
+	Endpoints []string // host:port addresses on which the daemons accept agents, tried in turn; a host name may resolve to several
 	Dialer    wire.Dialer
 	Resolve   func(ctx context.Context, host string) ([]string, error) // Resolve defaults to the system's resolver.
 	Dir       string                                                   // the agent's data directory, which only one process may use
-	Slots     int                                                      // leases held at once, 1 to MaxSlots
+	Slots     int                                                      // the maximum number of concurrent jobs, from 1 to MaxSlots
 	Labels    []string
-	// SecretsDir holds one file for each secret that jobs may name; with "" the agent gets only stored secrets, if it is trusted.
+	// SecretsDir is a directory with one file for each secret that jobs may request. If it is empty, the agent gets only the
+	// secrets that the fleet stores, and only if it is trusted.
 	SecretsDir string
 	Build      string
 	Executor   executor.Executor
 	Disk       int64 // limits the unpacked size of an attempt's inputs; 0 means 10 GiB, like Limits.Disk
-	// Containers runs the jobs that name an image; nil means that the agent takes none.
+	// Containers runs the jobs that specify a container image. If it is nil, the agent accepts no such jobs.
 	Containers *executor.Containers
-	// DockerAccess says that jobs can become root through Docker. Doctor warns if that exposes anything.
+	// DockerAccess says that jobs can become root through Docker. `forgeyard cluster doctor` warns if that is a risk.
 	DockerAccess bool
 	// DefaultImage is the image of jobs that name none. With it, no job runs outside a container.
 	DefaultImage string
-	// CacheSpace limits the total bytes in Dir of caches that no job holds; 0 means 10 GiB, and a negative
-	// value that none is kept.
+	// CacheSpace limits the total size in bytes of the caches in Dir that no job is using. 0 means 10 GiB, and a negative value disables caching.
 	CacheSpace int64
 	// LogSpace limits the total bytes in Dir of logs that are not fully stored yet; 0 means MaxLog for
 	// each slot plus 16 more. Output beyond it is dropped, and the log ends with a line that says so.
@@ -53,8 +53,7 @@ type AgentConfig struct {
 	DiskFree int64
 	// Grace is how long Run waits for running attempts at shutdown; 0 kills them at once.
 	Grace time.Duration
-	// JournalLimit is the number of journal entries above which closed leases with no log left to send are
-	// archived; 0 means 50,000.
+	// JournalLimit is the number of journal entries that triggers a compaction, which archives the closed leases whose logs are fully sent. 0 means 50,000.
 	JournalLimit int
 	Timing       wire.Timing // LeaseTTL and Heartbeat come from the daemon instead
 	Logger       *slog.Logger
@@ -112,7 +111,7 @@ func complete(cfg AgentConfig) (AgentConfig, error) {
 	return cfg, nil
 }
 
-// advertised returns the agent's labels and those of its features.
+// advertised returns the labels that the agent reports to daemons: the configured ones, plus one for each feature that it supports.
 func advertised(cfg AgentConfig) ([]string, error) {
 	labels := slices.Clone(cfg.Labels)
 	if cfg.SecretsDir != "" {

@@ -52,8 +52,8 @@ func TestResultIsUnaffectedByEventsDuringCleanup(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		run      executor.ExecutorFunc
-		early    func(*leaseTable) // a minute after the start
-		removing func(*leaseTable) // while the directories are removed
+		early    func(*leaseTable) // called one minute after the attempt starts
+		removing func(*leaseTable) // called while the attempt's directories are being removed
 		lost     time.Duration     // when the lease expires on the agent; 0 means never
 		outcome  model.Outcome     // empty if the lease is released
 	}{

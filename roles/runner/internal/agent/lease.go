@@ -12,17 +12,17 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// phase is the state of a lease. An accepted lease whose link broke before Start is forgotten:
+// phase is the state of a lease. The agent forgets an accepted lease if the connection breaks before Start arrives:
 // nothing has run, and it will be offered again.
 type phase uint8
 
 const (
-	phaseAccepted phase = iota // the acceptance is repeated until Start arrives
+	phaseAccepted phase = iota // The agent resends its acceptance until the daemon sends Start.
 	phaseRunning
-	phaseEnded // the report is repeated until a daemon answers
+	phaseEnded // The agent resends the result until a daemon acknowledges it.
 )
 
-// lease is guarded by the mutex of its table.
+// lease is the agent's state of one lease. The mutex of leaseTable guards its fields.
 type lease struct {
 	attempt.Job // only Offer is set unless this process has started the lease
 
@@ -31,7 +31,7 @@ type lease struct {
 	report   wire.Message            // Complete or Release
 	reported bool                    // the report was sent at least once
 	silent   bool                    // the attempt has ended without output, so no log is being shipped
-	synced   atomic.Bool             // set once the start is durable; heartbeats wait for that, so a hung disk cannot hold a lease
+	synced   atomic.Bool             // set once the start is synced to disk; only then do heartbeats extend the lease, so that it expires if the disk hangs
 	cancel   context.CancelCauseFunc // nil until the lease runs
 	dropped  bool                    // the agent lost the lease while it ran
 	kill     *time.Timer             // fires Margin before the agent's own lease deadline
@@ -52,7 +52,7 @@ func entryOf(what journal.EntryKind, o wire.Offer) journal.Entry {
 	return journal.Entry{What: what, Lease: o.Lease, Job: o.Job, Attempt: o.Attempt, Epoch: o.Epoch, Generation: o.Generation}
 }
 
-// finishEntry records a report, so that the agent's next process can repeat it.
+// finishEntry builds the journal entry with a lease's result, so that the agent can resend the result after a restart.
 func finishEntry(o wire.Offer, report wire.Message, logBytes int64) journal.Entry {
 	e := entryOf(journal.EntryFinish, o)
 	e.LogBytes = logBytes

@@ -36,7 +36,7 @@ type leaseTable struct {
 	draining bool
 }
 
-// adopt takes over the reports and logs that the agent's previous process left. It starts nothing again.
+// adopt loads the unsent results and logs that the agent's previous process left behind. It does not restart any job.
 func (t *leaseTable) adopt() error {
 	for id, e := range t.journal.Unclosed() {
 		t.held[id] = adopted(e)
@@ -50,8 +50,7 @@ func (t *leaseTable) adopt() error {
 	return err
 }
 
-// checkJournal passes on an error of the journal, and stops the agent if the journal is unusable. Only the journal
-// prevents a second start.
+// checkJournal returns err, and stops the agent if the journal has become unusable, because only the journal prevents a job from starting twice.
 func (t *leaseTable) checkJournal(err error) error {
 	if err != nil && t.journal.Failed() != nil {
 		t.fail(t.journal.Failed())
@@ -107,7 +106,7 @@ func (t *leaseTable) occupied() (slots int) {
 	return slots
 }
 
-// Start writes the journal's line. The attempt's goroutine waits for the sync, which the starts that arrive meanwhile share.
+// Start appends the start to the journal without syncing it. The attempt's goroutine waits for the sync, so that concurrent starts share one.
 func (t *leaseTable) Start(s wire.Start, ttl time.Duration) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -174,9 +173,9 @@ func (t *leaseTable) Settle(c wire.Completed) error {
 	}
 	delete(t.held, c.Lease)
 	if l.Log != nil {
-		l.Log.Carried <- c.LogStored // never blocks: a lease is settled once
+		l.Log.Carried <- c.LogStored // This send never blocks, because each lease is settled only once.
 	}
-	// An accepted completion finalizes an empty log. Otherwise a log stream must do that.
+	// If the daemon accepted the completion, it has also marked the empty log as complete. Otherwise the agent must open a log stream to do that.
 	if l.silent && (l.report.Complete == nil || !c.Accepted) {
 		t.logs.FinishEmpty(c.Lease)
 	}
@@ -202,8 +201,8 @@ func (t *leaseTable) Heartbeat() wire.Beat {
 	return beat
 }
 
-// Reports repeats acceptances too. If the database committed one and the daemon missed the commit, no dispatch would
-// mention the lease again, and its slot would stay taken.
+// Reports also resends acceptances of offers. If the database committed an acceptance but the daemon never learned of the
+// commit, the lease would not be offered again, and would occupy its slot forever.
 func (t *leaseTable) Reports(repeat bool) (messages []wire.Message) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -219,7 +218,7 @@ func (t *leaseTable) Reports(repeat bool) (messages []wire.Message) {
 	return messages
 }
 
-// each calls f, with the mutex held, for those of the leases that the table has.
+// each calls f, with the mutex held, for each lease in ids that is in the table.
 func (t *leaseTable) each(ids []string, f func(*lease)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -245,8 +244,8 @@ func (t *leaseTable) Cancel(id string) {
 
 func (t *leaseTable) Drop(ids []string) { t.each(ids, t.drop) }
 
-// drop forgets a lease that has not started, because its Start may still be in flight. A finished lease keeps its report
-// until a daemon refuses it.
+// drop handles a lease that the agent has lost. An unstarted lease is forgotten, because its Start may still be in flight.
+// A finished lease keeps its result until a daemon refuses it.
 func (t *leaseTable) drop(l *lease) {
 	if l.phase == phaseAccepted {
 		delete(t.held, l.Offer.Lease)

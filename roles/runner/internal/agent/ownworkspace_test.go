@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// A container can hold a directory as a mount, as this test holds it open. It must not become a later attempt's.
+// A leftover container may still have an attempt's directory mounted, which this test imitates by keeping it open. No later attempt may get that directory.
 func TestAgentProcessesUseSeparateDirectories(t *testing.T) {
 	u := newUnlinkedAgent(t, "")
 	close(u.syncs)

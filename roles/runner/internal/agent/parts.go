@@ -48,7 +48,7 @@ func newParts(serving context.Context, cfg AgentConfig, session string, j *journ
 	logs := shipping.New(serving, shipping.Config{
 		Dir: cfg.Dir, Space: spool.NewSpace(cfg.Dir, cfg.LogSpace, cfg.DiskFree), Streams: streams, Journal: j, Logger: cfg.Logger,
 	})
-	// The caches leave twice as much of the disk free as the amount below which jobs are killed.
+	// Cache eviction keeps twice DiskFree free, so that caches alone never reach the threshold at which jobs are killed.
 	caches := cache.NewStore(filepath.Join(cfg.Dir, "cache"), cfg.CacheSpace, 2*cfg.DiskFree)
 	runner := &attempt.Runner{
 		Executor: cfg.Executor, Containers: cfg.Containers, DefaultImage: cfg.DefaultImage, SecretsDir: cfg.SecretsDir,
@@ -94,7 +94,7 @@ func (p *parts) flush(timeout time.Duration) {
 	defer deadline.Stop()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	// The leases come first, because settling a lease may begin to ship its log.
+	// Check the leases before the logs, because the acknowledgement of a lease may start its log upload.
 	for (p.leases.hasReports() || p.logs.Pending() > 0) && p.link.Up() {
 		select {
 		case <-tick.C:

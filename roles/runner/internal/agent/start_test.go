@@ -1,4 +1,4 @@
-// These tests cover the group commit of starts, and attempts without output.
+// These tests cover how concurrent job starts share one journal sync, and attempts that print nothing.
 
 package agent
 
@@ -120,7 +120,7 @@ func TestLeaseExpiresUnstartedWhileTheJournalSyncHangs(t *testing.T) {
 	})
 }
 
-// The sync of the replaced file fails, but the entries are durable in the new one.
+// A compaction replaces the journal file during a sync. That sync fails, but the entries are durable in the new file.
 func TestJobStartsIfTheJournalIsCompactedDuringItsSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")
@@ -135,7 +135,7 @@ func TestJobStartsIfTheJournalIsCompactedDuringItsSync(t *testing.T) {
 	})
 }
 
-// An accepted completion is all that an empty log needs.
+// An empty log needs no upload if the daemon accepts the attempt's completion.
 func TestLogIsShippedOnlyIfNeeded(t *testing.T) {
 	for name, c := range map[string]struct {
 		output          string

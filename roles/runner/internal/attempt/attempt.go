@@ -44,12 +44,12 @@ type Runner struct {
 	Logger          *slog.Logger
 }
 
-// Job is an offer that may start, with the destinations of its progress and output.
+// Job is an offer that the agent may start, together with the places to which its progress and output are written.
 type Job struct {
 	Offer wire.Offer
 	Life  *executor.Lifeline
 	Log   *spool.Spool
-	Tail  *tail.Buffer // the end of the output, which the completion carries
+	Tail  *tail.Buffer // the last bytes of the output, which are sent with the completion message
 }
 
 // attempt is the state of one call of Run.
@@ -65,7 +65,7 @@ type attempt struct {
 	dirs       *workspace.Workspace
 	caches     jobcache.Held
 	pushes     *images.Job // nil unless the job pushes or needs an image
-	keepLayers func()      // the part of keeping the caches that waits for the cleanup; may be nil
+	keepLayers func()      // saves the container layer cache during cleanup, because that is slow; may be nil
 }
 
 // Run performs an attempt, and returns its Complete or Release and the length of its log. By then no process of the
@@ -77,7 +77,7 @@ func (r *Runner) Run(ctx context.Context, job Job) (report wire.Message, logByte
 	res := a.work(ctx)
 	if a.masker != nil {
 		a.masker.Flush()
-		res.unkept = a.masker.Hide(res.unkept) // it may quote a file name that the job chose
+		res.unkept = a.masker.Hide(res.unkept) // Mask secrets in the message, because it may quote a file name that the job chose.
 	}
 	r.Workspaces.Release(a.dirs, a.keepLayers, resumePreparing)
 
@@ -126,7 +126,7 @@ func (a *attempt) work(ctx context.Context) result {
 
 // logf writes a line of the agent to the job's log.
 func (a *attempt) logf(format string, args ...any) {
-	_, _ = fmt.Fprintf(a.out, "== %s\n", fmt.Sprintf(format, args...)) // a spool notes its own failures
+	_, _ = fmt.Fprintf(a.out, "== %s\n", fmt.Sprintf(format, args...)) // The error can be ignored, because the log spool records its own write failures.
 }
 
 func (a *attempt) createWorkspace(ctx context.Context) (err error) {
@@ -141,8 +141,7 @@ func (a *attempt) createWorkspace(ctx context.Context) (err error) {
 	if onMachine {
 		a.Workspaces.AddRuntimeDir(a.dirs, a.env)
 	}
-	// The job is safe to run even if this fails, because the daemon has renamed its caches, and bases are checked
-	// against their digests.
+	// The job is safe to run even if this fails, because the daemon has renamed its caches, and cached source trees are checked against their digests.
 	if err := a.Caches.AdoptTrust(a.Offer.Trust, a.dirs); err != nil {
 		a.Logger.Warn("the caches from before this agent was trusted could not be removed", "err", err)
 	}
@@ -181,7 +180,7 @@ func (a *attempt) fetchInputs(ctx context.Context) error {
 	return a.Inputs.Fill(ctx, a.dirs, a.Offer, a.fleet.Fetch)
 }
 
-// restoreCaches may change the times of the job's files, so it also refreshes Git's index.
+// restoreCaches restores the job's caches. That may change the modification times of its files, so it also refreshes Git's index.
 func (a *attempt) restoreCaches(ctx context.Context) (err error) {
 	a.caches, err = a.Caches.Restore(ctx, a.extras, a.dirs, a.out)
 	if err != nil {
@@ -256,7 +255,7 @@ func (a *attempt) storeOutputs(ctx context.Context, steps result) result {
 }
 
 func (a *attempt) storeOutput(ctx context.Context, out model.Output) (err error) {
-	// The file stays: the next output overwrites it, and a slow removal must not delay the completion.
+	// Do not remove the file here: the next output overwrites it, and a slow removal must not delay the completion.
 	file := filepath.Join(a.dirs.Path(workspace.Stage), "output")
 	var packed wire.Store
 	if out.Image {

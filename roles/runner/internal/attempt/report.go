@@ -40,8 +40,8 @@ func (r result) exitedByItself() bool {
 
 func (r result) succeeded() bool { return r.exitedByItself() && r.Err == nil && *r.Code == 0 }
 
-// with adds a failure of the work before or after the steps, which may be nil. It also records the cancellation cause of
-// this moment: cleanup can be slow, and a timeout or shutdown during cleanup must not change a finished result.
+// with returns the result with err added, which is a failure before or after the steps, or nil. It also records the current
+// cancellation cause, so that a timeout or shutdown during the slow cleanup cannot change a finished result.
 func (r result) with(ctx context.Context, err error) result {
 	var ofJob *outputs.JobError
 	switch {

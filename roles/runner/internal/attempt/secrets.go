@@ -36,7 +36,7 @@ func readSecrets(dir string, names []string) (map[string]string, error) {
 	return values, nil
 }
 
-// overrideSecrets completes the stored values of a repository's secrets. As on a host, a file in dir wins over a stored value.
+// overrideSecrets merges a repository's secrets from the daemon with the files in dir. A file overrides the daemon's value, as it does on a host.
 func overrideSecrets(values map[string]string, dir string, names []string, repo string) error {
 	for _, name := range names {
 		if _, err := os.Stat(filepath.Join(dir, name)); dir != "" && !errors.Is(err, fs.ErrNotExist) {

@@ -1,4 +1,4 @@
-// This file caches single files that many jobs can read at once, namely the bases of sources.
+// This file caches single files that many jobs can read at once. They are bases: packed source trees to which later builds apply only their changes.
 
 package cache
 
@@ -12,8 +12,8 @@ import (
 
 const fileName = "file"
 
-// Open opens the file of a key, which counts as a use. If the store lacks it or renew is set, fill writes it first;
-// jobs that ask meanwhile wait for that. A job can have changed the file, so the caller checks what it reads.
+// Open opens the cached file of a key, and marks it as recently used. If the file is missing or renew is set, the function fill
+// writes it first, and concurrent callers wait for that. A job may have modified the file, so the caller must verify what it reads.
 // stage is an empty directory on the store's file system, which the caller removes afterwards.
 func (s *Store) Open(ctx context.Context, key, stage string, renew bool, fill func(path string) error) (*os.File, error) {
 	release, err := s.lockKey(ctx, key)
@@ -44,7 +44,7 @@ func (s *Store) Open(ctx context.Context, key, stage string, renew bool, fill fu
 	return f, nil
 }
 
-// lockKey waits until no other job opens the key's file.
+// lockKey acquires the key's lock, waiting while another job opens or downloads the same file.
 func (s *Store) lockKey(ctx context.Context, key string) (release func(), err error) {
 	own := make(chan struct{})
 	for {

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// staleAfter is how long an unused cache of a default branch outranks those of other refs.
+	// staleAfter is how long after its last use a default branch's cache is still evicted later than the caches of other refs.
 	staleAfter   = 7 * 24 * time.Hour
 	nameFormat   = "%32s-%d-%d-%d-%t"
 	memorySuffix = ".inputs"
@@ -43,7 +43,7 @@ type entry struct {
 	Item
 	used    int64 // Unix nanoseconds
 	bytes   int64
-	readers int            // jobs that copy it now; it stays in place until they are done
+	readers int            // the number of jobs that are copying this directory; it is not moved until they finish
 	seal    *prepared.Seal // set only for a prepared tree
 }
 
@@ -64,7 +64,7 @@ func (e *entry) rank(now time.Time) int {
 	return 2
 }
 
-// Store is safe for concurrent use. A key has 32 characters.
+// Store holds an agent's cache directories, by keys of 32 characters. It is safe for concurrent use.
 type Store struct {
 	dir      string
 	space    int64
@@ -102,7 +102,7 @@ func (s *Store) Load(trash string) error {
 		e := &entry{}
 		if _, err := fmt.Sscanf(d.Name(), nameFormat, &e.Key, &e.Slot, &e.used, &e.bytes, &e.Derived); err == nil && d.IsDir() && e.name() == d.Name() {
 			s.entries = append(s.entries, e)
-			if e.isTree() { // The tree cannot be verified, because its seal was only in memory.
+			if e.isTree() { // The tree cannot be verified, because its checksum was only in memory.
 				if err := s.discard(e, trash); err != nil {
 					return err
 				}
@@ -136,7 +136,7 @@ type Found struct {
 	seal   *prepared.Seal
 }
 
-// Take moves a directory of the key to dest.
+// Take moves a cache directory with the given key out of the store to dest.
 func (s *Store) Take(key string, slot int, dest string) (_ Found, found bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,7 +149,7 @@ func (s *Store) Take(key string, slot int, dest string) (_ Found, found bool) {
 	return Found{e.bytes, memory, e.seal}, os.Rename(s.path(e), dest) == nil // an operator may have removed it
 }
 
-// Read calls f with a directory of the key, which f must not change.
+// Read finds a cache directory with the given key and passes its path to f. The function f must not modify the directory.
 func (s *Store) Read(key string, slot int, f func(dir string) error) (_ Found, found bool, err error) {
 	s.mu.Lock()
 	e := s.best(key, slot, false)
@@ -166,7 +166,7 @@ func (s *Store) Read(key string, slot int, f func(dir string) error) (_ Found, f
 	return Found{Bytes: e.bytes, Memory: memory}, true, err
 }
 
-// Put moves dir into the store, and what it displaces into trash. kept is false if there is no room for it.
+// Put moves dir into the store, and moves the entries that it evicts into trash. kept is false if there is no room for dir.
 func (s *Store) Put(item Item, bytes int64, memory Memory, dir, trash string) (kept bool, err error) {
 	stored := memory.bytes()
 	return s.put(&entry{Item: item, bytes: bytes + int64(len(stored))}, stored, dir, trash)
@@ -186,7 +186,8 @@ func (s *Store) put(e *entry, memory []byte, dir, trash string) (kept bool, err 
 		return false, err
 	}
 	if len(memory) > 0 {
-		_ = os.WriteFile(s.path(e)+memorySuffix, memory, 0o600) // Without this file, all inputs get the current time.
+		// The error is harmless: without this file, the next job's files all get the current time, and are rebuilt.
+		_ = os.WriteFile(s.path(e)+memorySuffix, memory, 0o600)
 	}
 	s.entries = append(s.entries, e)
 	err = s.evict(trash)

@@ -26,7 +26,7 @@ type fileID [sha256.Size]byte
 // Memory records the input files of the job that last used a cache. The zero value has no files.
 type Memory struct {
 	times map[fileID]int64 // Unix nanoseconds
-	ended time.Time        // by the file system's clock; nothing that the job wrote is newer
+	ended time.Time        // when the job ended, by the file system's clock; no file that it wrote is newer
 }
 
 // recordSize is the size of one file ID and its time in a stored Memory. A truncated Memory merely lists fewer files.
@@ -140,7 +140,7 @@ func (in *Inputs) SetTimes(ctx context.Context, restored []Memory) error {
 	return nil
 }
 
-// remembered returns the latest time that the caches recorded for a file, so that it looks older to none of them.
+// remembered returns the latest modification time that the restored caches recorded for a file, so that it does not look older to any of them.
 func remembered(id fileID, restored []Memory) (at time.Time, known bool) {
 	var latest int64
 	for _, m := range restored {

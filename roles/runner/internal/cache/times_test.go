@@ -15,7 +15,8 @@ import (
 func TestOnlyUnchangedSourceFilesKeepTheirModificationTimes(t *testing.T) {
 	store := NewStore(filepath.Join(t.TempDir(), "cache"), 1<<30, 0)
 	var lastProduct time.Time
-	// job returns the files that are newer than the last job's product. A file is NAME=CONTENT, and a link NAME>TARGET.
+	// job simulates a job, and returns the files that are newer than the previous job's build output. A file is written
+	// NAME=CONTENT, and a symlink NAME>TARGET.
 	job := func(caches, files, edits string) (newer string) {
 		root := t.TempDir()
 		dir := filepath.Join(root, "job")

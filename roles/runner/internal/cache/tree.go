@@ -85,7 +85,7 @@ func copyEntry(ctx context.Context, from, to string, copied map[inode]string) er
 	case info.IsDir():
 		err = copyDir(ctx, from, to, copied)
 	case !info.Mode().IsRegular():
-		return nil // a socket or a pipe means nothing without its process
+		return nil // Skip sockets and pipes, which are useless without their processes.
 	case shared && copied[id] != "":
 		return os.Link(copied[id], to)
 	default:

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// This binary's main would refuse the argument, which it reaches only if no agent has started the process.
+// The supervisor must take over during package initialization, because this test binary's main would refuse its argument.
 func TestSupervisorRunsFromInitWithoutReachingMain(t *testing.T) {
 	var out bytes.Buffer
 	x := Process{Supervisor: []string{os.Args[0], supervisor.AtInit}}.Run(t.Context(), Task{Lease: "l", Dir: t.TempDir(), Steps: []model.Step{

@@ -1,7 +1,7 @@
 // This file runs all steps of a task in one Podman or Docker container.
 //
-// The runtime's client runs below a supervisor, as a step would. A job cannot influence the client's environment. Its
-// only values among the client's arguments are the image, and variables whose names no shell accepts.
+// The runtime's client runs below a supervisor, as a step would. A job cannot influence the client's environment. The only
+// job-supplied arguments of the client are the image, and those variables whose names a shell cannot export.
 
 package executor
 
@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// ownerLabel is the container label whose value is the parent directory of Task.Root.
+	// ownerLabel is the container label that tells which agent owns a container. Its value is the parent directory of Task.Root.
 	ownerLabel = "forgeyard.work"
 	// ownProcesses counts the processes that are not the job's: the runtime's client, its monitor, and two for the
 	// script.
@@ -41,8 +41,8 @@ type Containers struct {
 	launchers container.Launchers
 }
 
-// NewContainers returns an executor, or an error if the runtime does not answer or would ignore a limit of runArgs. runtime is podman or docker
-// with global options; runArgs are further options of its run command, and override the executor's own.
+// NewContainers returns an executor, or an error if the runtime does not respond or would ignore a resource limit in runArgs. runtime is
+// podman or docker with global options; runArgs are further options of its run command, and override the executor's own.
 func NewContainers(ctx context.Context, p Process, runtime, runArgs []string) (*Containers, error) {
 	r, err := container.Open(ctx, runtime, runArgs)
 	if err != nil {
@@ -55,7 +55,7 @@ func NewContainers(ctx context.Context, p Process, runtime, runArgs []string) (*
 	return &Containers{process: p, runtime: r}, nil
 }
 
-// Warnings says what the runtime lacks on this machine, although jobs can run.
+// Warnings describes the features that the container runtime lacks on this machine. None of them prevents jobs from running.
 func (c *Containers) Warnings() []string { return c.runtime.Warnings() }
 
 // UsesRootDocker reports whether the runtime is an engine of Docker that runs as root.
@@ -63,7 +63,7 @@ func (c *Containers) UsesRootDocker() bool { return c.runtime.Docker() && !c.run
 
 // Run runs the steps as Process does, and returns when the container is removed.
 func (c *Containers) Run(ctx context.Context, t Task, output io.Writer) Exit {
-	if !model.ValidImage(t.Image) { // the runtime might take it for an option or a file
+	if !model.ValidImage(t.Image) { // The runtime might misread an invalid image name as an option or a file name.
 		return Exit{Err: fmt.Errorf("%q is not the name of an image", t.Image)}
 	}
 	progress, err := prepareMounts(t)
@@ -134,7 +134,7 @@ func (c *Containers) stepsSpec(t Task, name, progress string, s script) containe
 	spec := c.spec(t, name, t.Image)
 	spec.Entrypoint, spec.Args, spec.Workdir, spec.Env = supervisor.Shell, []string{"-c", bootstrap}, insideDir, s.unexported
 	spec.Interactive, spec.AsCaller = true, true
-	// Each is mounted by itself, so that the job cannot replace it with a link.
+	// Mount each directory separately, so that the job cannot replace one with a symlink.
 	spec.Mounts = []container.Mount{
 		{Source: t.Dir, Target: insideDir}, {Source: t.Home, Target: insideHome}, {Source: t.Temp, Target: insideTemp},
 		{Source: progress, Target: insideProgress},
@@ -179,6 +179,6 @@ func (c *Containers) RemoveAll(ctx context.Context, dir string) error {
 	return err
 }
 
-// Reclaim gives a tree back to the agent's user. Under rootless Podman a job can give files to
-// subordinate users, and the agent cannot remove those.
+// Reclaim makes the agent's user the owner of all files below dir. Under rootless Podman a job can create files that
+// belong to subordinate user IDs, which the agent could not remove.
 func (c *Containers) Reclaim(dir string) error { return c.runtime.Reclaim(context.Background(), dir) }

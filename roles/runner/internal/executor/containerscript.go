@@ -24,14 +24,14 @@ const (
 	insideProgress = "/forgeyard/step"
 )
 
-// bootstrap reads and runs the script. In it, $1 is a line break.
+// bootstrap is the shell command that reads the script from standard input and runs it. It sets $1 to a newline for the script's use.
 const bootstrap = "exec 2>&1; set -- '\n'; IFS= read -r fy_script && eval \"$fy_script\""
 
 // stopLine, on standard input, sends SIGTERM to every process of the job.
 const stopLine = "stop\n"
 
-// prologue starts the reader of standard input. EOF means that the client has exited, and kills the job. `kill -1`
-// skips its caller and PID 1, which is notified with SIGUSR1 instead.
+// prologue is the start of the script, which launches a background reader of standard input. EOF there means that the runtime's client has
+// exited, so the reader kills the job. `kill -1` skips its caller and PID 1, so PID 1 is notified with SIGUSR1 instead.
 const prologue = `umask 022; ulimit -c 0; fy_stop=; trap fy_stop=1 USR1; exec 3<&0 </dev/null; ` +
 	`(trap '' HUP TERM; if read -r line <&3; then s=TERM; else s=KILL; fi; kill -USR1 1; kill -$s -1; kill -CONT -1) >/dev/null 2>&1 & ` +
 	`exec 3<&-; ` +
@@ -48,7 +48,7 @@ func scriptOf(t Task) (s script) {
 	t.addVariables(variables)
 	var b strings.Builder
 	b.WriteString(prologue)
-	// Only the steps get the variables: PATH or IFS must not change the script itself.
+	// Export the job's variables only for the steps, so that its PATH or IFS cannot affect this script.
 	b.WriteString(`fy_export() { export LANG="${LANG:-C.UTF-8}"; `)
 	for _, name := range slices.Sorted(maps.Keys(variables)) {
 		if variable := name + "=" + variables[name]; model.ValidSecretName(name) {

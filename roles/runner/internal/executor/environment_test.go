@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A shell and a Go program would resolve a duplicate name differently. A job must also not override the variable by
-// which its processes are found.
+// The environment must have no duplicate names, because shells and Go programs resolve them differently. A job must also
+// not override the variable by which the agent finds its processes.
 func TestEnvironmentHasNoDuplicateNames(t *testing.T) {
 	env := Environment(Task{
 		Lease: "the-lease", Dir: "/job", Home: "/job/home",

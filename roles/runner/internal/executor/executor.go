@@ -23,12 +23,12 @@ type Task struct {
 	// Root holds the whole attempt and is subject to the disk limit; Home and Temp are its home and
 	// temporary directories. Empty means Dir.
 	Root, Home, Temp string
-	Guard            string    // an optional file that has a shared lock while any process of the task runs
+	Guard            string    // an optional lock file, on which a shared lock is held while any process of the task runs
 	Life             *Lifeline // may be nil
 	Image            string    // the image in which Containers runs the steps
 
 	network      string // the name of its containers' network; empty: the runtime's default
-	firstService string // the container whose network its other containers join
+	firstService string // the service container whose network namespace the task's other containers join
 }
 
 func (t Task) root() string { return cmp.Or(t.Root, t.Dir) }
@@ -58,7 +58,7 @@ func (f ExecutorFunc) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	return f(ctx, t, output)
 }
 
-// Cancellation causes after which a task gets no grace period: its lease is lost or about to expire.
+// These errors are cancellation causes that kill a task without a grace period, because its lease is lost or about to expire.
 var (
 	ErrDeadline = errors.New("the lease could not be extended in time")
 	ErrDropped  = errors.New("this agent no longer holds the lease")

@@ -21,13 +21,13 @@ type Lifeline struct {
 	deadline  time.Time
 	ask       func()
 	extend    func(time.Time)
-	followers *sync.Map // a set of *Lifeline; the pointer keeps the released type comparable
+	followers *sync.Map // a set of *Lifeline; it is a pointer so that Lifeline stays comparable, as in earlier releases
 }
 
 // NewLifeline returns a Lifeline with the given deadline. The zero time means no deadline.
 func NewLifeline(deadline time.Time) *Lifeline { return &Lifeline{deadline: deadline} }
 
-// Show increments the progress counter.
+// Show increments the progress counter, which tells the daemon that the attempt is not stalled.
 func (l *Lifeline) Show() {
 	if l == nil {
 		return
@@ -60,7 +60,7 @@ func (l *Lifeline) watch(ask func(), extend func(time.Time)) {
 	}
 }
 
-// follower returns a Lifeline for another supervisor of the attempt. It has the same deadline until stop is called.
+// follower returns a second Lifeline, for an additional supervisor of the same attempt. It copies this Lifeline's deadline until stop is called.
 func (l *Lifeline) follower() (f *Lifeline, stop func()) {
 	if l == nil {
 		return nil, func() {}
@@ -82,7 +82,7 @@ func (l *Lifeline) SetNote(note string) {
 	l.note = store.Text(note, wire.MaxNote)
 }
 
-// Heartbeat returns the progress counter and note for a heartbeat, and asks for the next sign of life.
+// Heartbeat returns the progress counter and the note to send in a heartbeat. It also asks the executor to report progress again.
 func (l *Lifeline) Heartbeat() (work uint64, note string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -94,7 +94,7 @@ func (l *Lifeline) Heartbeat() (work uint64, note string) {
 	return l.work, l.note
 }
 
-// SetDeadline moves the deadline.
+// SetDeadline changes the time by which the attempt must be killed.
 func (l *Lifeline) SetDeadline(t time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

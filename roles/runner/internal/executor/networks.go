@@ -13,7 +13,7 @@ import (
 	"sync"
 )
 
-// networks knows which of the agent's numbered networks are in use.
+// networks tracks which of the agent's numbered Docker networks are in use.
 type networks struct {
 	mu    sync.Mutex
 	taken []bool

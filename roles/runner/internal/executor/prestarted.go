@@ -10,12 +10,11 @@ import (
 	"time"
 )
 
-// idleFor is how long after the last task all idle supervisors but one are kept.
+// idleFor is how long extra idle supervisors are kept after the last task. After that, only one remains.
 const idleFor = 30 * time.Second
 
-// Prestarted runs tasks as Process does, but keeps supervisors between tasks, because starting this binary
-// costs more than a short job. A supervisor serves one task at a time, and none after a task that changed it.
-// After the first task at least one is kept idle.
+// Prestarted runs tasks as Process does, but keeps supervisors between tasks, because starting this binary costs more than a short job. A supervisor serves one
+// task at a time, and is not reused if a task has changed its process settings, such as its limits. After the first task at least one is kept idle.
 type Prestarted struct {
 	process Process
 	fills   sync.WaitGroup // tracks the single goroutine that starts a spare supervisor
@@ -38,13 +37,13 @@ func (p *Prestarted) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	}
 	work := plain(t)
 	work.Again = true
-	// The next supervisor starts after this task's first step, with which it would compete for the CPU.
+	// Start the spare supervisor only after this task's first step has started, so that the two do not compete for the CPU.
 	x := s.wait(ctx, p.process, t, work, output, p.refill)
 	declined := s.declined // Read this first, because another task may take the supervisor once it is idle.
 	if s.ready && !p.keep(s) {
 		s.discard()
 	}
-	// A supervisor that exits before its first step has not triggered a refill, and may have been the last one.
+	// If the supervisor exited before the first step, no spare was started, and there may be no idle supervisor left.
 	p.refill()
 	if declined {
 		return p.process.Run(ctx, t, output)

@@ -74,7 +74,7 @@ func TestConsecutiveTasksShareASupervisor(t *testing.T) {
 	require.False(t, p.filling, "and starts none ahead")
 }
 
-// A supervisor whose settings a task has changed serves no other.
+// A supervisor is not reused after a task has changed its limits or priority.
 func TestModifiedSupervisorIsNotReused(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	defer p.Close()
@@ -95,7 +95,7 @@ func TestModifiedSupervisorIsNotReused(t *testing.T) {
 			require.NotEqual(t, changed, next, change)
 		}
 	}
-	// A job that runs beside an idle supervisor can reach that one too.
+	// A job can also change the settings of another, idle supervisor.
 	for _, change := range []string{"prlimit --fsize=1000 --pid", "ionice -c 3 -p"} {
 		pid, _ := runScript(t, p, "true")
 		for pid != p.waiting(t).cmd.Process.Pid { // A supervisor that is still starting has not recorded its settings yet.

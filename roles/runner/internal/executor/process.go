@@ -29,8 +29,8 @@ type Process struct {
 	Limits Limits
 }
 
-// KillTimeout is how long a supervisor may take to kill its tree before it is killed itself, and then
-// how long its leftovers are searched for. A supervisor waits only for the kernel.
+// KillTimeout is how long a supervisor may take to kill its job's processes before it is killed itself. The search for
+// leftover processes then gets the same timeout. A supervisor waits for nothing but the kernel.
 const KillTimeout = 10 * time.Second
 
 // Run executes the steps of t in order below one supervisor, and waits until all their processes have exited. When ctx
@@ -48,7 +48,7 @@ func (p Process) Run(ctx context.Context, t Task, output io.Writer) Exit {
 type supervised struct {
 	cmd      *exec.Cmd
 	output   *os.File // the current task's output
-	outputs  *os.File // carries the output pipe of each further task
+	outputs  *os.File // the socket over which the supervisor receives the output pipe of each later task
 	reports  *os.File
 	decoder  *json.Decoder // decodes the supervisor's reports
 	orders   *orders
@@ -74,7 +74,7 @@ func socketPair() (ours, theirs *os.File, err error) {
 	return os.NewFile(uintptr(fds[0]), "supervisor"), os.NewFile(uintptr(fds[1]), "agent"), nil
 }
 
-// start starts a supervisor that waits to be told what to run.
+// start starts an idle supervisor process, which waits for a task.
 func (p Process) start() (_ *supervised, err error) {
 	if len(p.Supervisor) == 0 {
 		return nil, errors.New("start: no supervisor command")
@@ -90,7 +90,7 @@ func (p Process) start() (_ *supervised, err error) {
 		ours, theirs = append(ours, a), append(theirs, b)
 	}
 	cmd := exec.Command(p.Supervisor[0], p.Supervisor[1:]...)
-	cmd.Dir = "/" // it goes to the task's directory itself
+	cmd.Dir = "/" // The supervisor changes to the task's directory itself.
 	cmd.Env = supervisor.Environment()
 	cmd.Stdout, cmd.Stderr = theirs[0], os.Stderr
 	cmd.ExtraFiles = theirs[1:] // ordersFD, reportsFD, outputsFD
@@ -127,7 +127,7 @@ func (s *supervised) discard() {
 	closeAll(s.output, s.reports)
 }
 
-// renewOutput gives the supervisor a new pipe, since the last task may have handed its own to a process outside its tree.
+// renewOutput sends the supervisor a new output pipe, because the previous task may have passed the old pipe to a process that outlived it.
 func (s *supervised) renewOutput() error {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -154,8 +154,8 @@ func plain(t Task) supervisor.Task {
 	return supervisor.Task{Steps: steps, Env: Environment(t), Dir: t.Dir}
 }
 
-// wait runs work below the supervisor, within the task's limits. It calls begun when the first step has been started.
-// Afterwards the supervisor has ended, unless s.ready is set.
+// wait has the supervisor run work within the task's limits, and waits for the result. It calls the function begun once the
+// first step has started. When wait returns, the supervisor has exited, unless s.ready is set.
 func (s *supervised) wait(ctx context.Context, p Process, t Task, work supervisor.Task, output io.Writer, begun func()) Exit {
 	work.Root, work.Guard, work.Deadline = t.root(), t.Guard, monoOf(t.Life.Deadline())
 	work.Limits = supervisor.Limits(p.Limits.WithDefaults())
@@ -181,7 +181,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, work superviso
 	case <-s.ended:
 		s.ready = false
 		if s.err != nil {
-			// Its descendants were reparented, so only their environment still identifies them.
+			// The dead supervisor's descendants were reparented, so they can be found only by the lease ID in their environment.
 			left = supervisor.KillByLease([]string{t.Lease}, KillTimeout)
 			if work.Container != nil {
 				left = errors.Join(left, client.Remove(work.Container.Remove, work.Env))
@@ -189,7 +189,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, work superviso
 		}
 	}
 	close(over)
-	// A process outside of the tree may have been handed the pipe.
+	// Stop reading after a timeout, because a process outside the job may still hold the pipe open.
 	late := time.AfterFunc(drainTimeout, func() { closeAll(s.output, s.reports) })
 	parts.Wait()
 	if s.ready = late.Stop() && s.ready && ctx.Err() == nil && s.renewOutput() == nil; !s.ready {
@@ -228,7 +228,7 @@ func (s *supervised) listen(life *Lifeline, begun func()) *supervisor.End {
 	}
 }
 
-// stopOn makes the supervisor kill its tree once ctx is done, unless the task is over.
+// stopOn tells the supervisor to kill the task's processes when ctx is done, unless the channel over is closed first.
 func (s *supervised) stopOn(ctx context.Context, over <-chan struct{}, grace time.Duration) {
 	select {
 	case <-over:
@@ -239,7 +239,7 @@ func (s *supervised) stopOn(ctx context.Context, over <-chan struct{}, grace tim
 		grace = 5 * time.Second
 	}
 	if why := context.Cause(ctx); errors.Is(why, ErrDeadline) || errors.Is(why, ErrDropped) {
-		grace = 0 // the next attempt may start when the lease ends
+		grace = 0 // Kill at once, because the job's next attempt may start as soon as the lease expires.
 	}
 	s.orders.add(supervisor.Order{Stop: &grace})
 	_ = s.cmd.Process.Signal(syscall.SIGCONT) // its job may have stopped it
@@ -259,7 +259,7 @@ type orders struct {
 	wake chan struct{}
 
 	mu       sync.Mutex
-	queue    []supervisor.Order // begin and stop
+	queue    []supervisor.Order // the pending begin and stop commands
 	asked    uint64             // the number of progress requests so far
 	asking   bool               // the latest progress request is not sent yet
 	deadline int64              // the deadline to send, or 0
@@ -287,7 +287,7 @@ func (o *orders) add(one supervisor.Order) { o.change(func() { o.queue = append(
 func (o *orders) ask()                     { o.change(func() { o.asked++; o.asking = true }) }
 func (o *orders) extend(to time.Time)      { o.change(func() { o.deadline = monoOf(to) }) }
 
-// close stops write, even if it is blocked.
+// close makes the method write return, even if it is blocked.
 func (o *orders) close() {
 	o.change(func() { o.closed = true })
 	_ = o.w.Close()

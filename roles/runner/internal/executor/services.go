@@ -27,10 +27,10 @@ import (
 
 const (
 	listenTimeout = 5 * time.Minute // counted from a container's start; pulling its image counts only against the job's timeout
-	// loopbackTimeout is how long a service may listen only on its own loopback before that counts as its real server.
-	// Database images listen there while they initialize, and then start again.
+	// loopbackTimeout is how long to wait for a service that listens only on its container's loopback address, before assuming
+	// that this is its final server. Database images listen there while they initialize, and then restart.
 	loopbackTimeout = 2 * time.Minute
-	keptServiceLog  = 1 << 20 // bytes at the end of a service's output
+	keptServiceLog  = 1 << 20 // how many bytes at the end of a service's output are kept
 	loopback        = "127.0.0.1"
 )
 
@@ -46,8 +46,8 @@ type service struct {
 	log  *tail.Buffer
 }
 
-// RunWithServices starts the services, lets steps run the task once all of them listen, and then removes them and
-// writes their logs.
+// RunWithServices starts the service containers and waits until all of them listen. It then runs the task with the
+// executor steps, removes the containers, and writes their logs.
 func (c *Containers) RunWithServices(ctx context.Context, t Task, wanted map[string]model.Service, steps Executor, output io.Writer) Exit {
 	release, err := c.giveNetwork(ctx, &t)
 	if err != nil {
@@ -90,7 +90,7 @@ func (c *Containers) RunWithServices(ctx context.Context, t Task, wanted map[str
 }
 
 func (c *Containers) startService(ctx context.Context, t Task, s *service, all map[string]model.Service) error {
-	if !model.ValidImage(s.Image) { // the runtime might take it for an option or a file
+	if !model.ValidImage(s.Image) { // The runtime might misread an invalid image name as an option or a file name.
 		return fmt.Errorf("%q is not the name of an image", s.Image)
 	}
 	var variables strings.Builder
@@ -137,7 +137,7 @@ func (c *Containers) startService(ctx context.Context, t Task, s *service, all m
 	return nil
 }
 
-// await polls until ready, and fails when the service ends first.
+// await polls until the function ready returns true. It fails if the service container exits first.
 func (s *service) await(ctx context.Context, ready func() bool) error {
 	pause := backoff.Pause{First: 20 * time.Millisecond, Limit: 500 * time.Millisecond}
 	for !ready() {

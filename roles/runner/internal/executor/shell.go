@@ -54,7 +54,7 @@ var userName = sync.OnceValue(func() string {
 	return strconv.Itoa(os.Getuid())
 })
 
-// loginShell is the agent's SHELL, unless that is the placeholder of a service account.
+// loginShell returns the agent's SHELL, unless that is a service account's placeholder, such as nologin.
 func loginShell() string {
 	shell := os.Getenv("SHELL")
 	if name := filepath.Base(shell); shell == "" || name == "nologin" || name == "false" {

@@ -1,5 +1,5 @@
-// This file assembles complete sources for agents that cannot apply changes to a base. An offer contains its source's
-// digest, so it is delayed until the assembly has finished.
+// This file assembles a complete source archive from a base archive and a set of changes, for agents that cannot do that
+// themselves. An offer contains its source's digest, so the offer is delayed until the assembly has finished.
 
 package gateway
 
@@ -25,7 +25,7 @@ const (
 	assemblyBackoff = time.Second // the backoff after a transient failure
 )
 
-// assemblies are the sources that this daemon assembles, by the digest of their changes.
+// assemblies tracks the source archives that this daemon is assembling, keyed by the digest of their changes.
 type assemblies struct {
 	workers tasks.Children
 	mu      sync.Mutex

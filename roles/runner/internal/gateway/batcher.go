@@ -22,7 +22,7 @@ const (
 	maxBatch     = 512 // messages handled in one transaction
 )
 
-// stalledAfter is how long a batch or a delivery may go without progress before its row counts as stalled.
+// stalledAfter is how long a batch or a delivery may go without progress before its actor is reported as stalled.
 const stalledAfter = 2 * time.Minute
 
 // batcher routes all messages of an agent to the same worker, which keeps them in order.
@@ -126,7 +126,7 @@ func (s *Sessions) apply(ctx context.Context, batch []inbound) error {
 		return err
 	}
 	s.metrics.countCompletions(w.ended)
-	if stores && len(w.ended) > 0 { // a completion also ends a log that is empty or already stored
+	if stores && len(w.ended) > 0 { // Notify log readers, because a completion also finishes a log that is empty or already stored.
 		transfers.carried(w.logged)
 	}
 	for _, l := range w.reply() {

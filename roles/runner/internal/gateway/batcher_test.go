@@ -41,7 +41,7 @@ func TestMalformedAgentMessagesAreRefused(t *testing.T) {
 	require.Error(t, err)
 }
 
-// Hellos of one agent wait for each other; those of others do not.
+// Registrations of the same agent are serialized, but those of different agents do not block each other.
 func TestLocksArePerAgent(t *testing.T) {
 	var d agentLocks
 	leave, err := d.lock(t.Context(), "a")

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Database runs the job plane's unfenced SQL. One batch is one implicit transaction and one round
-// trip. Values read by its callbacks are valid only after Batch has returned nil.
+// Database runs the SQL for agents and runs that needs no leader fence. One batch is one implicit transaction and one
+// round trip. Values read by its callbacks are valid only after Batch has returned nil.
 type Database interface {
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 }

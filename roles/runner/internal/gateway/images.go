@@ -1,7 +1,7 @@
 // This file decides which image blobs a lease may use, and protects them from garbage collection.
 //
-// A lease may use a blob once it has a reservation for it. It gets one by sending the blob's bytes, or by a claim. So a
-// digest alone gives no access, and garbage collection keeps every blob that a job was told it need not send.
+// A lease may use a blob once it has a reservation for it. It gets one by uploading the blob, or by claiming a blob of an image that its job may read.
+// So knowing a digest alone gives no access, and garbage collection keeps every blob that a job was told it need not send.
 
 package gateway
 
@@ -37,7 +37,8 @@ const claimableSQL = ownJobSQL + `, claimable AS (
    WHERE b.digest = $3 AND ` + IsImageSQL + ` AND ` + KeptSQL + `
   LIMIT 1)`
 
-// IsImageSQL says that the artifact x of the job j is an image. An ordinary output may have the same bytes as one.
+// IsImageSQL is an SQL condition that is true if artifact x of job j is an image. The digest alone cannot tell, because an
+// ordinary output may have the same bytes as an image.
 const IsImageSQL = `j.outputs @> jsonb_build_array(jsonb_build_object('name', x.name, 'image', true))`
 
 const (
@@ -73,7 +74,7 @@ func (t *Transfers) imageBlob(lease, digest string) (artifact.Digest, error) {
 	return d, nil
 }
 
-// claimBlob reserves a blob that the job need not send, and answers with its size.
+// claimBlob reserves an already stored blob for the lease, so that the job need not upload it, and replies with its size.
 func (t *Transfers) claimBlob(ctx context.Context, agent string, f wire.Fetch, s wire.TransferStream) error {
 	d, err := t.imageBlob(f.Lease, f.Digest)
 	if err != nil {
@@ -110,7 +111,7 @@ func (t *Transfers) fetchBlob(ctx context.Context, agent string, f wire.Fetch, s
 	return t.send(ctx, t.cfg.Images, d, f.Offset, s)
 }
 
-// storeBlob stores and reserves a blob. Until the reservation's commit, the blob is too young to be collected.
+// storeBlob stores and reserves a blob. Garbage collection cannot delete the blob in between, because it spares recent blobs.
 func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s wire.TransferStream) error {
 	d, err := t.imageBlob(o.Lease, o.Digest)
 	if err != nil {
@@ -134,7 +135,7 @@ func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s
 	return sendWithTimeout(ctx, s, wire.Frame{Done: &wire.Done{}})
 }
 
-// keepImage records an output that is an image, whose index has been stored.
+// keepImage records a job's image output in the database, after the image's index has been stored.
 func (t *Transfers) keepImage(ctx context.Context, agent string, o wire.Store, index artifact.Blob) error {
 	slices.Sort(*o.Blobs)
 	if len(*o.Blobs) > model.MaxImageBlobs {
@@ -148,13 +149,13 @@ func (t *Transfers) keepImage(ctx context.Context, agent string, o wire.Store, i
 	return t.allowed(ctx, keepImageSQL, o.Lease, agent, o.Name, o.Path, index.Digest.Bytes(), index.Size, *o.Blobs)
 }
 
-// ImageBlob is a manifest, a configuration or a layer in the kept area.
+// ImageBlob is one blob of a stored container image: a manifest, a configuration or a layer.
 type ImageBlob struct {
 	Digest string
 	Size   int64
 }
 
-// ImageBlobs lists the blobs of the image whose output has a digest.
+// ImageBlobs lists the blobs of a container image, given the digest of the job output that represents it.
 func ImageBlobs(ctx context.Context, db Database, image artifact.Digest) (blobs []ImageBlob, err error) {
 	err = db.Batch(ctx, func(b *pgx.Batch) {
 		query.Structs(b, &blobs, `SELECT DISTINCT digest, size FROM forge.image_blobs WHERE image = $1 ORDER BY digest`, image.Bytes())

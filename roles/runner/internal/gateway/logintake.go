@@ -26,7 +26,7 @@ const (
 	smallCredit = smallBurst * int64(smallEvery) // This is the maximum credit that a stream can accumulate.
 )
 
-// ErrLogFull (FY-LOG-004): an agent sends more of a log than MaxLog.
+// ErrLogFull (FY-LOG-004) means that an agent has sent more than MaxLog bytes of one log.
 var ErrLogFull = &access.Fault{Status: 413, Code: "FY-LOG-004", Message: "the log has reached its limit"}
 
 const logSQL = `
@@ -84,7 +84,7 @@ func (t *Transfers) log(ctx context.Context, agent string, l wire.Log, s wire.Tr
 	}
 }
 
-// carried counts the logs that arrived inside completions, and wakes their readers.
+// carried updates the metrics for logs that arrived inside completion messages, and notifies the readers of those logs.
 func (t *Transfers) carried(lengths map[claim]int64) {
 	for _, n := range lengths {
 		t.metrics.logBytes.Add(float64(n))
@@ -107,9 +107,9 @@ func (t *Transfers) logEnd(ctx context.Context, at artifact.Place) (end int64, e
 	return end, nil
 }
 
-// pacer rate-limits small chunks. Each costs a row and a blob, and MaxLog alone would allow millions.
+// pacer rate-limits small log chunks. Each chunk costs a database row and a blob, and the size limit MaxLog alone would allow millions.
 type pacer struct {
-	saved int64 // nanoseconds
+	saved int64 // the accumulated rate-limit credit, in nanoseconds
 	at    time.Time
 }
 

@@ -17,7 +17,7 @@ func newSessionMetrics() *sessionMetrics {
 	m := &sessionMetrics{completions: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "forgeyard_completions_total", Help: "Attempts that ended through this daemon, by outcome.",
 	}, []string{"outcome"})}
-	// A series that first appears at 1 hides that event from rate() and increase().
+	// Create each series at 0, because Prometheus's rate() and increase() miss the first event of a series that starts at 1.
 	for _, o := range []model.Outcome{model.Succeeded, model.Failed, model.TimedOut, model.Cancelled, model.Errored} {
 		m.completions.WithLabelValues(string(o))
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// progressCounters records, for one link, since when and for how many heartbeats each lease's counter
-// has not changed. Only the agent's batch worker uses it.
+// progressCounters records, for one agent connection, how long and for how many heartbeats each lease's progress counter
+// has been unchanged. Only the agent's batch worker uses it.
 type progressCounters map[string]progressCounter
 
 type progressCounter struct {
@@ -18,8 +18,8 @@ type progressCounter struct {
 	beats int // consecutive heartbeats with the same counter
 }
 
-// observe records a heartbeat and returns the leases whose counter has not changed for StillBeats
-// heartbeats and for at least patience. A counter of 0 is ignored.
+// observe records a heartbeat and returns the leases whose counter has not changed for StillBeats heartbeats and for at
+// least the duration patience. A counter of 0 is ignored.
 func (p *progressCounters) observe(of []wire.Progress, now time.Time, patience time.Duration) (stale map[string]bool) {
 	next := make(progressCounters, len(of))
 	for _, x := range of {

@@ -1,4 +1,4 @@
-// This file tracks the unanswered dispatches of a link, so that each is sent once.
+// This file tracks the job offers (dispatches) that an agent has not answered yet, so that each is sent only once on a connection.
 
 package gateway
 
@@ -44,7 +44,7 @@ func (s *sentDispatches) answered(lease string) {
 	delete(s.byLease, lease)
 }
 
-// unanswered adds what was sent since the given time to into, and forgets the rest.
+// unanswered appends the dispatches that were sent after since to the columns in into. It forgets older ones, so they are sent again.
 func (s *sentDispatches) unanswered(since time.Time, into *dispatchColumns) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,14 +15,14 @@ import (
 type session struct {
 	of    *Sessions
 	agent string
-	id    string // transport session
+	id    string // the ID of this connection, which changes at each reconnect
 	link  wire.Link
 
 	outbox *wire.Outbox
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	asked    bool // its registration was sent: the database may know the link
+	asked    bool // the registration was sent to the database, which may therefore have recorded this connection
 	sent     sentDispatches
 	progress progressCounters // used only by the agent's batch worker
 	drained  bool             // the drain state last sent to the agent; owned by Sessions.Run once the session is live

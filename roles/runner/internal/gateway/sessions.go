@@ -32,9 +32,10 @@ type SessionsConfig struct {
 	Transfers wire.TransferServer
 	Timing    wire.Timing
 	Logger    *slog.Logger
-	// Lost reports whether a node was this daemon's leader until a moment ago; may be nil.
+	// Lost reports whether a node was the leader until this daemon lost contact with it a moment ago. It may be nil.
 	Lost func(node string) bool
-	// Patience is how long this daemon waits for a silent leader. With 0, agents wait for their connection's timeout.
+	// Patience is how long this daemon waits before it gives up on a silent leader. Agents use it to detect a dead daemon
+	// early. With 0, they wait for their connection to time out.
 	Patience time.Duration
 }
 
@@ -47,7 +48,7 @@ type Sessions struct {
 	batcher *batcher
 	entry   atomic.Pointer[actors.Entry] // Run's entry in the actor tree; the links are its workers
 	metrics *sessionMetrics
-	locks   agentLocks // one hello of an agent at a time, so that live and the database agree on its newest link
+	locks   agentLocks // serializes each agent's registrations, so that the map live and the database agree on its newest connection
 
 	assemblies assemblies
 
@@ -212,7 +213,7 @@ type outbound struct {
 	agent   string
 	message wire.Message
 
-	needsWhole bool // the offer's source is changes to a base, which the agent cannot unpack
+	needsWhole bool // the offer's source contains only changes to a base archive, and this agent needs the complete archive
 }
 
 // Serve handles one agent's link until it breaks or ctx is done, and then closes it. agent is the ID in the peer's
@@ -289,8 +290,8 @@ func (s *Sessions) register(ctx context.Context, l *session, h wire.Hello) (wire
 	return welcome, nil
 }
 
-// unregister records that the link has closed, unless a newer one replaced it. If that fails, deliver
-// retries, or work would be leased to an unreachable agent.
+// unregister records that the link has closed, unless a newer one replaced it. If that fails, the method deliver retries
+// it, because work would otherwise be leased to an unreachable agent.
 func (s *Sessions) unregister(ctx context.Context, l *session) {
 	s.mu.Lock()
 	if s.live[l.agent] == l {
@@ -317,7 +318,7 @@ func (s *Sessions) unregister(ctx context.Context, l *session) {
 // current when the outage began. The others are the latest hellos whose commit outcome is unknown.
 const maxEnded = 8
 
-// recorded forgets the disconnects that the database now has.
+// recorded removes disconnects from the retry list after they were written to the database.
 func (s *Sessions) recorded(ended map[string][]string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

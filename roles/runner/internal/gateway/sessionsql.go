@@ -20,10 +20,9 @@ ON CONFLICT (id) DO UPDATE SET session = EXCLUDED.session, link = EXCLUDED.link,
   slots = EXCLUDED.slots, labels = EXCLUDED.labels, build = EXCLUDED.build, last_seen = coordination.clock(), closing = false
 RETURNING drain_requested_at IS NOT NULL`
 
-// If this agent process accepted a lease but does not list it, its Start was lost, so the dispatch is
-// reopened. A lease that it released has a reason and waits for the scheduler to end it. A lease that
-// another process of the agent accepted is left to expire, unless the agent releases it from its
-// journal.
+// reopenSQL runs when an agent reconnects. If this agent process accepted a lease but does not list it, its Start was lost, so the
+// dispatch is reopened. A lease that it released has a reason and waits for the scheduler to end it. A lease that another process
+// of the agent accepted is left to expire, unless the agent releases it from its journal.
 const reopenSQL = `
 UPDATE forge.dispatch d SET state = 'open'
   FROM forge.leases l
@@ -38,7 +37,7 @@ SELECT FROM forge.leases WHERE agent_id = $1 AND state = 'active' ORDER BY id FO
 
 const keepSQL = `SELECT id::text FROM forge.leases WHERE agent_id = $1 AND state = 'active' AND id = ANY ($2::text[]::uuid[])`
 
-// record stores the link and builds the Welcome from the database.
+// record stores the agent's new connection in the database, and builds the Welcome message from the agent's state there.
 func (s *Sessions) record(ctx context.Context, l *session, h wire.Hello) (wire.Welcome, error) {
 	w := wire.Welcome{Node: s.cfg.Node, Link: l.id, TTL: s.cfg.Timing.LeaseTTL, Every: s.cfg.Timing.Heartbeat, Patience: s.cfg.Patience}
 	for _, id := range h.Known {
@@ -62,11 +61,10 @@ func queueUnlink(b *pgx.Batch, agent string, links []string) {
 	b.Queue(`UPDATE forge.agents SET link = NULL, node = NULL WHERE id = $1 AND link = ANY ($2)`, agent, links)
 }
 
-// The statement that finds a dispatch also reads its epoch. It takes no lock, so it writes nothing and
-// waits for no commit. A dispatch that a new leader is re-stamping goes out with its old epoch, as it
-// would have a moment earlier, and again with the new one. The check of the link stops a daemon from
-// claiming for an agent that has moved. Dispatches already sent under their current epoch ($3 to $5)
-// are left out; marking them in the row would cost a write each.
+// claimSQL finds the open dispatches for this daemon's agents, and reads their epochs. It takes no lock, so it writes nothing and waits for
+// no commit. A dispatch that a new leader is updating to its own epoch goes out with its old epoch, as it would have a moment earlier, and
+// again with the new one. The check of the link stops a daemon from claiming for an agent that has moved. Dispatches already sent under their
+// current epoch ($3 to $5) are left out; marking them in the row would cost a write each.
 const claimSQL = `
 WITH waiting AS MATERIALIZED (
   SELECT d.lease_id, d.agent_id, d.generation, d.epoch FROM forge.dispatch d
@@ -95,12 +93,12 @@ const failedJobsSQL = `
  (SELECT jsonb_build_object('FORGEYARD_FAILED_JOBS', left(coalesce(string_agg(f.name, E'\n' ORDER BY f.seq), ''), 16000))
     FROM forge.jobs f WHERE f.run_id = j.run_id AND f.state IS NOT DISTINCT FROM 'failed' AND NOT f.allow_failure)`
 
-// KeptSQL is true if the artifact x of job j and lease l is available. It must come from the successful attempt, or
-// have `when: always` and come from a failed job's last attempt.
+// KeptSQL is an SQL condition that is true if the artifact x of job j and lease l is available. The artifact must come
+// from the successful attempt, or have `when: always` and come from a failed job's last attempt.
 const KeptSQL = `(l.outcome = 'succeeded' OR j.state = 'failed' AND l.attempt = j.attempt
    AND j.outputs @> jsonb_build_array(jsonb_build_object('name', x.name, 'when', 'always')))`
 
-// inputsSQL lists the artifacts of the needs of job j.
+// inputsSQL lists the artifacts of the jobs that job j depends on.
 const inputsSQL = `
  (SELECT coalesce(jsonb_agg(jsonb_build_object('job', i.job, 'name', i.name, 'path', i.path, 'digest', 'sha256:' || encode(i.digest, 'hex'),
                                                'image', i.image) ORDER BY i.seq, i.name), '[]')

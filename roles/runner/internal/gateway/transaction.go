@@ -13,14 +13,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// inbound is a message and the link that brought it.
+// inbound is an agent's message, together with the session on which it arrived.
 type inbound struct {
 	from    *session
 	message wire.Message
 }
 
-// claim is a lease and the agent that names it. Results are never keyed by lease alone: any agent can
-// name any lease, and a non-owner's message must not replace or hide the owner's.
+// claim is a map key of a lease and the agent whose message refers to it. Results are never keyed by lease alone: any
+// agent can name any lease, and a non-owner's message must not replace or hide the owner's.
 type claim struct{ by, lease string }
 
 // transaction applies a batch of messages. Its statements take arrays, so their number does not depend on the number of
@@ -36,7 +36,7 @@ type transaction struct {
 	freed   bool                         // a slot became free
 	ended   map[model.Outcome]int        // the number of attempts that this transaction completed
 
-	smallLogs bool            // a completion's tail may be kept as the log
+	smallLogs bool            // whether the output tail in a completion message may be stored as the whole log
 	logged    map[claim]int64 // the lengths of the logs that were stored from such tails
 }
 
@@ -73,7 +73,7 @@ func (w *transaction) queue(b *pgx.Batch) {
 	w.queueBeats(b)
 	w.queueCompletions(b)
 	w.queueReleases(b)
-	if len(accepted.ids) > 0 { // Bind them to the agent's process, and extend them by a full TTL, before they start.
+	if len(accepted.ids) > 0 { // Before accepted leases start, bind them to the agent's process and extend them by a full TTL.
 		b.Queue(acceptSQL, accepted.ids, accepted.agents, accepted.links, w.ttl).Query(collectClaims(w.granted))
 	}
 	w.queueAgents(b)

@@ -18,10 +18,9 @@ UPDATE forge.leases l SET heartbeat_at = coordination.clock(), progress = greate
  WHERE l.id = m.id AND l.agent_id = m.agent AND l.state IS NOT DISTINCT FROM 'active'
 RETURNING l.agent_id, l.id::text`
 
-// Only one process of an agent can accept a lease, even if two hold the dispatch while the link moves.
-// A released lease cannot be accepted. A cancelled lease is expired instead of started, unless it was
-// already accepted: then it may be running, and its agent gets the cancellation.
-// Dispatches need no lock in order: whoever waits for the dispatch of an active lease holds that lease.
+// acceptSQL records that agents have accepted offers. Only one process of an agent can accept a lease, even if two hold the dispatch while the link moves. A
+// released lease cannot be accepted. A cancelled lease is expired instead of started, unless it was already accepted: then it may be running, and its agent
+// gets the cancellation. Dispatch rows need not be locked in order, because a transaction that waits for one has already locked its active lease.
 const acceptSQL = `
 WITH m AS MATERIALIZED (
   SELECT m.id, m.agent, m.link, a.session
@@ -40,13 +39,12 @@ SELECT link, id::text FROM mine WHERE granted`
 // doubles up to 60 s.
 const retrySQL = `(e.outcome IN ('failed', 'timeout', 'error') AND j.failures < j.retries AND j.attempt < j.attempt_limit AND j.cancel_requested_at IS NULL)`
 
-// carriedSQL is true if the tail of completion m becomes the log of lease l. Such a log has no chunks.
+// carriedSQL is true if the output tail in completion m is stored as the whole log of lease l. Such a log has no chunks in the artifact store.
 const carriedSQL = `(m.whole AND l.log_bytes = 0 AND NOT l.log_final)`
 
-// A completion ends an active lease, whichever node leads and whichever daemon receives it. A repeated
-// completion is accepted again. The same statement updates dependent jobs: it decrements their unmet
-// needs, or sets -1 if they can never run. Dependents are locked in id order. Only completions
-// wait for a job while holding another, and each ends different jobs.
+// completeSQL records completions. A completion ends an active lease, whichever node leads and whichever daemon receives it. A repeated completion
+// is accepted again. The same statement updates dependent jobs: it decrements their unmet needs, or sets -1 if they can never run. Dependents are
+// locked in id order. Only completions wait for a job while holding another, and each ends different jobs.
 const completeSQL = `
 WITH m AS MATERIALIZED (
   SELECT * FROM unnest($1::uuid[], $2::text[], $3::text[], $4::integer[], $5::bigint[], $6::bytea[], $7::text[], $8::bigint[], $9::boolean[])
@@ -78,8 +76,8 @@ SELECT agent, id::text, false, false FROM m
  WHERE CASE WHEN (m.id, m.agent) NOT IN (SELECT id, agent_id FROM e)
             THEN (SELECT l.state = 'done' AND l.agent_id = m.agent FROM forge.leases l WHERE l.id = m.id) END`
 
-// A release expires a lease at once; the fenced expiry loop does the rest. The scheduler's tick may
-// extend it, which only delays that. It counts as an answer: an agent that refuses work is not stuck.
+// releaseSQL expires a lease that its agent has given up, and leaves the rest to the scheduler's expiry loop. The scheduler may extend the lease once more,
+// which only delays the expiry. A release counts as an answer to the offer, so an agent that refuses work is not considered stuck.
 const releaseSQL = `
 WITH m AS MATERIALIZED (
   SELECT m.*, l.state AS was

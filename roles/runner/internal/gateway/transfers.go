@@ -34,7 +34,7 @@ const (
 
 // These errors refuse a transfer.
 var (
-	// ErrTransferDenied (FY-RUN-005): the lease is not active, not this agent's, or the blob is none of its inputs.
+	// ErrTransferDenied (FY-RUN-005) means that the lease is inactive or another agent's, or that the blob is not one of its inputs.
 	ErrTransferDenied = &access.Fault{Status: 403, Code: "FY-RUN-005", Message: "the lease does not allow this transfer"}
 	// ErrTransferBusy (FY-RUN-006): the agent has too many transfers in progress.
 	ErrTransferBusy = &access.Fault{Status: 429, Code: "FY-RUN-006", Message: "this agent has too many transfers in progress"}
@@ -63,7 +63,7 @@ type TransfersConfig struct {
 	Logs   LogStore
 	Logged func() // called after bytes of a log were stored; must not block; may be nil
 	Logger *slog.Logger
-	// SmallLogs reports whether a small log may be kept in its lease's row alone, which daemons before 0.3.0 cannot read; nil means never.
+	// SmallLogs reports whether a small log may be stored only in its lease's database row. Daemons before 0.3.0 cannot read such logs. Nil means never.
 	SmallLogs func() bool
 	Secrets   LeaseSecrets // Secrets may be nil, which refuses all requests for secrets.
 }
@@ -122,7 +122,7 @@ func (t *Transfers) ServeTransfer(ctx context.Context, agent string, open wire.T
 
 type serveFunc func(ctx context.Context, agent string, s wire.TransferStream) error
 
-// admitted runs serve within the agent's limit on concurrent transfers.
+// admitted calls serve, unless the agent has reached its limit of concurrent transfers.
 func (t *Transfers) admitted(ctx context.Context, agent, kind string, s wire.TransferStream, serve serveFunc) error {
 	if err := t.enter(agent); err != nil {
 		return err
@@ -237,7 +237,7 @@ func (t *Transfers) send(ctx context.Context, area artifact.Kept, d artifact.Dig
 	if offset < 0 || offset > size {
 		offset = 0
 	}
-	if _, err := io.CopyN(io.Discard, r, offset); err != nil { // the store verifies a blob only as a whole
+	if _, err := io.CopyN(io.Discard, r, offset); err != nil { // Read and discard the bytes before offset, because the store can verify only a whole blob.
 		return err
 	}
 	if err := sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Size: size, Offset: offset}}); err != nil {
@@ -286,7 +286,7 @@ func (t *Transfers) allowed(ctx context.Context, sql string, args ...any) error 
 	defer done()
 	var ok bool
 	err := t.cfg.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.PlanOnce(b) // a push asks about each layer, and planning takes longer than the lookup
+		query.PlanOnce(b) // Reuse the query plan: an image push runs this once per layer, and planning takes longer than the lookup.
 		query.Row(b, &ok, sql, args...)
 	})
 	switch {
@@ -360,7 +360,7 @@ func (t *Transfers) receive(ctx context.Context, area artifact.Kept, want artifa
 	return put(ctx, &idleTimeoutReader{ctx: ctx, s: s})
 }
 
-// idleTimeoutReader reads Data frames, each within transferPause of the one before.
+// idleTimeoutReader reads Data frames, and fails if the next one does not arrive within transferPause.
 type idleTimeoutReader struct {
 	ctx  context.Context
 	s    wire.TransferStream

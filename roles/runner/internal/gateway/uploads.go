@@ -25,7 +25,7 @@ const (
 
 var errUploadAbandoned = errors.New("the upload was not continued")
 
-// uploadKey names a blob of a lease. The output is "" for a blob of an image.
+// uploadKey identifies an upload within a lease. Its output name is empty if the blob belongs to a container image.
 type uploadKey struct{ lease, output, digest string }
 
 // putFunc stores the bytes of one upload.
@@ -48,7 +48,7 @@ type upload struct {
 
 	interrupt func() // cancels the newest stream; guarded by uploads.mu
 
-	turn     chan struct{} // held by the stream that feeds the upload; guards the following fields
+	turn     chan struct{} // a lock, held by the stream that is writing to the upload; it guards the following fields
 	received int64
 	expiry   *time.Timer
 }
@@ -111,7 +111,7 @@ func (us *uploads) abortAll() {
 	}
 }
 
-// feed tells the agent where to continue, and passes its bytes on. If the stream breaks, the upload waits for another one.
+// feed tells the agent at which offset to resume, and copies the stream's bytes to the store. If the stream breaks, the upload waits for a new stream.
 func (u *upload) feed(ctx context.Context, s wire.TransferStream) (artifact.Blob, error) {
 	select {
 	case u.turn <- struct{}{}:
@@ -147,7 +147,7 @@ func (u *upload) copyFrom(ctx context.Context, s wire.TransferStream) error {
 		} else if err != nil {
 			return err
 		}
-		stop := context.AfterFunc(ctx, u.abort) // an agent that gives up on a hanging store must be able to begin anew
+		stop := context.AfterFunc(ctx, u.abort) // Abort on cancellation, so that an agent that gives up on a hanging store can start the upload again.
 		_, err = u.pipe.Write(buffer[:n])
 		stop()
 		if err != nil {

@@ -46,7 +46,7 @@ func (o *oneBlob) Get(context.Context, artifact.Digest) (io.ReadCloser, int64, e
 	return io.NopCloser(bytes.NewReader(o.content)), int64(len(o.content)), nil
 }
 
-// breakingStream fails after a number of frames in both directions. A silent one does not tell the daemon.
+// breakingStream fails after a given number of frames, counted in both directions. If it is silent, the daemon does not notice the failure.
 type breakingStream struct {
 	wire.Frames
 	left   int
@@ -75,7 +75,7 @@ func (b *breakingStream) Close() {
 	}
 }
 
-// breakingDaemon returns a link to a new daemon. No stream of it lasts long enough for a whole blob.
+// breakingDaemon returns a connection to a new daemon, on which every stream breaks before it can transfer a whole blob.
 func breakingDaemon(t *testing.T, store *oneBlob, silent bool) (wire.Uplink, error) {
 	transfers := NewTransfers(TransfersConfig{})
 	link, err := wiretest.Daemon(func(ctx context.Context, request wire.Transfer, s wire.TransferStream) {

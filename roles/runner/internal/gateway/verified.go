@@ -19,8 +19,8 @@ const (
 	maxVerified   = 20_000
 )
 
-// verifiedBlobs remembers the copies that this daemon has stored or read, so that an ordinary push reads no layer.
-// Later damage that changes neither size nor time is found by the next download. The zero value is ready.
+// verifiedBlobs remembers the stored blobs that this daemon has written or verified, so that an ordinary image push need not read any layer
+// again. Later damage that changes neither size nor time is found by the next download. The zero value is ready.
 type verifiedBlobs struct {
 	mu    sync.Mutex
 	blobs map[artifact.Digest]artifact.Blob
@@ -39,11 +39,11 @@ func (v *verifiedBlobs) has(b artifact.Blob) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	known, ok := v.blobs[b.Digest]
-	// S3 answers an upload with whole seconds, and a listing with milliseconds.
+	// Allow for rounding: S3 reports an upload's time in whole seconds, but lists it in milliseconds.
 	return ok && known.Size == b.Size && (known.Modified.Equal(b.Modified) || known.Modified.Equal(b.Modified.Truncate(time.Second)))
 }
 
-// stat describes a blob, and reads it unless this copy is verified already.
+// stat returns a blob's metadata. It first reads the whole blob to verify it, unless this copy was verified before.
 func (v *verifiedBlobs) stat(ctx context.Context, area artifact.Kept, d artifact.Digest) (artifact.Blob, error) {
 	b, err := area.Stat(ctx, d)
 	if err != nil || v.has(b) {

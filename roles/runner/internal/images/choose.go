@@ -19,18 +19,18 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// repository follows the registry's address. It is the same for all jobs, because Docker remembers by the repository
-// which layers it has pushed.
+// repository is the repository name that follows the registry's address in image references. It is the same for all jobs,
+// because Docker caches per repository which layers it has pushed.
 const repository = "forgeyard/image"
 
-// tagOf returns SERIES-LEASE. The lease keeps jobs that share a runtime's store from pushing one another's image, and
-// sorts by time. A series is the builds of one image, of which only the newest stays on the agent.
+// tagOf returns an image tag of the form SERIES-LEASE. SERIES identifies the successive builds of one image, of which the agent keeps only
+// the newest. LEASE sorts by time, and keeps jobs that share a container runtime from pushing one another's image.
 func tagOf(j model.Extras, lease, maker, output string) string {
 	series := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q", j.CacheScope, j.JobName, maker, output))
 	return fmt.Sprintf("%x-%s", series[:3], lease)
 }
 
-// declared is an output that is an image.
+// declared is a container image that a job has declared as an output.
 type declared struct{ name, tag string }
 
 // koSuffix is the hash of the import path that ko appends to a program's name by default.
@@ -39,7 +39,7 @@ var koSuffix = regexp.MustCompile(`-[0-9a-f]{32}$`)
 // push describes an image that the job has pushed.
 type push struct {
 	registry.Push
-	program string // set in the repositories that ko makes, one for each program
+	program string // the Go program's name; set only for pushes by the build tool ko, which uses one repository per program
 }
 
 func byKo(p registry.Push) bool {
@@ -106,7 +106,7 @@ func choose(output string, candidates []push) (image v1.Descriptor, replaced boo
 	return last.Image, replaced, nil
 }
 
-// unkept returns the programs whose images match no output.
+// unkept returns the names of the programs that ko has pushed, but that match none of the job's declared outputs.
 func unkept(pushes []push, all []declared) []string {
 	kept := map[digest.Digest]bool{}
 	for i := range all {

@@ -26,7 +26,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// UsedBy reports whether a job pushes or needs an image.
+// UsedBy reports whether the offered job pushes a container image, or depends on one from another job.
 func UsedBy(o wire.Offer) bool {
 	return slices.ContainsFunc(o.Outputs, func(out model.Output) bool { return out.Image }) ||
 		slices.ContainsFunc(o.Inputs, func(in wire.Input) bool { return in.Image })
@@ -89,7 +89,7 @@ func (m *Manager) Open(ctx context.Context, o wire.Offer, extras model.Extras, w
 	return j, nil
 }
 
-// name sets the variables of an image, except those that an earlier image has taken.
+// name sets the environment variables that give the job an image's reference. It does not overwrite those of an earlier image.
 func (j *Job) name(output, tag string) {
 	for _, variable := range []string{model.ImageVariable, model.ImageVariableOf(output)} {
 		j.Env[variable] = cmp.Or(j.Env[variable], j.session.Address+"/"+repository+":"+tag)
@@ -125,7 +125,7 @@ const unreachableHint = `== hint: %s is the agent's loopback, which a container 
 // the steps' output.
 func (j *Job) EndSteps(output []byte, log io.Writer) {
 	j.session.Revoke()
-	// The registry never sees such a client, so its error message is the only evidence.
+	// A client that cannot connect never reaches the registry, so its error message in the job's output is the only evidence.
 	if bytes.Contains(output, []byte(j.session.Address+": connect: ")) {
 		_, _ = fmt.Fprintf(log, unreachableHint, j.session.Address)
 	}

@@ -36,7 +36,7 @@ func New(cfg Config) *Manager {
 // Close stops listening.
 func (m *Manager) Close() error { return m.server.Close() }
 
-// Retention says which images stay in a runtime's store.
+// Retention returns the policy that decides which job images stay in a container runtime's store.
 func (m *Manager) Retention() layers.Retention {
 	keep := layers.Retention{Space: m.cfg.Space, Running: m.cfg.Running}
 	if address := m.server.Address(); address != "" {

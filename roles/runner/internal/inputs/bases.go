@@ -23,14 +23,14 @@ import (
 // Fetch writes a verified blob to a file. name describes the blob in messages.
 type Fetch func(ctx context.Context, name string, d artifact.Digest, file string) error
 
-// The places of an archive in a workspace, before its files join the working directory.
+// These are the paths in a workspace at which an archive is downloaded and unpacked, before its files move to the working directory.
 const (
 	archiveFile = workspace.Stage + "/archive"
 	freshTree   = workspace.Stage + "/tree"
 	changedTree = workspace.Stage + "/changed" // the changes, before they join a prepared tree
 )
 
-// unpacking turns archiveFile into freshTree.
+// unpacking is the state for unpacking one downloaded archive, from archiveFile into the directory freshTree.
 type unpacking struct {
 	*Unpacker
 	lease  string
@@ -88,7 +88,8 @@ func (u unpacking) withChanges(use func(*sourcebase.Changes) (artifact.Contents,
 
 var errNotPrepared = errors.New("no tree is prepared")
 
-// unpackOnPrepared gives the tree that unpackOnBase would. After an error, the caller falls back to unpackOnBase.
+// unpackOnPrepared applies changes to a base that was unpacked in advance, with the same result as unpackOnBase. After an
+// error, the caller falls back to unpackOnBase.
 func (u unpacking) unpackOnPrepared(ctx context.Context, changes *sourcebase.Changes) (had artifact.Contents, err error) {
 	seal := u.cfg.Store.TakeTree(changes.Base, u.w.Path(freshTree))
 	if seal == nil {
@@ -124,7 +125,7 @@ func (u unpacking) unpackOnKeptBase(ctx context.Context) (artifact.Contents, err
 	}
 	had, err := u.withChanges(unpack)
 	if err != nil && !fetched && ctx.Err() == nil {
-		// A damaged base can fail in any way before its digest is known.
+		// Retry after any error: a damaged cached base can cause any failure before its digest has been checked.
 		u.cfg.Logger.Warn("a source cannot be unpacked on its cached base; fetching the base again", "lease", u.lease, "err", err)
 		renew = true
 		return u.withChanges(unpack)
@@ -143,10 +144,10 @@ func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes
 		fetched = true
 		return u.fetch(ctx, "its source", changes.Base, path)
 	})
-	u.discard(stage) // evicted caches would count as the job's disk usage
+	u.discard(stage) // Remove the stage now, or the caches that were evicted into it would count as the job's disk usage.
 	if err != nil {
 		if ctx.Err() != nil && !transfer.IsTemporary(err) {
-			err = &transfer.TemporaryError{Err: err} // it has waited for another job's download
+			err = &transfer.TemporaryError{Err: err} // The failure is temporary, because the time was spent waiting for another job's download.
 		}
 		return had, fetched, fmt.Errorf("its base cannot be fetched: %w", err)
 	}

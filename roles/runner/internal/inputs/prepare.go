@@ -1,4 +1,5 @@
-// While no job runs, the agent unpacks a base again for each job that has lately used it.
+// This file unpacks recently used bases (packed source trees) while the agent is idle, so that later jobs start faster. It
+// prepares one tree for each recent use.
 
 package inputs
 
@@ -50,8 +51,7 @@ func New(cfg Config) *Unpacker {
 // RemoveLeftovers removes the tree that an earlier agent was preparing.
 func (u *Unpacker) RemoveLeftovers() error { return u.cfg.Remove(filepath.Join(u.cfg.Dir, spareDir)) }
 
-// Pause cancels any preparation, and prevents new ones until resume is called, because a job could modify a tree before
-// it is sealed.
+// Pause cancels any preparation, and prevents new ones until resume is called, because a job could modify a tree before its checksum is taken.
 func (u *Unpacker) Pause() (resume func()) { return u.preparations.pause() }
 
 // PrepareTrees prepares trees whenever the agent is idle, until ctx is done.

@@ -9,15 +9,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// wantedTree is a base that a job has used, with its approximate unpacked size.
+// wantedTree is a request to unpack a base in advance, because a job has used it. It includes the approximate unpacked size.
 type wantedTree struct {
 	base  artifact.Digest
 	bytes int64
 }
 
-// preparations knows which trees are wanted, and whether a job runs.
+// preparations tracks which source trees should be unpacked in advance, and whether any job is running.
 type preparations struct {
-	idle chan struct{} // the last job has ended, and a tree is wanted
+	idle chan struct{} // signalled when the last running job has ended and a tree is waiting to be prepared
 
 	mu        sync.Mutex
 	wanted    []wantedTree // the newest is last
@@ -45,14 +45,14 @@ func (p *preparations) pause() (resume func()) {
 	}
 }
 
-// want requests a tree. At most one request for each slot is kept.
+// want queues a tree for preparation. The queue keeps at most one request for each of the agent's job slots.
 func (p *preparations) want(tree wantedTree, slots int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.wanted = append(p.wanted[max(0, len(p.wanted)+1-slots):], tree)
 }
 
-// next takes the newest wanted tree, unless a job runs or has just ended. The next job calls interrupt.
+// next removes and returns the newest requested tree, unless a job is running or has just ended. The function interrupt is called when the next job starts.
 func (p *preparations) next(interrupt context.CancelFunc) (tree wantedTree, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -37,13 +37,13 @@ type Manager struct {
 	cfg Config
 
 	mu    sync.Mutex
-	token string // the trust token for which the store was last emptied
+	token string // the trust token at the time when the store was last emptied; see AdoptTrust
 }
 
 // New returns a Manager.
 func New(cfg Config) *Manager { return &Manager{cfg: cfg} }
 
-// Family names the jobs that may get one another's caches; "" for a job without any.
+// Family returns a key that is equal for all jobs that may share caches. It returns "" for a job without caches.
 func Family(j model.Extras) string {
 	if len(j.Caches) == 0 {
 		return ""
@@ -63,7 +63,8 @@ func holdsLayers(j model.Extras, name string) bool { return j.Image == "" && lay
 // could not know the token.
 const trustFile = "trust"
 
-// AdoptTrust discards all caches, bases and prepared trees if an offer's token of trust is new. Other attempts wait meanwhile.
+// AdoptTrust discards all caches, bases and prepared trees if an offer has a new trust token, which means that the agent
+// has become trusted. Other attempts wait meanwhile.
 func (m *Manager) AdoptTrust(token string, w *workspace.Workspace) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

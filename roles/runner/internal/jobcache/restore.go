@@ -20,17 +20,17 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// heldCache is a cache in a job's directories.
+// heldCache is a cache that has been restored into a job's directories.
 type heldCache struct {
 	name      string // as in the job's specification
 	base, rel string // HOME or the working directory, and the path below it
 	item      cache.Item
-	inputs    []string     // names in it that came with the source or a need
-	layers    bool         // it has the store of rootless Podman
+	inputs    []string     // the entries of this directory that came from the source or from another job's output
+	layers    bool         // the cache contains the image store of rootless Podman
 	memory    cache.Memory // stored together with the cache
 }
 
-// Held is the caches that are to be kept, and the files that they are used with.
+// Held lists the caches that a job is using and that will be saved afterwards, together with the job's input files.
 type Held struct {
 	held   []heldCache
 	inputs *cache.Inputs
@@ -42,7 +42,7 @@ func (m *Manager) Restore(ctx context.Context, j model.Extras, w *workspace.Work
 	if len(j.Caches) == 0 {
 		return all, nil
 	}
-	if !slices.Equal(j.Caches, []string{layers.Cache}) { // Podman goes by the content of files, and not by their times
+	if !slices.Equal(j.Caches, []string{layers.Cache}) { // Podman compares file contents, so its cache alone needs no modification times.
 		if all.inputs, err = cache.ReadInputs(ctx, w.Path(workspace.Job)); err != nil {
 			return all, fmt.Errorf("the job's files cannot be read: %w", err)
 		}
@@ -86,8 +86,7 @@ func (m *Manager) Restore(ctx context.Context, j model.Extras, w *workspace.Work
 	return all, nil
 }
 
-// stageCache fills the directory staged from the best match in the store, and describes that match for the log. The
-// Memory is nil for an empty cache.
+// stageCache fills the directory named by staged from the best match in the store, and describes that match for the log. The Memory is nil for an empty cache.
 func (m *Manager) stageCache(ctx context.Context, j model.Extras, slot int, name, staged string) (state string, _ *cache.Memory, err error) {
 	if taken, found := m.cfg.Store.Take(cacheKey(j, j.CacheScope, name), slot, staged); found {
 		return "restored, " + units.Bytes(taken.Bytes), &taken.Memory, nil
@@ -126,7 +125,7 @@ func (m *Manager) copyCache(ctx context.Context, from, to string, hasLayers bool
 	return m.cfg.Runtimes.Copy(ctx, from, to)
 }
 
-// underlay replaces the directory dest with staged. Existing entries of dest are kept, and override those of the cache.
+// underlay moves the restored cache in the directory staged to dest. Entries that already exist in dest are kept, and override those of the cache.
 func underlay(staged, dest string) (inputs []string, err error) {
 	there, err := os.ReadDir(dest)
 	if err != nil {

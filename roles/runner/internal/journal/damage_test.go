@@ -179,7 +179,7 @@ func TestJournalWithoutChecksumsIsReadAndRewritten(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, whole[highWaterFile], b)
 
-	// Once a line has a checksum, all later lines must have one.
+	// A line without a checksum is refused if it follows a line with one.
 	mixed := append(slices.Clone(whole[StartsFile]), plain...)
 	_, err = readState(t, lay(t, map[string][]byte{StartsFile: mixed}))
 	require.ErrorIs(t, err, errNoChecksum)

@@ -81,10 +81,10 @@ func (m Watermark) below(o Watermark) bool {
 	return m.Generation < o.Generation || m.Generation == o.Generation && m.Epoch < o.Epoch
 }
 
-// closedLease is the last two entries of a lease; finish has the length of its log.
+// closedLease holds the last two journal entries of a closed lease. The finish entry has the length of its log.
 type closedLease struct{ finish, close Entry }
 
-// Journal is safe for concurrent use. One process has it open at a time.
+// Journal is an agent's durable record of epochs and started leases. It is safe for concurrent use, but only one process can have it open.
 type Journal struct {
 	dir string
 	// SyncFile makes the file durable. A test may replace it before the first entry.
@@ -100,7 +100,7 @@ type Journal struct {
 	limit   int                    // the configured maximum number of entries
 	entries int                    // the number of entries in the file
 	next    int                    // the number of entries that triggers the next compaction
-	broken  error                  // the first failed write: a half-written line must stay the last one
+	broken  error                  // the first write error; it stops further writes, because a half-written line must remain the last one
 
 	written uint64    // entries that this process has appended
 	durable uint64    // how many of them are synced
@@ -136,7 +136,7 @@ func Open(dir string, limit int) (*Journal, error) {
 		return nil, fmt.Errorf("agent directory %s is in use by another agent process: %w", dir, err)
 	}
 	hasChecksum, err := j.readHigh()
-	if err == nil { // This truncates a torn line, so it must not run on a directory that is refused.
+	if err == nil { // Reading the starts truncates a partly written last line, so do it only if the directory has passed the other checks.
 		err = j.readStarts()
 	}
 	if err != nil {
@@ -310,7 +310,7 @@ func (j *Journal) LogBytes(lease string) int64 {
 	return max(j.open[lease].LogBytes, j.unsent[lease].finish.LogBytes)
 }
 
-// ForgetLog is called after a log's file was removed.
+// ForgetLog records that a lease's log file was removed, so that the next compaction may archive the lease.
 func (j *Journal) ForgetLog(lease string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -324,8 +324,8 @@ func (j *Journal) HasStarted(lease string) bool {
 	return j.started[lease]
 }
 
-// Admit reports whether a dispatch is at or above the role's watermark. A higher one first raises the watermark
-// durably, and newGeneration reports whether the generation rose.
+// Admit reports whether an offer's generation and epoch are at least the highest seen for the role. If they are higher, it
+// first stores them durably. newGeneration reports whether the generation rose.
 func (j *Journal) Admit(role fsm.Role, m Watermark) (ok, newGeneration bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

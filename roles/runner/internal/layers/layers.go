@@ -1,7 +1,7 @@
-// Package layers looks after the layers that jobs build and pull, which stay on the agent for the next build and must not pile up.
+// Package layers manages the container image layers that jobs build and pull, which stay on the agent for the next build and must not pile up.
 //
-// Without root, Podman keeps them below the job's HOME, so that folder is a cache, and its files may belong to subordinate
-// users. Podman as root and Docker have one store for the whole machine, from which only the jobs' own images are removed.
+// Without root, Podman keeps them below the job's HOME, so that folder is a cache, and its files may belong to subordinate users. Podman
+// as root and Docker have one store for the whole machine, from which only the jobs' own images are removed.
 package layers
 
 import (
@@ -29,11 +29,11 @@ const (
 const (
 	// timeout limits the runtime's work on one store.
 	timeout = 10 * time.Minute
-	// untaggedLife is how long a job's own store keeps the stages of builds that no image names.
+	// untaggedLife is how long a job's own image store keeps untagged images, such as intermediate build stages.
 	untaggedLife = 7 * 24 * time.Hour
 )
 
-// InCache reports whether the cache of a name has rootless Podman's folder, or a part of it.
+// InCache reports whether the named cache contains rootless Podman's folder, or a part of it.
 func InCache(name string) bool {
 	return os.Getuid() != 0 && (strings.HasPrefix(name+"/", Cache+"/") || strings.HasPrefix(Cache, name+"/"))
 }
@@ -85,7 +85,8 @@ func (rs *Runtimes) Size(dir string) (bytes int64, err error) {
 	return bytes, err
 }
 
-// Retention says which images of jobs stay. Their tags are SERIES-LEASE, and leases sort by time.
+// Retention is the policy for which job images are kept. Their tags have the form SERIES-LEASE, where a series is the
+// builds of one image, and leases sort by time.
 type Retention struct {
 	Repository string // "" if no job has used images yet
 	Space      int64  // bytes

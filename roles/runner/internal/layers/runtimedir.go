@@ -18,7 +18,7 @@ import (
 // RuntimeDirs is the path prefix of one agent's runtime directories. It must be below /tmp.
 type RuntimeDirs string
 
-// Add creates a private folder and names it in a job's variables, if the job's Podman would need one. Otherwise it returns "".
+// Add creates a private directory and sets XDG_RUNTIME_DIR in env to it, if the job's Podman would need one. Otherwise it returns "".
 func (prefix RuntimeDirs) Add(env map[string]string) (dir string, err error) {
 	const variable = "XDG_RUNTIME_DIR"
 	if _, set := env[variable]; set || os.Getuid() == 0 {
@@ -36,7 +36,7 @@ func (prefix RuntimeDirs) Add(env map[string]string) (dir string, err error) {
 	return dir, nil
 }
 
-// List returns the folders that exist. Any user can create such a name, so it leaves out those of others.
+// List returns the existing runtime directories. It omits those of other users, because anybody can create such a name in /tmp.
 func (prefix RuntimeDirs) List() []string {
 	dirs, _ := filepath.Glob(string(prefix) + "*") // the pattern is valid
 	return slices.DeleteFunc(dirs, func(dir string) bool {

@@ -26,7 +26,7 @@ type Leases interface {
 	Known() []string
 	// Heartbeat returns the next heartbeat, without its number.
 	Heartbeat() wire.Beat
-	// Reports returns the reports that were never sent or, with repeat, every message that is still unanswered.
+	// Reports returns the messages that were never sent. If repeat is true, it returns every message that the daemon has not answered yet.
 	Reports(repeat bool) []wire.Message
 
 	// Answer answers an offer. It never starts anything.

@@ -34,7 +34,7 @@ func TestUnusableGreetingIsRefused(t *testing.T) {
 	}
 }
 
-// twoLeases runs the leases a and b, and records what the link decides about them.
+// twoLeases is a fake Leases with the running leases a and b. It records which of them the link extends or drops.
 type twoLeases struct {
 	Leases
 	extended, dropped []string

@@ -24,15 +24,15 @@ const (
 	maxWitnesses = 2
 )
 
-// silenceWatch watches the connection to one daemon.
+// silenceWatch detects that the connected daemon has died without closing the connection.
 type silenceWatch struct {
 	cfg      Config
 	endpoint string
 	welcome  wire.Welcome
-	outbox   *wire.Outbox // takes the probes
+	outbox   *wire.Outbox // the queue through which probes are sent
 }
 
-// run returns a *redial.Moved once the daemon is gone, or the cause of ctx.
+// run blocks until the daemon is known to be dead, and then returns a *redial.Moved. If ctx is done first, it returns the context's cause.
 func (w silenceWatch) run(ctx context.Context, conn wire.Connection) error {
 	// The agent sends its own probes if the daemons' leader timeout is shorter than QUIC's keep-alive interval.
 	period := min(w.welcome.Patience, keepAlive)
@@ -69,7 +69,7 @@ func (w silenceWatch) run(ctx context.Context, conn wire.Connection) error {
 	}
 }
 
-// askWitnesses sends to gone the address of each daemon that has lost the link's daemon.
+// askWitnesses asks other daemons whether they have also lost contact with this agent's daemon. It sends the address of each one that has to the channel gone.
 func (w silenceWatch) askWitnesses(ctx context.Context, gone chan<- string) {
 	cfg := w.cfg
 	others := slices.DeleteFunc(redial.Expand(ctx, cfg.Endpoints, cfg.Resolve), func(e string) bool { return e == w.endpoint })
@@ -95,7 +95,7 @@ func (w silenceWatch) askWitnesses(ctx context.Context, gone chan<- string) {
 					})
 				}
 			}
-			// A connection that is kept would cost its daemon a keep-alive twice a second.
+			// Close unused connections, because each would cost its daemon two keep-alive packets a second.
 			if conn, ok := link.(wire.Connection); ok && !chosen {
 				conn.Disconnect()
 			}

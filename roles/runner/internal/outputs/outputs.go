@@ -76,7 +76,7 @@ func warn(log io.Writer, out model.Output, what string, paths []string) {
 	}
 }
 
-// locate returns the paths that an output names: its path if that exists, or else the matches of it as a pattern.
+// locate returns the files that an output selects. If its path exists, that is the only one. Otherwise the path is used as a glob pattern.
 func locate(ctx context.Context, dir string, out model.Output) ([]string, error) {
 	root, err := os.OpenRoot(dir) // follows no link out of the working directory
 	if err != nil {

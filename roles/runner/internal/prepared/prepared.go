@@ -1,8 +1,7 @@
-// Package prepared unpacks a source's base in advance, and later verifies and adapts that tree for a job. Reading a
-// tree takes a fraction of the time of writing it.
+// Package prepared unpacks a base (a packed source tree that builds share) in advance, and later verifies and adapts that
+// tree for a job. Reading a tree takes a fraction of the time of writing it.
 //
-// Other jobs could modify the tree while it waits. Its Seal therefore stays in the agent's memory, and Claim checks
-// every byte.
+// Other jobs could modify the tree while it waits. Its Seal therefore stays in the agent's memory, and Claim checks every byte.
 package prepared
 
 import (
@@ -26,7 +25,7 @@ type Seal struct {
 	folders map[string]bool // the folders that the base lists explicitly; the others are implied by their contents
 }
 
-// Unpack writes a base into dir, and seals it. No job may run meanwhile.
+// Unpack unpacks a base archive into dir, and returns the tree's checksum as a Seal. No job may run meanwhile.
 func Unpack(ctx context.Context, base io.Reader, digest artifact.Digest, dir string, most artifact.Limits) (*Seal, error) {
 	s := &Seal{base: digest, folders: map[string]bool{}}
 	err := sourcebase.Pipe(func(plain io.Writer) error { return s.decompress(base, plain) }, func(plain io.Reader) error {
@@ -67,10 +66,11 @@ func (s *Seal) decompress(base io.Reader, plain io.Writer) error {
 	return buffered.Flush()
 }
 
-// clockTick is how far the kernel's clock for file times may lag. What the job writes must not look older than its tree.
+// clockTick is how far the kernel's file timestamps may lag behind time.Now. It matters because files that the job writes
+// must not look older than its source files.
 const clockTick = 10 * time.Millisecond
 
-// ErrChanged says that a tree is not the one that was sealed.
+// ErrChanged means that a prepared tree no longer matches its checksum.
 var ErrChanged = errors.New("the prepared tree has been changed")
 
 // Claim verifies the tree in dir, deletes the files that h removes, and sets the times of the others. It describes the

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
 )
 
-// base has files, a link, an empty submodule and a filled one.
+// base returns a source archive with files, a symlink, an empty submodule and a submodule with files.
 func base(t *testing.T) []byte {
 	var packed bytes.Buffer
 	z, err := sourcebase.Compress(&packed)

@@ -22,7 +22,7 @@ import (
 
 const chunk = 128 << 10
 
-// walk uses system calls relative to an open folder, since package os would make twice as many.
+// walk is the state of one traversal. It uses system calls relative to an open directory, because package os would make twice as many calls.
 type walk struct {
 	folders, removed  map[string]bool
 	present, modified time.Time // the times for the remaining entries; zero leaves them unchanged
@@ -51,7 +51,7 @@ func (w *walk) open(parent int, name, at string, flags int) (fd int, size int64,
 		return 0, 0, errors.Join(err, unix.Close(fd))
 	}
 	fmt.Fprintf(w.hash, "%s\x00%o %d %d\n", at, st.Mode, st.Uid, st.Gid)
-	if flags&unix.O_DIRECTORY == 0 { // A hard link would let an earlier job's cache share the file.
+	if flags&unix.O_DIRECTORY == 0 { // Check for hard links, through which a file could be shared with an earlier job's cache.
 		fmt.Fprintf(w.hash, "%d %d\n", st.Nlink, st.Size)
 	}
 	return fd, st.Size, nil

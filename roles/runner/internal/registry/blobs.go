@@ -19,13 +19,14 @@ import (
 const (
 	// maxStoring limits the blobs of one job that are sent at once, so that other jobs get transfer streams too.
 	maxStoring = 4
-	// maxBacklog is how many bytes may wait for the fleet before uploads are slowed. They count towards the job's disk limit.
+	// maxBacklog is how many bytes may wait on the agent's disk for upload to the daemons before the job's pushes are slowed.
+	// They count towards the job's disk limit.
 	maxBacklog = 1 << 30
 )
 
 // Store gives one job access to the fleet's blobs.
 type Store interface {
-	// Claim reports whether the job may use a blob that it has not sent. The blob then stays while the job runs.
+	// Claim reports whether the job may use an already stored blob without uploading it. If so, the blob is protected from deletion while the job runs.
 	Claim(ctx context.Context, d digest.Digest) (size int64, present bool, err error)
 	// Put stores a file whose digest has been verified.
 	Put(ctx context.Context, d digest.Digest, size int64, file string) error
@@ -36,7 +37,7 @@ type Store interface {
 // blob is a blob that the job has pushed or claimed.
 type blob struct {
 	size int64
-	file string        // has the bytes of a pushed blob until done is closed
+	file string        // the file with a pushed blob's bytes; it exists until the channel done is closed
 	done chan struct{} // closed when storing has ended; nil for a claimed blob
 	err  error         // why storing failed; guarded by the set's mutex
 }
@@ -102,8 +103,8 @@ func (s *blobSet) limitWait(ctx context.Context) (context.Context, context.Cance
 	return context.WithTimeout(ctx, answerWithin)
 }
 
-// has tells a pushing client whether it may skip a blob. If the fleet fails or is slow the answer is no, because
-// sending a blob again is always safe.
+// has reports whether a pushing client may skip uploading a blob. If the daemons fail or are slow, it reports false,
+// because uploading a blob again is always safe.
 func (s *blobSet) has(ctx context.Context, d digest.Digest) (size int64, present bool) {
 	ctx, cancel := s.limitWait(ctx)
 	defer cancel()
@@ -158,8 +159,8 @@ func (s *blobSet) send(d digest.Digest, size int64, file string) error {
 	return s.store.Put(s.life, d, size, file)
 }
 
-// awaitStored waits until the fleet has stored a blob that find has returned. If ctx is done first, it cancels all
-// uploads, so that the store's own error explains the delay.
+// awaitStored waits until the fleet has stored a blob for which the method find has succeeded. If ctx is done first, it
+// cancels all uploads, so that the store's own error explains the delay.
 func (s *blobSet) awaitStored(ctx context.Context, d digest.Digest) error {
 	if b, _ := s.lookup(d); b.done != nil {
 		defer context.AfterFunc(ctx, s.cancel)()
@@ -169,7 +170,7 @@ func (s *blobSet) awaitStored(ctx context.Context, d digest.Digest) error {
 	return b.err
 }
 
-// copyTo writes a blob that find has found, from the agent's disk if the blob is still waiting there.
+// copyTo writes a blob to w, reading it from the agent's disk if it has not been uploaded yet. The method find must have succeeded for the blob.
 func (s *blobSet) copyTo(ctx context.Context, d digest.Digest, w io.Writer) error {
 	b, _ := s.lookup(d)
 	if f, err := os.Open(b.file); err == nil {

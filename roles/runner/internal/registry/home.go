@@ -15,13 +15,13 @@ import (
 const (
 	// Podman, Buildah, Skopeo and ko read Docker's file too.
 	credentialsFile = ".docker/config.json"
-	// Docker needs no such entry for loopback.
+	// plainHTTPFile allows plain HTTP to the registry. Docker needs no such setting for a loopback address.
 	plainHTTPFile = ".config/containers/registries.conf.d/forgeyard.conf"
 )
 
 // Configure writes the session's credential into a job's HOME, and marks the registry as plain HTTP.
 func (s *Session) Configure(home string) error {
-	root, err := os.OpenRoot(home) // a cache may have put links there
+	root, err := os.OpenRoot(home) // Use os.Root, because a restored cache may have put symlinks into HOME.
 	if err != nil {
 		return err
 	}

@@ -91,7 +91,8 @@ func (s *manifestSet) Tagged(tag string) (v1.Descriptor, bool) {
 	return image, ok
 }
 
-// resolve is Tagged, but prefers what was pushed to the same repository. needed reports an image of another job.
+// resolve looks up a tag like Tagged, but prefers an image that was pushed to the given repository. needed is true if the
+// image comes from a job that this job depends on.
 func (s *manifestSet) resolve(repository, tag string) (image v1.Descriptor, needed bool) {
 	image, needed = s.Tagged(tag)
 	for _, p := range s.Pushes() {
@@ -109,7 +110,7 @@ func (s *manifestSet) Pushes() []Push {
 	return slices.Clone(s.pushes)
 }
 
-// readManifest returns the text of a manifest that find has found.
+// readManifest returns the contents of a manifest. The caller must have checked with find that the job may use it.
 func (s *manifestSet) readManifest(ctx context.Context, d digest.Digest, size int64) ([]byte, error) {
 	if size > maxManifest {
 		return nil, invalidManifest("%s is not a manifest", d)
@@ -126,8 +127,8 @@ func (s *manifestSet) parts(ctx context.Context, image v1.Descriptor) ([]digest.
 	return slices.Sorted(maps.Keys(found)), err
 }
 
-// complete tells a pushing client whether it may skip a manifest. Such a client skips the layers too, so a layer that the
-// store has lost or damaged makes the answer no. So does a fleet that fails or is slow.
+// complete reports whether a pushing client may skip a manifest. Such a client skips the layers too, so complete reports
+// false if a layer is lost or damaged, or if the daemons fail or are slow.
 func (s *manifestSet) complete(ctx context.Context, d digest.Digest) bool {
 	ctx, cancel := s.blobs.limitWait(ctx)
 	defer cancel()
@@ -139,7 +140,8 @@ func (s *manifestSet) complete(ctx context.Context, d digest.Digest) bool {
 	return err == nil
 }
 
-// collect adds what a manifest names, directly or not, to found. An entry is true once its manifest has been followed.
+// collect adds all blobs that a manifest references, directly or indirectly, to the map found. A value is true if that
+// blob is a manifest that was already visited.
 func (s *manifestSet) collect(ctx context.Context, m manifest, found map[digest.Digest]bool) error {
 	for _, part := range slices.Concat(m.blobs, m.children) {
 		d, err := parseDigest(part.Digest.String())
@@ -177,7 +179,7 @@ func (s *manifestSet) collect(ctx context.Context, m manifest, found map[digest.
 	return nil
 }
 
-// manifestOf reads a manifest from the store if the job has not pushed it, because an earlier image has it.
+// manifestOf returns a manifest. If the job skipped pushing it because an earlier image has it, the manifest is read from the store.
 func (s *manifestSet) manifestOf(ctx context.Context, d v1.Descriptor) (manifest, error) {
 	s.mu.Lock()
 	m, pushed := s.manifests[d.Digest]

@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// answerWithin is the timeout of a pushing client's optional waits for the fleet. It is below the 30 s after which Docker gives up.
+// answerWithin limits how long a push request waits for the daemons when it can do without their answer. It is below Docker's timeout of 30 s.
 const answerWithin = 20 * time.Second
 
 // request is one call of a client.

@@ -69,7 +69,7 @@ func newJob(t *testing.T) job {
 	return job{session, t, store, http.DefaultClient}
 }
 
-// ask returns the answer's status and body in one text, and its Location.
+// ask sends a request. It returns the response's status and body as one string, and its Location header.
 func (j job) ask(method, path, body string) (answer, location string) {
 	r, err := http.NewRequest(method, "http://"+j.Address+path, strings.NewReader(body))
 	require.NoError(j.t, err)

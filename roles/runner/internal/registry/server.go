@@ -36,8 +36,8 @@ type Server struct {
 	sessions map[string]*Session // by password
 }
 
-// NewServer returns a server whose address depends on seed, and so stays the same. Podman remembers by the address
-// which layers a registry has.
+// NewServer returns a server whose address is derived from seed, so that it survives restarts. That matters because Podman
+// caches by address which layers a registry has.
 func NewServer(seed string, log *slog.Logger) *Server {
 	return &Server{seed: seed, log: log, sessions: map[string]*Session{}}
 }
@@ -100,7 +100,7 @@ func (s *Server) Open(ctx context.Context, store Store, dir string) (*Session, e
 	return session, nil
 }
 
-// enter returns the request's session, and counts the request in it. It returns nil without a valid credential.
+// enter authenticates a request, registers it as in progress, and returns its session. It returns nil without a valid credential.
 func (s *Server) enter(r *http.Request) *Session {
 	_, password, _ := r.BasicAuth()
 	s.mu.Lock()
@@ -113,7 +113,7 @@ func (s *Server) enter(r *http.Request) *Session {
 	return session
 }
 
-// The repositories of a session may have any name, and share their blobs.
+// route matches the API's paths. It accepts any repository name, because all repositories of a session share their blobs.
 var route = regexp.MustCompile(`^(/v2/.+)/(blobs/uploads|blobs|manifests)/([^/]*)$`)
 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -54,16 +54,15 @@ func (s *Session) handler(call string) func(request) error {
 	return nil
 }
 
-// WaitForStore makes each request wait for the fleet's answer. It is for a job that declares no image: its client cannot
-// send a blob in place of a slow answer, and nobody would learn of an upload that is refused later.
+// WaitForStore makes each request wait, without a timeout, for the daemons' answer. It is meant for jobs that declare no image output. Their
+// clients cannot upload a blob instead of waiting, and nobody would notice an upload that was refused in the background.
 func (s *Session) WaitForStore() { s.blobs.waitForStore.Store(true) }
 
 // IgnoreSizes accepts a manifest whose sizes differ from the store's. It is for a store that claims a layer by its
 // uncompressed digest and knows only the compressed size. If Podman skips every layer, it sends the uncompressed sizes.
 func (s *Session) IgnoreSizes() { s.blobs.ignoreSizes.Store(true) }
 
-// Tee copies each blob, while it arrives, to a writer that open returns, unless that is nil. The writer is closed only if
-// the blob has arrived whole.
+// Tee copies each uploaded blob to a writer that it gets from the function open, which may return nil. The writer is closed only if the upload completes.
 func (s *Session) Tee(open func() io.WriteCloser) {
 	s.uploads.mu.Lock()
 	defer s.uploads.mu.Unlock()

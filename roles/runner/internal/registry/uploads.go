@@ -41,7 +41,7 @@ type uploadSet struct {
 }
 
 func (s *uploadSet) beginUpload(r request) error {
-	// A mount grants no more access than HEAD, whichever repository it names.
+	// A cross-repository mount request grants no more access to a blob than a HEAD request, whichever repository it names.
 	if d, err := parseDigest(r.URL.Query().Get("mount")); err == nil {
 		if _, present := s.blobs.has(r.Context(), d); present {
 			return created(r, "blobs", d)

@@ -1,4 +1,4 @@
-// This file submits runs through admission and the queue limit, and recognizes repeated submissions.
+// This file submits runs, subject to the admission policy and the queue limit, and recognizes repeated submissions.
 
 package runapi
 
@@ -34,8 +34,8 @@ func (a *API) Submit(ctx context.Context, spec model.RunSpec, key string) (id st
 	return id, created, err
 }
 
-// SubmitConfined submits a run that only some agents may take. The confinement is applied after admission, so no
-// policy module can lift it. With a rerun, the jobs that are not repeated get the results of those of the same name.
+// SubmitConfined submits a run that only some agents may take. The confinement is applied after admission, so no policy module can lift
+// it. In a rerun, each job that is not repeated takes the result of the earlier run's job of the same name.
 func (a *API) SubmitConfined(ctx context.Context, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun) (id string, err error) {
 	return a.SubmitProtected(ctx, spec, key, c, rerun, model.Protection{})
 }
@@ -56,7 +56,7 @@ func (a *API) submitOnce(ctx context.Context, r request) (id string, created boo
 	if err := a.allowFlow(ctx, r); err != nil {
 		return "", false, err
 	}
-	var attempted bool // the last error is that of the insert, which recognises a repetition itself
+	var attempted bool // true if the last error came from the insert, which detects a repeated submission itself
 	err = a.cfg.Admit(ctx, r.spec, func(admitted model.RunSpec, revision string) (err error) {
 		attempted = false
 		if err := a.admit(ctx, admitted); err != nil {
@@ -82,7 +82,7 @@ func (a *API) submitOnce(ctx context.Context, r request) (id string, created boo
 	if err == nil || attempted {
 		return id, created, err
 	}
-	// What was accepted before stays accepted: the queue may have filled up since, or the modules may have changed.
+	// If this submission was accepted earlier, return that run, even if the queue has since filled up or the policy modules have changed.
 	if id, replayErr := replayed(ctx, a.cfg.Store, r); replayErr != nil || id != "" {
 		return id, false, replayErr
 	}

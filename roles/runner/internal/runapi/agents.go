@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// AgentSilence is how long an agent may be silent before it counts as away.
+// AgentSilence is how long an agent may be silent before it counts as disconnected.
 const AgentSilence = 30 * time.Second
 
 const agentsSQL = `

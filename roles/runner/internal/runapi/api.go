@@ -26,13 +26,13 @@ const (
 	kindRuns   = "RunList"
 )
 
-// ErrNoArtifactStore (FY-RUN-003): this daemon was given no artifact store.
+// ErrNoArtifactStore (FY-RUN-003) means that this daemon has no artifact store configured.
 var ErrNoArtifactStore = &access.Fault{
 	Status: http.StatusServiceUnavailable, Code: "FY-RUN-003", Message: "this daemon has no artifact store",
 	Hint: "set the artifact store's URL in the configuration of every daemon",
 }
 
-// SourceStore keeps uploaded trees; artifact.Sources is one.
+// SourceStore stores the source archives that clients upload. artifact.Sources implements it.
 type SourceStore interface {
 	Put(ctx context.Context, r io.Reader, want artifact.Digest) (artifact.Source, error)
 }
@@ -51,7 +51,8 @@ type APIConfig struct {
 	Audit cluster.Audit                             // records actions on agents
 	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // returns the node and the epoch for audit records
 
-	RequireFeature3 func(what string) error // refuses what a daemon before 0.3.0 would ignore; nil allows all
+	// returns an error if the named feature needs feature version 3 and the cluster is below it; nil allows everything
+	RequireFeature3 func(what string) error
 	RequireFeature5 func(what string) error // like RequireFeature3, for feature version 5
 
 	Admit  Admit // nil admits every run unchanged
@@ -63,7 +64,7 @@ type APIConfig struct {
 type API struct {
 	cfg   APIConfig
 	quota *quota
-	grown *broadcast // some log has grown
+	grown *broadcast // notifies log readers when any log has grown
 }
 
 // NewAPI returns an API.
@@ -90,7 +91,7 @@ func NewAPI(cfg APIConfig) *API {
 	return a
 }
 
-// These parameters appear in the API's description.
+// These query parameters are listed in the OpenAPI description.
 var (
 	keyParameter           = access.Header(access.IdempotencyHeader, "A repeated request with this key takes effect once.")
 	stateParameter         = access.Query[model.RunState]("state", "Only runs in this state.")

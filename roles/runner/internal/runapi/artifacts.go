@@ -166,8 +166,8 @@ func noArtifact(run, job, what string) error {
 		Because("job %.140q of run %s has no artifact %.140q", job, run, what)
 }
 
-// copyHeld withholds the last bytes until the source has been verified. Otherwise a client that has
-// Content-Length bytes would accept a damaged artifact.
+// copyHeld copies r to w, but holds back the last bytes until r has verified its digest. Otherwise a client that has
+// received Content-Length bytes would accept a damaged artifact.
 func copyHeld(w io.Writer, r io.Reader) error {
 	buf, held := make([]byte, 64<<10), make([]byte, 0, 64<<10)
 	for {

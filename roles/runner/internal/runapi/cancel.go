@@ -18,12 +18,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Cancel marks the jobs and then, with a new snapshot, their existing leases; a marked job is not
-// leased again. Agents are told by lease id, so a later attempt is never hit. A lease that no agent
-// has accepted is expired at once.
+// These statements cancel jobs. The first marks the jobs, and the second, in a new database snapshot, marks their existing leases. A marked job is not leased
+// again. Agents are told by lease id, so a later attempt is never cancelled by mistake. A lease that no agent has accepted is expired at once.
 //
-// Both statements skip locked rows, which are retried later. Cancel never waits for a lock while
-// holding one, so cancelling thousands of jobs cannot deadlock.
+// Both statements skip locked rows, which are retried later. Cancel never waits for a lock while holding one, so cancelling thousands of jobs cannot deadlock.
 const (
 	cancelJobsSQL = `
 WITH due AS (

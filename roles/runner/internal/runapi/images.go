@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// allowImages refuses a run that pushes an image while a daemon could not serve that.
+// allowImages refuses a run with an image output if some daemon might be unable to serve images.
 func (a *API) allowImages(spec model.RunSpec) error {
 	switch {
 	case !slices.ContainsFunc(spec.Jobs, model.JobSpec.PushesImage):
@@ -39,8 +39,8 @@ type blobSource interface {
 	Get(ctx context.Context, d artifact.Digest) (io.ReadCloser, int64, error)
 }
 
-// downloadImage packs the layout as it sends it, so the answer has neither a length nor a digest. Each blob is verified
-// while it is read, and the connection is aborted if one is damaged.
+// downloadImage streams an image as an archived OCI layout. It builds the archive on the fly, so the response has no length or
+// digest. Each blob is verified while it is read, and the connection is aborted if one is damaged.
 func (a *API) downloadImage(w http.ResponseWriter, r *http.Request, name string, index artifact.Digest) error {
 	if a.cfg.Images == nil {
 		return ErrNoArtifactStore

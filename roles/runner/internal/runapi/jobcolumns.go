@@ -32,7 +32,7 @@ SELECT j.id, $1, $2, j.name, j.steps, coalesce(j.env, '{}'), coalesce(j.outputs,
                unnest($14::integer[]) AS retries, unnest($15::integer[]) AS unmet, unnest($16::jsonb[]) AS flow) j
  WHERE EXISTS (SELECT FROM forge.runs WHERE id = $1)`
 
-// flow holds the columns that most jobs leave empty.
+// flow holds the columns that control when and whether a job runs. Most jobs leave them empty.
 type flow struct {
 	Condition    model.When `json:"condition,omitempty"`
 	AllowFailure bool       `json:"allow_failure,omitempty"`
@@ -58,7 +58,7 @@ func (f flow) unmet(waits int) int32 {
 	return int32(waits)
 }
 
-// jobColumns has one element for each job in every slice.
+// jobColumns holds a run's jobs as one slice per database column, with one element for each job.
 type jobColumns struct {
 	ids, names                                            []string
 	steps, env, outputs, labels, needs, flows             [][]byte // JSON; nil means empty

@@ -22,8 +22,8 @@ import (
 const (
 	logPoll  = time.Second            // the polling interval for a followed log
 	logPace  = 100 * time.Millisecond // the minimum interval between reads after notifications
-	logBurst = 3                      // reads exempt from logPace, so that a short job's end is seen at once
-	logGrace = 30 * time.Second       // how long after its lease ended the rest of a log is waited for
+	logBurst = 3                      // the number of reads that may skip logPace, so that a client sees a short job's end at once
+	logGrace = 30 * time.Second       // how long to wait for the rest of a log after its lease has ended
 )
 
 // logTarget is the attempt whose log is read.
@@ -197,7 +197,7 @@ func number(s, what string, most int64) (int64, error) {
 	return n, nil
 }
 
-// broadcast wakes everyone who waits.
+// broadcast is a notification that wakes all waiting goroutines at once.
 type broadcast struct {
 	mu   sync.Mutex
 	next chan struct{}

@@ -27,8 +27,7 @@ const (
 	MaxList     = 200
 )
 
-// MaxTails limits the total bytes of output tails that Get returns. A run can have thousands of attempts, and a daemon
-// fresh many requests at once.
+// MaxTails limits the total bytes of output tails that Get returns. A run can have thousands of attempts, and a daemon serves many requests at once.
 const MaxTails = 2 << 20
 
 const countsSQL = `
@@ -40,7 +39,7 @@ count(*) FILTER (WHERE j.state = 'failed' AND j.allow_failure), CASE WHEN count(
 const runColumnsSQL = `r.id, r.name, r.queue, coalesce('sha256:' || encode(r.source, 'hex'), ''), r.submitted_by, r.submitted_at, coalesce(r.admitted_by, ''),
 coalesce(r.rerun_of, ''), r.concurrency`
 
-// The newest runs are found first, and only their jobs are counted.
+// listSQL selects a page of runs. It finds the newest runs first, and then counts the jobs of only those.
 const listSQL = `
 WITH newest AS MATERIALIZED (
   SELECT * FROM forge.runs WHERE ($2 = '' OR id < $2) AND ($3 = '' OR queue = $3) AND ($4 = '' OR name LIKE $4) ORDER BY id DESC LIMIT $1)
@@ -58,7 +57,7 @@ SELECT id, name, steps, labels, needs, outputs, priority, timeout_ms, state, rea
        (SELECT jsonb_object_agg(key, value) FROM jsonb_each(env) WHERE key = '` + model.SecretsVariable + `' OR starts_with(key, '='))
   FROM forge.jobs WHERE run_id = $1 ORDER BY seq`
 
-// leasesSQL reads a run's leases with up to $2 bytes of tails, preferring unsuccessful attempts and then the newest.
+// leasesSQL reads a run's leases with up to $2 bytes of output tails, preferring unsuccessful attempts and then the newest.
 const leasesSQL = `
 SELECT l.job_id, l.id::text, l.attempt, l.agent_id, l.epoch, l.generation, l.state, l.leased_at, l.accepted_at, l.heartbeat_at, l.expires_at,
        l.ended_at, coalesce(l.outcome, ''), l.exit_code, l.duration_ms, l.reason, l.note, l.log_bytes, l.log_final, l.cancel_requested_at,
@@ -85,15 +84,14 @@ type Filter struct {
 // likePattern turns the pattern of a Filter into one for LIKE.
 var likePattern = strings.NewReplacer(`\`, `\\`, "%", `\%`, "_", `\_`, "*", "%")
 
-// List returns a page of runs without their jobs, newest first, and the After
-// of the next page, "" when there is none. With a state it looks at a bounded
-// number of runs and may return a short page with a next one.
+// List returns a page of runs without their jobs, newest first. next is the Filter.After of the following page, or "" on the last page.
+// When it filters by state, it scans a limited number of runs, so a page may be short although more follow.
 func List(ctx context.Context, db gateway.Database, f Filter) (runs []model.Run, next string, err error) {
 	if f.Limit <= 0 {
 		f.Limit = DefaultList
 	}
 	f.Limit = min(f.Limit, MaxList)
-	look := f.Limit + 1 // one more tells whether there is a next page
+	look := f.Limit + 1 // Read one extra row to learn whether there is a next page.
 	if f.State != "" {
 		look = MaxList + 1
 	}

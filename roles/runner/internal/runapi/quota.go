@@ -34,13 +34,13 @@ const (
 	quotaTimeout = 5 * time.Second // how long a count may take
 )
 
-// quota counts waiting jobs periodically and adds this daemon's submissions since. It is approximate
-// flood protection: other daemons' submissions appear with the next count.
+// quota limits the number of waiting jobs. It counts them in the database periodically, and adds this daemon's own submissions in
+// between. The limit is approximate, because other daemons' submissions show only in the next count.
 type quota struct {
 	db     gateway.Database
 	limits QueueLimits
 
-	turn chan struct{} // held by the caller that counts; the others wait for its result
+	turn chan struct{} // a lock, held by the caller that runs the count; other callers wait for its result
 
 	mu      sync.Mutex // never held while counting
 	until   time.Time  // when the cached count or error expires
@@ -123,7 +123,7 @@ func (q *quota) refresh(ctx context.Context) error {
 	return nil
 }
 
-// last reports whether the last count is still fresh, and its error.
+// last reports whether the cached count is still fresh, and returns the error of that count.
 func (q *quota) last() (fresh bool, failure error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -51,7 +51,8 @@ func (a *API) rerun(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if strings.HasPrefix(by, buildCaller) { // only a build has its repository's rights, pool and statuses
+	// Only a build has its repository's rights, pool and commit statuses, so its run must be repeated through the build.
+	if strings.HasPrefix(by, buildCaller) {
 		return errRerun.Because("run %s belongs to build %s", req.rerun.Of, spec.Name).Hinted("repeat the build: forgeyard build rerun %s", spec.Name)
 	}
 	req.spec = spec.Normalized()
@@ -63,7 +64,7 @@ const storedJobsSQL = `
 SELECT name, steps, env, labels, needs, after, outputs, priority, timeout_ms, attempt_limit, retries, coalesce(condition, ''), allow_failure
   FROM forge.jobs WHERE run_id = $1 ORDER BY seq`
 
-// storedSpec reads a run as admission left it, and who submitted it.
+// storedSpec returns a run's specification as it was stored after the admission policy, and the name of its submitter.
 func (a *API) storedSpec(ctx context.Context, id string) (spec model.RunSpec, by string, err error) {
 	if _, err := ulid.ParseStrict(id); err != nil {
 		return spec, "", access.ErrNoRun.Because("no run %.64q", id)
@@ -110,7 +111,7 @@ func setOf(names []string) map[string]bool {
 type result struct {
 	Name  string
 	State model.JobState
-	Gone  bool // retention has deleted an output of it
+	Gone  bool // the retention policy has deleted one of the job's outputs
 	// Exposed is true if the job ran without being restricted to trusted agents.
 	Exposed bool
 }
@@ -183,7 +184,7 @@ func repeatedJobs(jobs []model.JobSpec, results []result, r model.Rerun) (map[st
 		return nil, errRerun.Because("no job of run %s failed or was cancelled", r.Of).Hinted("name the jobs to repeat with --job, or repeat all of them")
 	}
 	for _, j := range jobs {
-		// A job that needs a trusted agent now must not pass on what another agent has built.
+		// Repeat a job whose output is gone. Also repeat one that now needs a trusted agent but ran without, because its output cannot be trusted.
 		if x := earlier[j.Name]; x.Gone || x.Exposed && slices.Contains(j.Labels, model.TrustedLabel) || !cmp.Or(x.State, model.JobBlocked).Ended() {
 			ask(j.Name)
 		}

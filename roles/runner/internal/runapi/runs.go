@@ -49,7 +49,7 @@ func (a *API) answer(w http.ResponseWriter, r *http.Request, id string, created 
 	}
 	run, err := Get(r.Context(), a.cfg.Store, id)
 	if err != nil {
-		// The run is stored, so returning an error would make the client submit it twice.
+		// Reading the run back has failed, but it is stored. Answer with what is known, because an error would make the client submit it twice.
 		run = model.Run{ID: id, Name: spec.Name, Queue: spec.Queue, Source: spec.Source, State: model.RunRunning}
 	}
 	w.Header().Set("Location", "/v1/runs/"+id)

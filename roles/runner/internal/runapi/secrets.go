@@ -13,12 +13,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// trustFacts is what the placement of a build's jobs depends on.
+// trustFacts holds the facts that decide whether a build's jobs must run on a trusted agent.
 type trustFacts struct {
 	stored     []string   // the names of the repository's stored secrets
-	anyTrusted bool       // an agent is trusted, even if it has never connected
-	anyFiles   bool       // an agent that is not trusted has a directory of secrets
-	agents     [][]string // the labels of the trusted agents of the build's pool, present or away
+	anyTrusted bool       // at least one agent is trusted, even if it has never connected
+	anyFiles   bool       // at least one untrusted agent has a directory of secret files
+	agents     [][]string // the labels of each trusted agent in the build's pool, whether it is connected or not
 }
 
 const trustSQL = `
@@ -27,9 +27,8 @@ SELECT ARRAY(SELECT name FROM forge.secrets WHERE kind = 'repository' AND scope 
        (SELECT coalesce(jsonb_agg(a.labels), '[]') FROM forge.trusted_agents t JOIN forge.agents a ON a.id = t.agent_id
           LEFT JOIN forge.agent_pools p ON p.agent_id = a.id WHERE coalesce(p.pool, '') = $3)`
 
-// withTrustLabels labels the jobs of a build that may use secrets. The result is for storage only, and is not a valid
-// request. A scheduler before feature version 4 could not place such a job, but the rows that cause these labels cannot
-// exist before that version.
+// withTrustLabels adds the labels that route jobs to trusted agents, for a build that may use secrets. The result is for storage only, and is not a valid
+// request. A scheduler before feature version 4 could not place such a job, but the rows that cause these labels cannot exist before that version.
 func (a *API) withTrustLabels(ctx context.Context, r request, spec model.RunSpec) (model.RunSpec, error) {
 	who := access.CallerOf(ctx)
 	if string(who.Means)+":" != buildCaller || r.confinement.NoSecrets {
@@ -47,7 +46,7 @@ func (a *API) withTrustLabels(ctx context.Context, r request, spec model.RunSpec
 	return spec, err
 }
 
-// label returns the jobs with the labels that place them.
+// label returns the jobs with the labels added that route them to trusted agents or to agents with secret files.
 func (f trustFacts) label(jobs []model.JobSpec, p model.Protection) []model.JobSpec {
 	if len(f.stored) == 0 && !f.anyTrusted && !p.Require {
 		return jobs
@@ -68,7 +67,7 @@ func (f trustFacts) label(jobs []model.JobSpec, p model.Protection) []model.JobS
 		case protected[j.Name] && (p.Require || p.Prefer && f.canRun(j)):
 			labels = append(labels, model.TrustedLabel)
 			if len(j.Secrets) > 0 {
-				labels = append(labels, model.FeatureSecrets) // its secrets are files
+				labels = append(labels, model.FeatureSecrets) // The job's secrets are files on an agent.
 			}
 		}
 		jobs[i].Labels = slices.Concat(j.Labels, labels)
@@ -87,14 +86,15 @@ func (f trustFacts) usesStored(j model.JobSpec) bool {
 func (f trustFacts) canRun(j model.JobSpec) bool {
 	_, needed := j.Stored()
 	if len(j.Secrets) > 0 {
-		needed = append(needed, model.FeatureStoredSecrets) // a job on a trusted agent always asks for them
+		needed = append(needed, model.FeatureStoredSecrets) // A job on a trusted agent always requests stored secrets, so the agent must support that.
 	}
 	return slices.ContainsFunc(f.agents, func(has []string) bool {
 		return !slices.ContainsFunc(needed, func(label string) bool { return !slices.Contains(has, label) })
 	})
 }
 
-// withInputs returns the named jobs and those whose outputs reach them. A need without outputs only decides whether a job runs.
+// withInputs returns the named jobs, plus every job whose outputs they receive, directly or indirectly. Dependencies
+// without outputs are left out, because they only decide whether a job runs.
 func withInputs(jobs []model.JobSpec, names []string) map[string]bool {
 	byName, found := make(map[string]model.JobSpec, len(jobs)), map[string]bool{}
 	for _, j := range jobs {
@@ -118,7 +118,8 @@ func withInputs(jobs []model.JobSpec, names []string) map[string]bool {
 	return found
 }
 
-// ExposedJobs returns the protected jobs of a stored run that agents without trust may take. released is as in model.Protection.
+// ExposedJobs returns the jobs of a stored run that should run on a trusted agent, but may run on an untrusted one.
+// released lists the jobs whose outputs are released; see model.Protection.
 func (a *API) ExposedJobs(ctx context.Context, run string, released []string) (exposed []string, err error) {
 	var jobs []model.JobSpec
 	var trusted []string

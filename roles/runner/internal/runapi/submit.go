@@ -49,8 +49,8 @@ type request struct {
 	reused      map[string]bool // the jobs that the rerun does not repeat
 }
 
-// queueGate queues the insert of a gate row, for a run that the scheduler must hold back or complete with reused
-// results.
+// queueGate adds the insert of a gate row to the batch. That row tells the scheduler to hold the run back for its
+// concurrency group, or to fill in reused results.
 func (r request) queueGate(b *pgx.Batch, run string, c *model.Concurrency) {
 	switch {
 	case c != nil:

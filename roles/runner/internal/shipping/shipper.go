@@ -17,8 +17,8 @@ import (
 const (
 	// logKeep is how long shipping is retried after the attempt finished or the agent restarted.
 	logKeep = 10 * time.Minute
-	// maxLogStreams limits log streams, which a job that writes continuously never closes. The remaining
-	// streams are reserved for inputs and outputs.
+	// maxLogStreams limits the streams that logs may use, because a job that prints continuously keeps its stream open. The
+	// remaining streams are reserved for inputs and outputs.
 	maxLogStreams = transfer.MaxStreams - 16
 )
 
@@ -37,17 +37,17 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// Shipper ships each log in a goroutine of its own.
+// Shipper uploads job logs to the daemons, with one goroutine for each log.
 type Shipper struct {
 	cfg     Config
 	life    context.Context
 	running sync.WaitGroup
 	pending atomic.Int32
-	turns   chan struct{} // a token for each open log stream
+	turns   chan struct{} // a semaphore with one token for each open log stream
 	waiting atomic.Int32  // logs that wait for a token
 }
 
-// New returns a Shipper that works until ctx is done. The agent's next process resumes what is left then.
+// New returns a Shipper that works until ctx is done. After a restart, the agent resumes the logs that were not fully uploaded.
 func New(ctx context.Context, cfg Config) *Shipper {
 	return &Shipper{cfg: cfg, life: ctx, turns: make(chan struct{}, maxLogStreams)}
 }
@@ -97,7 +97,7 @@ func (sh *Shipper) begin(lease string, s *spool.Spool) {
 			sh.cfg.Logger.Warn("a log was refused; the rest of it is dropped", "lease", lease, "err", err)
 		case sh.life.Err() == nil:
 			sh.cfg.Logger.Warn("a log could not be stored in time; the rest of it is dropped", "lease", lease)
-		default: // the spool stays for the next process
+		default: // Keep the spool file, so that the agent uploads it after a restart.
 			if err := s.Close(); err != nil {
 				sh.cfg.Logger.Warn("a log file could not be closed", "err", err)
 			}
@@ -134,7 +134,7 @@ func (sh *Shipper) ship(lease string, s *spool.Spool) error {
 			return err
 		case progress == logYielded:
 			pause.Reset()
-		case err == nil: // the job is quiet
+		case err == nil: // The job has printed nothing new.
 			awaitGrowth(ctx, s)
 		default:
 			if progress == logMoved {
@@ -147,7 +147,7 @@ func (sh *Shipper) ship(lease string, s *spool.Spool) error {
 	return ctx.Err()
 }
 
-// takeTurn waits for one of the log streams, first come first served, and sends pending output on it.
+// takeTurn waits in FIFO order until a log stream is free, and then sends the pending output on it.
 func (sh *Shipper) takeTurn(ctx context.Context, lease string, s *spool.Spool) (shipped, error) {
 	if err := sh.awaitTurn(ctx); err != nil {
 		return logStuck, err
@@ -172,8 +172,8 @@ func (sh *Shipper) awaitTurn(ctx context.Context) error {
 	}
 }
 
-// storedWithCompletion holds a new log back for as long as its first chunk would wait anyway, and reports whether the
-// attempt's completion has stored it meanwhile. That saves a short job a stream, a blob and three transactions.
+// storedWithCompletion delays the upload of a new log for the time that its first chunk would be buffered anyway. It reports whether the attempt finished
+// meanwhile and its completion message stored the whole log. That saves a short job a stream, a blob and three transactions.
 func storedWithCompletion(ctx context.Context, s *spool.Spool) bool {
 	if s.Carried == nil {
 		return false
@@ -194,7 +194,7 @@ func storedWithCompletion(ctx context.Context, s *spool.Spool) bool {
 	return false
 }
 
-// awaitGrowth waits until the spool has more, or has ended.
+// awaitGrowth waits until the spool has new output, or the log has ended.
 func awaitGrowth(ctx context.Context, s *spool.Spool) {
 	select {
 	case <-s.Grew:

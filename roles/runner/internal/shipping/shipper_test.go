@@ -27,7 +27,7 @@ func (noJournal) ForgetLog(string) {}
 func TestSpoolIsKeptOnlyIfTheNextAgentProcessMustUploadIt(t *testing.T) {
 	away := &wire.Refused{Retry: true}
 	for name, c := range map[string]struct {
-		offset               int64 // what the daemon has already
+		offset               int64 // the number of bytes that the daemon has already stored
 		refusal              *wire.Refused
 		storedWithCompletion bool
 		stopAfter            time.Duration

@@ -132,7 +132,7 @@ func (l *logStream) ack(ctx context.Context) error {
 	})
 }
 
-// finish makes the stored log final.
+// finish tells the daemon that the log is complete at the given size.
 func (l *logStream) finish(ctx context.Context, size int64) error {
 	return l.bounded(ctx, func(ctx context.Context) error {
 		if err := l.Send(ctx, wire.Frame{End: &wire.End{Size: size}}); err != nil {

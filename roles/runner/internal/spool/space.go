@@ -26,14 +26,13 @@ type Space struct {
 	untilNextCheck int64 // bytes that may be granted before free space is checked again
 }
 
-// NewSpace returns a quota of limit bytes for the logs in dir. Below diskFree, jobs that fill the disk are
-// killed. Logs pause only if that did not help, because dropped output is lost permanently.
+// NewSpace returns a quota of limit bytes for the logs in dir. diskFree is the amount of free space below which jobs that fill the
+// disk are killed. Logs stop growing only if that did not help, because dropped output is lost permanently.
 func NewSpace(dir string, limit, diskFree int64) *Space {
 	return &Space{dir: dir, limit: limit, free: diskFree / 2, keep: diskFree / 16}
 }
 
-// take grants up to n more bytes, with the reason if it grants fewer. A full disk grants none but may recover, so
-// temporary is then true.
+// take reserves up to n bytes of the quota. If it grants fewer, why is the reason. temporary is true if the disk is full, because space may become free again.
 func (s *Space) take(n int) (granted int, why string, temporary bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -52,14 +51,14 @@ func (s *Space) take(n int) (granted int, why string, temporary bool) {
 	return granted, why, false
 }
 
-// add adjusts the usage by n bytes, outside any grant.
+// add adjusts the recorded usage by n bytes, without checking the quota.
 func (s *Space) add(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.held += n
 }
 
-// excess is how many bytes logs hold above a limit, and which limit that is.
+// excess returns by how many bytes the logs exceed a limit, and a description of that limit.
 func (s *Space) excess() (over int64, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,7 +69,7 @@ func (s *Space) excess() (over int64, why string) {
 	return max(0, lacking), lowDisk(s.keep)
 }
 
-// spare is the free disk space above stay. If it cannot be read, there is assumed to be enough.
+// spare returns the free disk space minus the stay bytes that must remain free. If the free space cannot be read, it assumes that there is enough.
 func (s *Space) spare(stay int64) int64 {
 	free, err := supervisor.DiskFree(s.dir)
 	if err != nil {

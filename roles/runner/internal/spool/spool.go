@@ -27,12 +27,12 @@ const (
 	logSuffix = ".log"
 )
 
-// Parts of the note that marks missing output: noteMark, one of two prefixes, then the reason.
+// These are the parts of the notice that marks missing output in a log. It consists of noteMark, one of two prefixes, and the reason.
 const (
 	noteMark = "\n== "
 	noteGap  = "output is missing here: "
 	noteEnd  = "the log ends here: "
-	maxNote  = 512 // bytes; no such line is longer
+	maxNote  = 512 // the maximum length of a notice, in bytes
 )
 
 // Spool is the local file of one attempt's log. It is safe for concurrent use by one writer and one reader.
@@ -43,7 +43,8 @@ type Spool struct {
 	space *Space        // the quota that the file counts against
 	Grew  chan struct{} // Grew signals new output or the end of the log.
 	Begun func()        // called for the first output, which is when shipping has to begin; may be nil
-	// Carried receives whether the attempt's completion has stored the log; nil unless the attempt is this process's.
+	// Carried receives true if the attempt's completion message has stored the whole log, and false if not. It is nil for a
+	// log that an earlier agent process left.
 	Carried chan bool
 	Began   time.Time // Began is the time of the first output. It is set before Begun is called.
 
@@ -52,7 +53,7 @@ type Spool struct {
 	size         int64    // bytes written
 	lost         int64    // bytes lost from the end of the file, until Resume has written a notice
 	full         bool     // the limit was reached, or the disk failed; the rest is dropped
-	gapped       bool     // the disk had no room for what was written last
+	gapped       bool     // the last write was dropped because the disk was full
 	pendingNotes string   // notices that could not be written because the disk is full
 	ended        bool     // nothing more will be written
 }
@@ -84,9 +85,8 @@ func (s *Spool) Create() error {
 	return err
 }
 
-// Left opens the unshipped logs of the previous process, by lease. If they exceed the quota, the
-// largest are truncated. This leaves room for the journal on a disk that was filled under other
-// limits.
+// Left opens the logs that the agent's previous process did not finish uploading, and returns them by lease ID. If they exceed the
+// quota, the largest are truncated. This leaves room for the journal on a disk that was filled under other limits.
 func Left(dir string, space *Space) (map[string]*Spool, error) {
 	held, err := os.ReadDir(filepath.Join(dir, logDir))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -174,7 +174,7 @@ func (s *Spool) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// put appends all of p, for which space has been granted, or nothing.
+// put appends all of p to the file, or nothing on an error. The caller must have reserved the space.
 func (s *Spool) put(p []byte) error {
 	if err := s.Create(); err != nil {
 		s.space.add(-int64(len(p)))
@@ -198,7 +198,7 @@ func (s *Spool) gap(why string) {
 	s.signal()
 }
 
-// last closes the log to further output with a note that gives the reason.
+// last ends the log with a notice that gives the reason. All later output is dropped.
 func (s *Spool) last(why string) {
 	s.full = true
 	s.note(noteEnd + why + ", the rest of the output was dropped")
@@ -223,7 +223,7 @@ func (s *Spool) flushNotes() error {
 	return err
 }
 
-// cut replaces the last n bytes with a notice.
+// cut truncates the log by n bytes, and appends a notice with the reason.
 func (s *Spool) cut(n int64, why string) error {
 	if err := s.f.Truncate(s.size - n); err != nil {
 		return err
@@ -244,8 +244,8 @@ func (s *Spool) Compare(was int64) {
 	}
 }
 
-// Resume notes lost output once the stored length is known. The stored log may be longer than the
-// local file, and a note written before that offset would arrive truncated.
+// Resume writes the notice about lost output, given the length that the daemon has stored. It needs that length because the
+// stored log may be longer than the local file, and a notice before that offset would arrive truncated.
 func (s *Spool) Resume(stored int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -292,7 +292,7 @@ func (s *Spool) End() int64 {
 	return s.length()
 }
 
-// length includes, for a complete log, the notes that did not fit on disk. They are sent from memory.
+// length returns the log's size. For a finished log, that includes the notices that did not fit on disk, which are sent from memory.
 func (s *Spool) length() int64 {
 	if s.ended {
 		return s.size + int64(len(s.pendingNotes))

@@ -26,7 +26,7 @@ type Client struct {
 	Streams *Streams
 	Lease   string
 	Timeout time.Duration
-	SetNote func(string) // tells the lease's heartbeats what the attempt waits for, and why
+	SetNote func(string) // sets the note in the lease's heartbeats that says what the attempt is waiting for
 	Logger  *slog.Logger
 }
 
@@ -60,7 +60,7 @@ func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f
 		case ctx.Err() != nil:
 			return &TemporaryError{err}
 		case errors.Is(err, errStalled):
-			stall = min(4*stall, maxStall) // otherwise a store that is always slow would never finish
+			stall = min(4*stall, maxStall) // Lengthen the timeout, or a transfer to a store that is always slow would never finish.
 		}
 		last = err
 		holder = nil
@@ -91,14 +91,14 @@ func (c Client) Fetch(ctx context.Context, name string, d artifact.Digest, file 
 		resuming := &resumingWriter{w: io.MultiWriter(f, hash), written: request.Fetch.Offset}
 		err = resuming.download(ctx, stream, stall, request.Fetch)
 		if err == nil && artifact.Digest(hash.Sum(nil)) != d {
-			request.Fetch.Offset = 0 // Start over, because the damage may come from any earlier attempt.
+			request.Fetch.Offset = 0 // Start over, because the corrupt bytes may have come from any earlier try.
 			err = errDigest
 		}
 		return errors.Join(err, f.Close())
 	})
 }
 
-// Store keeps a file as a declared output of the lease.
+// Store uploads a file as one of the job's declared outputs.
 func (c Client) Store(ctx context.Context, output wire.Store, file string) error {
 	output.Lease = c.Lease
 	output.Resumable = output.Size > wire.MaxData
@@ -107,7 +107,7 @@ func (c Client) Store(ctx context.Context, output wire.Store, file string) error
 	})
 }
 
-// Secrets returns the stored secrets that the lease's job names.
+// Secrets fetches from the daemon the values of the secrets that the job has requested.
 func (c Client) Secrets(ctx context.Context) (values map[string]string, err error) {
 	request := wire.Transfer{Secrets: &wire.Secrets{Lease: c.Lease}}
 	err = c.retry(ctx, "waiting for its secrets", request, func(ctx context.Context, stream Stream, stall time.Duration) (err error) {
@@ -117,7 +117,7 @@ func (c Client) Secrets(ctx context.Context) (values map[string]string, err erro
 	return values, err
 }
 
-// Claim reports whether the lease may use a blob of an image without sending it.
+// Claim reports whether an image blob is already stored and the job may use it without uploading it.
 func (c Client) Claim(ctx context.Context, d digest.Digest) (size int64, present bool, err error) {
 	request := wire.Transfer{ClaimBlob: &wire.Fetch{Lease: c.Lease, Digest: d.String()}}
 	err = c.retry(ctx, "asking for a layer", request, func(_ context.Context, stream Stream, _ time.Duration) error {

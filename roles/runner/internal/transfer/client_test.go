@@ -76,7 +76,7 @@ func TestBrokenDownloadContinuesWhereItStopped(t *testing.T) {
 	const blob = "abcdef"
 	for name, c := range map[string]struct {
 		firstPart string
-		skips     bool // the daemon knows Fetch.Offset
+		skips     bool // the daemon supports Fetch.Offset
 		offsets   []int64
 	}{
 		"this release":         {"abc", true, []int64{0, 3}},

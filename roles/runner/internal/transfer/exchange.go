@@ -108,7 +108,7 @@ func (t *progressReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// diskWriter marks the errors of a write to this machine's disk as final.
+// diskWriter marks local write errors as permanent, so that the transfer is not retried.
 type diskWriter struct{ w io.Writer }
 
 func (d diskWriter) Write(p []byte) (int, error) {
@@ -119,14 +119,15 @@ func (d diskWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// resumingWriter passes each byte of a blob on once, although a daemon before 0.8.0 begins every try at the first byte.
+// resumingWriter discards the bytes of a retried download that were already written. It is needed because a daemon before
+// 0.8.0 restarts every download at the first byte.
 type resumingWriter struct {
 	w       io.Writer
 	written int64
 	skip    int64 // bytes of this try that an earlier try has written
 }
 
-// download appends what one try brings, and sets the offset at which the next try continues.
+// download appends the bytes of one try, and sets the offset at which the next try resumes.
 func (r *resumingWriter) download(ctx context.Context, stream Stream, stall time.Duration, request *wire.Fetch) error {
 	r.skip = r.written - stream.Ready.Offset
 	if r.skip < 0 {

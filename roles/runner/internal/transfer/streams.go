@@ -48,8 +48,8 @@ func (s *Streams) Open(ctx context.Context, request wire.Transfer, timeout time.
 	return s.openAt(ctx, nil, request, timeout)
 }
 
-// openAt is like Open, but uses the daemon of the link earlier unless that is nil. It still waits for a current link,
-// which shows that the network works.
+// openAt is like Open, but if the parameter earlier is not nil, it opens the stream on that older connection. It still
+// waits until the agent is connected, which shows that the network works.
 func (s *Streams) openAt(ctx context.Context, earlier wire.Uplink, request wire.Transfer, timeout time.Duration) (_ Stream, err error) {
 	select {
 	case s.tokens <- struct{}{}:

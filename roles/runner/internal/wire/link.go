@@ -8,7 +8,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Stream priorities: transfers never delay heartbeats.
+// These stream priorities ensure that transfers never delay heartbeats.
 const (
 	linkPriority     = 1
 	TransferPriority = 5
@@ -94,7 +94,7 @@ func (l frameLink) Close() error {
 	return nil
 }
 
-// Peeked returns l, whose first message was read already, as a link that receives that message again.
+// Peeked wraps a link whose first message was already read. The wrapper's first Receive returns that message again.
 func Peeked(l Link, first Message) Link { return &peekedLink{Link: l, first: &first} }
 
 type peekedLink struct {

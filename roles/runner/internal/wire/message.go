@@ -27,7 +27,7 @@ const (
 	MaxSlots = 1024
 	// MaxNote limits the note of a Progress.
 	MaxNote = 256
-	// StillBeats is how many beats in a row may show the same Work; see Progress.
+	// StillBeats is the number of consecutive heartbeats without progress after which an attempt may count as stalled; see Progress.
 	StillBeats = 3
 )
 
@@ -60,13 +60,13 @@ type Message struct {
 	Gone      bool         `cbor:"18,keyasint,omitempty"` // answers Doubt
 }
 
-// Doubt asks another daemon whether the agent's own, silent daemon has failed. It is answered only if the other daemon
-// has just lost that one as its Raft leader.
+// Doubt asks another daemon whether the agent's own, silent daemon has failed. The other daemon answers only if the silent
+// one was its Raft leader, and it has just lost contact too.
 type Doubt struct {
 	Node string `cbor:"1,keyasint"`
 }
 
-// Hello opens a link. Session stays the same while the agent process lives.
+// Hello is the agent's first message on a connection. Its Session stays the same until the agent restarts.
 type Hello struct {
 	Protocol uint32   `cbor:"1,keyasint"`
 	Session  string   `cbor:"2,keyasint"`
@@ -81,13 +81,12 @@ type Verdict uint8
 
 // These are the verdicts. None of them counts as a failed attempt.
 const (
-	Accepted Verdict = 1 // will start once the daemon says so
+	Accepted Verdict = 1 // the agent will start the job when the daemon sends Start
 	Reread   Verdict = 2 // the offer's epoch is stale, so the daemon must reread the dispatch
 	Busy     Verdict = 3 // no free slot at the moment: offer again later
 )
 
-// Answer is the agent's answer to an offer. An offer is answered with a Release
-// instead when the agent started the lease before or takes nothing new.
+// Answer is the agent's answer to an offer. The agent sends a Release instead if it has started this lease before, or accepts no new jobs.
 type Answer struct {
 	Lease   string  `cbor:"1,keyasint"`
 	Verdict Verdict `cbor:"2,keyasint"`
@@ -127,7 +126,7 @@ type Complete struct {
 	Tail     []byte        `cbor:"5,keyasint"`
 	Reason   string        `cbor:"6,keyasint"`
 	LogBytes int64         `cbor:"7,keyasint,omitempty"` // length of its whole log; what is not stored yet follows on log streams
-	// WholeLog: Tail is the whole log. The daemon may keep it as the log, and then says so in Completed.
+	// WholeLog means that Tail contains the whole log. The daemon may store it as the log, and then sets Completed.LogStored.
 	WholeLog bool `cbor:"8,keyasint,omitempty"`
 }
 
@@ -142,16 +141,15 @@ type Release struct {
 	Started bool   `cbor:"3,keyasint,omitempty"`
 }
 
-// Welcome answers Hello from the database. Leases in Known that are not in Keep are no longer the
-// agent's.
+// Welcome is the daemon's reply to Hello, built from the database. The agent has lost every lease in Hello.Known that is not in Keep.
 type Welcome struct {
 	Node  string        `cbor:"1,keyasint"` // the daemon
-	Link  string        `cbor:"2,keyasint"` // transport session: new at each connect
+	Link  string        `cbor:"2,keyasint"` // the ID of this connection, which changes at each reconnect
 	TTL   time.Duration `cbor:"3,keyasint"` // how long a heartbeat extends a lease
 	Every time.Duration `cbor:"4,keyasint"` // heartbeat interval
 	Keep  []string      `cbor:"5,keyasint"`
 	Drain bool          `cbor:"6,keyasint,omitempty"` // as Drain.On
-	// Patience is how long daemons wait for a silent leader; 0 from a daemon that knows neither Doubt nor Probe.
+	// Patience is how long daemons wait for a silent Raft leader. It is 0 if the daemon is too old to support Doubt and Probe.
 	Patience time.Duration `cbor:"7,keyasint,omitempty"`
 }
 
@@ -171,7 +169,7 @@ type Offer struct {
 	Inputs     []Input           `cbor:"12,keyasint,omitempty"` // artifacts of the job's needs, unpacked after the source in this order
 	Outputs    []model.Output    `cbor:"13,keyasint,omitempty"` // stored after the last step, before Complete
 	LogLimit   int64             `cbor:"14,keyasint,omitempty"` // bytes of log kept; 0: DefaultLogLimit
-	// changes each time the agent becomes trusted; empty if untrusted or from a daemon before 0.5.0
+	// Trust is a token that changes each time the agent becomes trusted. It is empty for an untrusted agent, and from a daemon before 0.5.0.
 	Trust string `cbor:"15,keyasint,omitempty"`
 }
 
@@ -181,7 +179,7 @@ type Input struct {
 	Name   string `cbor:"2,keyasint"`
 	Path   string `cbor:"3,keyasint"`           // its path in the working directory of both jobs
 	Digest string `cbor:"4,keyasint"`           // "sha256:<hex>" of the stored form
-	Image  bool   `cbor:"5,keyasint,omitempty"` // the stored form is an index of one image, which the job may pull
+	Image  bool   `cbor:"5,keyasint,omitempty"` // the artifact is the index of a container image, which the job may pull
 }
 
 // Start answers an accepted offer. Granted false means that the lease has ended.
@@ -201,7 +199,7 @@ type Pulse struct {
 type Completed struct {
 	Lease    string `cbor:"1,keyasint"`
 	Accepted bool   `cbor:"2,keyasint"`
-	// LogStored: the log that came with the completion is stored and final, so it needs no stream.
+	// LogStored means that the daemon has stored the whole log from the completion message, so the agent need not upload it.
 	LogStored bool `cbor:"3,keyasint,omitempty"`
 }
 
@@ -238,7 +236,7 @@ type Uplink interface {
 
 // Connection has the additional methods of an Uplink over a real network.
 type Connection interface {
-	// Received counts the packets that have arrived, and estimates the round trip.
+	// Received returns the number of packets received so far, and the estimated round-trip time.
 	Received() (packets uint64, roundTrip time.Duration)
 	// Disconnect ends the connection with all its streams.
 	Disconnect()

@@ -51,7 +51,7 @@ func (o *Outbox) Take() []Message {
 	return taken
 }
 
-// batchBytes is the size from which encoded messages are written without waiting for the rest.
+// batchBytes is the buffer size at which encoded messages are written out, even if more are queued.
 const batchBytes = 32 << 10
 
 // batchWriter is implemented by Frames that can write several frames at once, as a QUIC stream can.
@@ -80,7 +80,8 @@ func SendAll(ctx context.Context, l Link, messages []Message, timeout time.Durat
 	return nil
 }
 
-// batchWriterOf finds the batchWriter below a link of this package. Any other link must see each Send.
+// batchWriterOf returns the batchWriter that underlies a link from this package. For other Link implementations ok is
+// false, because their Send must be called for each message.
 func batchWriterOf(l Link) (w batchWriter, ok bool) {
 	switch l := l.(type) {
 	case frameLink:

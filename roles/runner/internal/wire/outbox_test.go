@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// writes records what is written to it, write by write.
+// writes records each write separately, so that a test can see how messages were batched.
 type writes struct {
 	Frames
 	all [][][]byte

@@ -31,8 +31,8 @@ type Transfer struct {
 
 	Secrets *Secrets `cbor:"4,keyasint,omitempty"`
 
-	// These are about one blob of an image. ClaimBlob asks whether the lease may use a blob that it has not sent, and
-	// ends with Ready. FetchBlob asks for a blob that the lease has claimed or stored. StoreBlob has no Name or Path.
+	// These requests each concern one blob of a container image. ClaimBlob asks whether the lease may use a stored blob without uploading it, and is answered
+	// by Ready alone. FetchBlob downloads a blob that the lease has claimed or stored. StoreBlob uploads one, and has no Name or Path.
 	ClaimBlob *Fetch `cbor:"5,keyasint,omitempty"`
 	FetchBlob *Fetch `cbor:"6,keyasint,omitempty"`
 	StoreBlob *Store `cbor:"7,keyasint,omitempty"`
@@ -77,10 +77,10 @@ type Store struct {
 	Path   string `cbor:"3,keyasint"`
 	Size   int64  `cbor:"4,keyasint"` // bytes of the archive that follows
 	Digest string `cbor:"5,keyasint"` // the archive's "sha256:<hex>"
-	// Blobs are the digests of all that an image consists of. Its index follows in place of an archive.
+	// Blobs lists the digests of all blobs of an image output. The agent then sends the image's index instead of an archive.
 	// The pointer keeps Store comparable, as released programs may expect.
 	Blobs *[]string `cbor:"6,keyasint,omitempty"`
-	// Resumable says that the agent begins at Ready.Offset, so the daemon may keep what an interrupted stream has brought.
+	// Resumable means that the agent will start sending at Ready.Offset, so the daemon may keep the bytes of an interrupted upload.
 	Resumable bool `cbor:"7,keyasint,omitempty"`
 }
 
@@ -112,7 +112,7 @@ type Frame struct {
 	End   *End   `cbor:"7,keyasint,omitempty"`
 }
 
-// Ready lets a transfer begin.
+// Ready is the daemon's reply that accepts a transfer.
 type Ready struct {
 	Size   int64 `cbor:"1,keyasint,omitempty"` // Fetch: bytes of the blob
 	Offset int64 `cbor:"2,keyasint,omitempty"` // Log: stored length; Fetch and Store: the first byte that follows

@@ -101,7 +101,7 @@ func (e *end) ReadFrame(ctx context.Context) ([]byte, error) {
 	case b := <-e.in.frames:
 		return b, nil
 	case <-e.in.ended:
-		select { // both may be ready
+		select { // Check for a last frame, because the outer select picks at random if both channels are ready.
 		case b := <-e.in.frames:
 			return b, nil
 		default:

@@ -1,4 +1,4 @@
-// This file tracks background cleanups, for which the next job of the same cache family must wait.
+// This file tracks background cleanups, for which the next job that uses the same caches must wait.
 
 package workspace
 
@@ -15,7 +15,7 @@ type cleanups struct {
 	holding map[*holder]bool
 }
 
-// holder is a cleanup that still has the path and the store of layers which the next job of its family would use.
+// holder is a pending cleanup that still occupies a workspace path and a layer store. The next job with the same caches (the same family) needs both.
 type holder struct {
 	family   string
 	hurry    func()
@@ -26,8 +26,8 @@ func newCleanups(slots int) *cleanups {
 	return &cleanups{room: make(chan struct{}, 2*slots), holding: map[*holder]bool{}}
 }
 
-// hurry skips the delay of a family's cleanups, or of all cleanups if family is empty. The returned channels are closed
-// when they have released their paths.
+// hurry starts the delayed cleanups of one cache family at once, or all of them if family is empty. Each returned channel
+// is closed when a cleanup has released its path.
 func (c *cleanups) hurry(family string) (released []<-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -40,7 +40,7 @@ func (c *cleanups) hurry(family string) (released []<-chan struct{}) {
 	return released
 }
 
-// await returns when the earlier jobs of a family have given back their paths and caches, or when ctx is done.
+// await waits until earlier jobs with the same caches (the same family) have released their paths and caches, or until ctx is done.
 func (c *cleanups) await(ctx context.Context, family string) {
 	if family == "" {
 		return
@@ -53,7 +53,7 @@ func (c *cleanups) await(ctx context.Context, family string) {
 	}
 }
 
-// hold makes await wait until release is called. wanted is closed when somebody waits.
+// hold blocks calls of await for this cache family until release is called. The channel wanted is closed when a job starts waiting.
 func (c *cleanups) hold(family string) (wanted <-chan struct{}, release func()) {
 	hurried := make(chan struct{})
 	h := &holder{family: family, hurry: sync.OnceFunc(func() { close(hurried) }), released: make(chan struct{})}
@@ -72,7 +72,7 @@ func (c *cleanups) hold(family string) (wanted <-chan struct{}, release func()) 
 func (c *cleanups) start(cleanup func()) (ended <-chan struct{}) {
 	select {
 	case c.room <- struct{}{}:
-	default: // the others may only be waiting for TidyDelay
+	default: // The limit is reached. Hurry the other cleanups, which may only be waiting for TidyDelay.
 		c.hurry("")
 		c.room <- struct{}{}
 	}

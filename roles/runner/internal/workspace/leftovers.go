@@ -55,8 +55,8 @@ func awaitLeftovers(ctx context.Context, dir string) error {
 	return nil
 }
 
-// killOrphans kills the surviving processes of attempts whose directories still exist. A supervisor
-// that was killed together with its agent takes only the step's first process with it.
+// killOrphans kills the surviving processes of attempts whose directories still exist. If a supervisor was killed together
+// with its agent, only the step's first process has died, and its children still run.
 func killOrphans(dir string) error {
 	left, err := os.ReadDir(filepath.Join(dir, workDir))
 	if errors.Is(err, fs.ErrNotExist) {

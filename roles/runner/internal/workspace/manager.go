@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// cleanupWait is how long a result waits for the cleanup. The cleanup of most jobs is over by then.
+	// cleanupWait is how long the report of a job's result waits for the cleanup. Most cleanups finish within that time.
 	cleanupWait = 10 * time.Millisecond
 	// TidyDelay postpones the pruning of a layer store, so that it does not compete with reporting the job's result or
 	// with the rollout that follows.
@@ -28,7 +28,7 @@ type Manager struct {
 	cleanups *cleanups
 }
 
-// NewManager returns the manager of the agent's directory dir. remove removes a tree, which may take long.
+// NewManager returns a Manager for the workspaces in the agent's directory dir. The function remove deletes a directory tree, and may be slow.
 func NewManager(dir string, slots int, remove func(dir string) error, log *slog.Logger) *Manager {
 	return &Manager{dir: dir, remove: remove, log: log, places: newPlaces(dir), cleanups: newCleanups(slots)}
 }
@@ -39,7 +39,7 @@ func (m *Manager) Dir() string { return m.places.dir }
 // Guard returns the file on which a supervisor must hold a shared lock while its job runs.
 func (m *Manager) Guard() string { return filepath.Join(m.dir, guardFile) }
 
-// EndLeftovers returns when no process of an earlier agent's jobs runs.
+// EndLeftovers waits for the job processes that an earlier agent process left running, and kills those that remain.
 func (m *Manager) EndLeftovers(ctx context.Context) error { return awaitLeftovers(ctx, m.dir) }
 
 // RemoveLeftovers removes the workspaces of an earlier agent, with the caches that its jobs held.
@@ -78,8 +78,8 @@ func (m *Manager) AddRuntimeDir(w *Workspace, env map[string]string) {
 	w.runtimeDir = dir
 }
 
-// Release removes a workspace in which no process runs, in the background. If keep is not nil, it is called before the
-// removal, after TidyDelay or as soon as the next job of the family waits. done is called after the removal.
+// Release removes a workspace in the background. No process may still run in it. The function keep, if not nil, is called before the removal, after
+// TidyDelay or as soon as the next job with the same caches is waiting. The function done is called after the removal.
 func (m *Manager) Release(w *Workspace, keep, done func()) {
 	wanted, release := m.cleanups.hold(w.family)
 	ended := m.cleanups.start(func() {
@@ -95,7 +95,7 @@ func (m *Manager) Release(w *Workspace, keep, done func()) {
 			}
 			keep()
 		}
-		// The next job of the family gets the same path, and must not wait for a large tree to be removed.
+		// Rename the tree first: the next job with the same caches needs this path, and must not wait for a large tree to be removed.
 		moved := filepath.Join(m.Dir(), w.lease+".ended")
 		if w.family != "" && os.Rename(w.Root, moved) == nil {
 			m.places.release(w, true)

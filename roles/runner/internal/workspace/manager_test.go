@@ -17,7 +17,7 @@ import (
 
 func TestWorkspacePathIsReusedOnlyByTheNextJobWithTheSameCaches(t *testing.T) {
 	for name, c := range map[string]struct {
-		first, second string // the cache families of the two attempts
+		first, second string // the cache family of each attempt; attempts of one family share their caches
 		overlap, same bool
 	}{
 		"no caches":                    {},

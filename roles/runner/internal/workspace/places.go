@@ -1,8 +1,7 @@
-// This file places an attempt's directories at a short path, and for jobs with caches at a recurring one.
+// This file chooses the path of an attempt's directories. The path is short, and jobs with the same caches get the same path.
 //
-// The path of a Unix socket has at most 107 bytes, and tests create sockets below TMPDIR. Compilers and
-// package managers put absolute paths into their caches, so a cache is warm only at the same path. The
-// directories themselves are always new.
+// The path of a Unix socket has at most 107 bytes, and tests create sockets below TMPDIR. Compilers and package managers put absolute
+// paths into their caches, so a cache is warm only at the same path. The directories themselves are always new.
 
 package workspace
 
@@ -21,7 +20,7 @@ import (
 const (
 	workDir    = "work" // has one directory for each attempt that runs
 	nameLength = 6      // the length of a directory name that is derived from a lease ID
-	maxTemp    = 48     // bytes of TMPDIR; a longer one is reached through a link in linkDir
+	maxTemp    = 48     // the maximum length of TMPDIR in bytes; a longer path is replaced by a symlink in linkDir
 	linkDir    = "/tmp"
 )
 
@@ -44,8 +43,7 @@ func shortHash(text string) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(text)))[:nameLength]
 }
 
-// take reserves a path. Attempts of one cache family get the same path unless they run concurrently. family may be
-// empty.
+// take reserves a path. Attempts with the same caches (the same family) get the same path unless they run concurrently. family may be empty.
 func (p *places) take(lease, family string) *Workspace {
 	name := lease[max(0, len(lease)-nameLength):] // Use the end of the ID, because it begins with a timestamp.
 	if family != "" {
@@ -81,10 +79,10 @@ func (p *places) link(w *Workspace, shortTemp bool) error {
 	return nil
 }
 
-// release removes the links. A path that could not be cleared is not handed out again.
+// release removes a workspace's symlinks and frees its path. A path whose files could not be removed is never reused.
 func (p *places) release(w *Workspace, cleared bool) {
 	for _, link := range w.links {
-		_ = os.Remove(link) // the next process tries again
+		_ = os.Remove(link) // If this fails, the agent removes the symlink after its next restart.
 	}
 	if cleared {
 		p.mu.Lock()
@@ -98,7 +96,7 @@ func (p *places) removeLinks() {
 	links, _ := filepath.Glob(p.linkPrefix + "*") // the pattern is valid
 	for _, link := range links {
 		if target, err := os.Readlink(link); err == nil && strings.HasPrefix(target, p.dir+"/") {
-			_ = os.Remove(link) // it may be another user's
+			_ = os.Remove(link) // The removal fails harmlessly if the symlink belongs to another user.
 		}
 	}
 }

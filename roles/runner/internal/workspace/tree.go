@@ -14,7 +14,7 @@ import (
 // Reclaimer makes the agent's user the owner of a tree again, after a container gave files to other users.
 type Reclaimer func(dir string) error
 
-// Remove removes a tree, and reclaims it first if that is necessary.
+// Remove removes a directory tree. If necessary, it first takes ownership of the files.
 func (reclaim Reclaimer) Remove(dir string) error {
 	if err := RemoveAll(dir); !errors.Is(err, fs.ErrPermission) {
 		return err

@@ -17,7 +17,7 @@ const (
 type Workspace struct {
 	Root string // the attempt's limits count everything below it
 	Temp string // TMPDIR
-	Slot int    // tells apart the attempts of one cache family that run at once
+	Slot int    // distinguishes concurrent attempts that use the same caches
 
 	lease, family string
 	links         []string // the links to remove at the end
@@ -36,7 +36,7 @@ func (w *Workspace) create() error {
 			return err
 		}
 	}
-	// A container that mounts the working directory often runs as another user. The parent stays private.
+	// Make the working directory readable by all, because a container that mounts it often runs as another user. The parent stays private.
 	return os.Chmod(w.Path(Job), 0o755)
 }
 
