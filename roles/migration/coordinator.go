@@ -22,10 +22,10 @@ import (
 )
 
 const (
-	idlePoll    = time.Minute      // asserts the fence, and covers a lost wake-up
-	blockedPoll = 5 * time.Second  // while a member or a setting holds a step back
+	idlePoll    = time.Minute      // the polling interval when idle; each poll checks the fence, and catches a lost notification
+	blockedPoll = 5 * time.Second  // the polling interval while a member or a setting blocks a step
 	failedPause = 30 * time.Second // the pause before a failed step is retried
-	// batchPause leaves PostgreSQL to the fleet's other work between two batches.
+	// batchPause is the pause between two batches of a backfill, so that PostgreSQL can serve the fleet's other work.
 	batchPause = 10 * time.Millisecond
 
 	defaultBatch    = 1000
@@ -46,7 +46,7 @@ func (s *System) Role() actors.RoleSpec {
 	}
 }
 
-// records is what PostgreSQL holds of the steps.
+// records holds the state of the migration steps, as read from PostgreSQL.
 type records struct {
 	steps   map[string]Progress
 	rolling bool // a rolling deployment is in flight
@@ -70,7 +70,7 @@ func (s *System) next(r records) (Step, bool) {
 	return Step{}, false
 }
 
-// reconcile only reports: a batch and its progress commit together, so nothing is left half done.
+// reconcile only reports the state when the role starts. It has nothing to repair, because a batch and its progress commit together.
 func (s *System) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	var r records
 	if err := s.cfg.Store.Fenced(ctx, g, r.queue); err != nil {
@@ -109,7 +109,7 @@ func (s *System) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, 
 	if err == nil || g.Check() != nil {
 		return batchPause, err
 	}
-	// A faulty step must not move the role from node to node.
+	// Retry instead of failing the role, or a faulty step would move the role from node to node.
 	s.cfg.Logger.Warn("a migration step failed and will be retried", "step", step.Name, "error", err)
 	unstored := errors.Join(s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(ensureSQL, step.Name)
@@ -124,7 +124,7 @@ func (s *System) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, 
 
 const ensureSQL = `INSERT INTO coordination.migration_steps (name) VALUES ($1) ON CONFLICT DO NOTHING`
 
-// batchSQL commits a batch with its progress. If last_key has moved meanwhile, the NULL aborts both.
+// batchSQL runs one batch and records its progress in the same statement. If last_key has changed meanwhile, it writes a NULL, which fails and rolls both back.
 const batchSQL = `
 WITH batch AS (%s
 ), result AS (SELECT count(*) AS n, (SELECT key::text AS text FROM batch ORDER BY batch.key DESC LIMIT 1) AS last FROM batch)
@@ -149,8 +149,8 @@ func (s *System) backfill(ctx context.Context, g cluster.RoleGuard, step Step, a
 	})
 }
 
-// contract needs the owner role, so it fences a transaction on a connection of its own. After an unknown outcome the
-// step's row shows whether it committed, and the row's lock makes a retry wait.
+// contract runs a step that drops old schema. That needs the database's owner role, so it uses a fenced transaction on a separate connection. If
+// the commit's outcome is unknown, the step's row shows whether it committed, and the row's lock makes a retry wait.
 func (s *System) contract(ctx context.Context, g cluster.RoleGuard, guard cluster.MaintenanceGuard, step Step) error {
 	if s.cfg.OwnerDSN == "" {
 		return errors.New("the coordinator's daemon has no postgres.owner, which a contract step needs")
@@ -164,7 +164,7 @@ func (s *System) contract(ctx context.Context, g cluster.RoleGuard, guard cluste
 	defer conn.Close(context.WithoutCancel(ctx))
 	defer s.cfg.Bus.Notify(events.Happens)
 	return pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
-		// DDL that waits for a lock makes every other statement on its table wait too.
+		// Limit the wait for locks, because DDL that waits for a lock blocks every other statement on its table.
 		if _, err := tx.Exec(ctx, `SET LOCAL lock_timeout = '1s'`); err != nil {
 			return err
 		}
@@ -189,7 +189,7 @@ func (s *System) contract(ctx context.Context, g cluster.RoleGuard, guard cluste
 		if _, err = tx.Exec(ctx, finishedSQL, step.Name, step.Kind, g.Owner().String()); err != nil {
 			return err
 		}
-		return guard.Check() // the step commits only if this process still holds the scope
+		return guard.Check() // Commit only if this process still holds the exclusive right to migrate.
 	})
 }
 

@@ -27,7 +27,7 @@ type memberSteps struct {
 	err   error
 }
 
-// askMembers asks every other member which steps its build has. A build without the call has none.
+// askMembers asks every other member which migration steps its binary contains. A binary that does not support this RPC has none.
 func (s *System) askMembers(ctx context.Context) []memberSteps {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

@@ -19,7 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Step is one backfill or contract. Steps run in order, each once. A build must keep listing the steps that it has shipped.
+// Step is one migration step. It is a backfill, which updates rows, or a contract, which drops old schema. Steps run in
+// order, each once. A build must keep listing the steps that it has shipped.
 type Step struct {
 	Name    string // lower-case letters, digits, dots, - and _; it never changes
 	Kind    Kind
@@ -33,13 +34,13 @@ type Step struct {
 	SQL       string
 	BatchSize int // the rows in one batch of a backfill; defaults to 1,000
 
-	// Feature, if set, must be active first. Activation keeps older builds out of the cluster.
+	// Feature, if set, is a feature version that must be active before the step runs. Activating it keeps older binaries out of the cluster.
 	Feature fsm.FeatureVersion
-	// Floor, if set, is raised with a contract, so that older builds refuse to start on the database.
+	// Floor, if set, becomes the minimum schema version when this contract step runs, so that older binaries refuse to start on the database.
 	Floor Floor
 }
 
-// Floor is the oldest build that can run after a contract.
+// Floor describes the oldest binary that can still use the database after a contract step has dropped old schema.
 type Floor struct {
 	Module  string // one of migrations.Modules
 	Version int64  // the minimum version of that module

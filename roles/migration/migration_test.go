@@ -29,7 +29,7 @@ const (
 	rows = 400
 )
 
-// The backfill counts its visits, so a repeated batch shows.
+// The backfill counts how often it updates each row, so that the test can detect a repeated batch.
 var (
 	backfill = migration.Step{Name: "widgets.copy", Kind: migration.Backfill, Summary: "copy old to new", BatchSize: 10, SQL: `
 		UPDATE forge.widgets SET new = old, visits = visits + 1, epoch = coordination.fenced_epoch()

@@ -106,8 +106,7 @@ func (s *System) steps(ctx context.Context) ([]StepStatus, error) {
 	return list, nil
 }
 
-// up requests every unfinished step, or none if one is blocked. A request that stayed pending could later drop data at
-// an unexpected time.
+// up requests that all unfinished steps run. If any step is blocked it requests none, because a pending request could drop data later, at an unexpected time.
 func (s *System) up(ctx context.Context) (Status, error) {
 	status, err := s.status(ctx)
 	if err != nil {

@@ -29,7 +29,7 @@ import (
 type (
 	// Releases is the release subsystem as builds use it.
 	Releases = guarded.ReleaseAPI
-	// Step names a point of the flow.
+	// Step names a point in the processing of a build at which tests can intervene.
 	Step = coordinator.Step
 )
 
@@ -50,7 +50,7 @@ type Config struct {
 	PublicURL string
 	Retention time.Duration // how long finished builds are kept
 	Runnable  bool          // whether this daemon is configured to run the role
-	PollOnly  bool          // local folders are not watched, because virtual time would stand still during that wait
+	PollOnly  bool          // disables the watching of local folders, which would stop a test's virtual time
 	Runs      *runner.API
 	Releases  Releases
 	// ReadFile replaces the parser of build files; nil is runfile.ReadBuild.

@@ -12,7 +12,7 @@ type Kind string
 const (
 	// Backfill changes rows. It starts by itself once every member's build has the step.
 	Backfill Kind = "backfill"
-	// Contract removes what older builds need. It also waits for `forgeyard migrate up`.
+	// Contract drops schema that only older binaries need. It waits until every member has the step, and also for `forgeyard migrate up`.
 	Contract Kind = "contract"
 )
 
@@ -24,7 +24,7 @@ const (
 	Done    State = "done"
 	Running State = "running" // nothing holds it back
 	Queued  State = "queued"  // behind an earlier step
-	Ready   State = "ready"   // a contract that waits only for `migrate up`
+	Ready   State = "ready"   // a contract step that waits only for `forgeyard migrate up`
 	Blocked State = "blocked"
 	Failing State = "failing" // its last try failed; it is retried
 )
@@ -50,12 +50,12 @@ type StepStatus struct {
 	Progress
 }
 
-// Schema is the version of one module's expand migrations.
+// Schema is the version of one module's additive schema migrations.
 type Schema struct {
 	Module      string `json:"module"`
 	Database    int64  `json:"database"`
 	Build       int64  `json:"build"`                  // the version in the responding daemon's build
-	OldestBuild string `json:"oldest_build,omitempty"` // set once a contract has raised the floor
+	OldestBuild string `json:"oldest_build,omitempty"` // the oldest build that can use the database; set once a contract step has dropped old schema
 }
 
 // Status is the answer of GET /v1/migrations and POST /v1/migrations/up.

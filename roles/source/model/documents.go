@@ -18,7 +18,7 @@ type Repository struct {
 	Meta
 	Name          string     `json:"name"`
 	Forge         string     `json:"forge"`
-	URL           string     `json:"url,omitempty"` // absent if the answering daemon lacks the forge
+	URL           string     `json:"url,omitempty"` // the clone URL; absent if the forge is not configured on the responding daemon
 	Rights        Rights     `json:"rights"`
 	DefaultBranch string     `json:"default_branch,omitempty"`
 	AddedBy       string     `json:"added_by"`
@@ -54,7 +54,7 @@ type RemoveRequest struct {
 // State is the state of a build.
 type State string
 
-// The states of a build. The first four are open, the others final.
+// The states of a build. The first four are states of an unfinished build, and the others are final.
 const (
 	Waiting    State = "waiting" // a fork's commit awaits approval
 	Pending    State = "pending" // its run is being prepared
@@ -64,10 +64,10 @@ const (
 	Failed     State = "failed"
 	Invalid    State = "invalid"  // the build file is invalid
 	NoFile     State = "no_file"  // the commit has no build file
-	Filtered   State = "filtered" // the file has no job for it
+	Filtered   State = "filtered" // the build file's triggers and filters select no job
 	Declined   State = "declined" // declined by a person or by admission, or for lack of a pool
 	Cancelled  State = "cancelled"
-	Superseded State = "superseded" // its ref moved on, or is gone
+	Superseded State = "superseded" // a newer commit was pushed to its ref, or the ref was deleted
 	Missed     State = "missed"     // a schedule's due time passed while no coordinator worked
 )
 
@@ -101,7 +101,7 @@ type PullRequest struct {
 	Author string `json:"author"`
 	Branch string `json:"branch"`
 	Target string `json:"target"` // the branch that it is to be merged into
-	Fork   bool   `json:"fork"`   // whether it could be opened without the right to push
+	Fork   bool   `json:"fork"`   // whether it comes from a fork, so that its author needed no right to push
 }
 
 // Build is one commit of one ref, from its build file to its release.
@@ -163,7 +163,7 @@ const (
 	StatusError   StatusState = "error"
 )
 
-// Status is a commit status that a build wants its forge to show.
+// Status is a commit status that a build reports to its forge.
 type Status struct {
 	Context     string      `json:"context"`
 	State       StatusState `json:"state"`
@@ -185,13 +185,13 @@ type StartRequest struct {
 	Ref        string `json:"ref,omitempty"` // a branch, a tag or a full ref; "" means the default branch
 }
 
-// Cause names why a push has no result yet, or the result that it has.
+// Cause is the reason why a push has no build result yet, or else the final state of its build.
 type Cause string
 
 // The causes. For a finished build, the cause is its state.
 const (
 	CauseNoRef       Cause = "no_ref"      // the forge does not have the ref
-	CauseNotPushed   Cause = "not_pushed"  // the forge has it at another commit
+	CauseNotPushed   Cause = "not_pushed"  // the ref points to another commit at the forge
 	CauseNotSeen     Cause = "not_seen"    // the coordinator has not read the refs since the push
 	CauseFetchFails  Cause = "fetch_fails" // the refs cannot be read
 	CauseFirstScan   Cause = "first_scan"  // the commit was there before the repository was added

@@ -35,5 +35,5 @@ var (
 	ErrNoBuild      = access.ErrNotFound.Hinted("list them with: forgeyard build list")
 )
 
-// CodeExposed is the code of the warning and the finding that agents without trust may build a release.
+// CodeExposed is the error code of the warning, and of the doctor finding, that untrusted agents may build a release.
 const CodeExposed = "FY-SRC-025"

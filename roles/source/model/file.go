@@ -13,7 +13,7 @@ import (
 // FileNames are the names of the build file at a repository's root, in the order in which they are tried.
 func FileNames() []string { return []string{".forgeyard.yaml", ".forgeyard.yml"} }
 
-// File is a build file: a run, and when and how it is built.
+// File is a parsed build file. It describes a run, and the events and filters that decide when it is built.
 type File struct {
 	Run     runs.RunSpec      `json:"-"`
 	Only    map[string]Filter `json:"-"`  // by job
@@ -59,7 +59,7 @@ type ReleaseSpec struct {
 	Promote string   `json:"promote,omitempty"` // a channel of the project
 }
 
-// Change is what a build file is applied to.
+// Change describes the push, pull request or other event that a build file's triggers and filters are matched against.
 type Change struct {
 	Event  Event
 	Ref    Ref
@@ -107,14 +107,14 @@ type Selection struct {
 	Filtered string // why there is no job; "" if there is one
 }
 
-// leftOut returns the jobs that `only` filters out, and the jobs that handle only failures of such jobs. Otherwise a
+// leftOut returns the jobs that `only` filters out, and the `when: failure` jobs that depend only on those. Otherwise a
 // deployment's rollback job would lose its needs and run after any failure, and the jobs after it would always run.
 func (f File) leftOut(c Change) map[string]bool {
 	jobs, left := map[string]runs.JobSpec{}, map[string]bool{}
 	for _, j := range f.Run.Jobs {
 		jobs[j.Name] = j
 	}
-	afterFailure := map[string]bool{} // left out, and would have run only after a failure
+	afterFailure := map[string]bool{} // the jobs that are left out, and that would have run only after a failure
 	var judge func(name string)
 	judge = func(name string) {
 		if _, judged := left[name]; judged {

@@ -1,4 +1,4 @@
-// Versions, the order of tags, patterns and due times.
+// These tests cover release versions, the order of tags, ref patterns and the times of schedules.
 
 package model
 

@@ -17,7 +17,7 @@ import (
 // Patterns are glob patterns. One that begins with "!" excludes, and the last one that matches decides.
 type Patterns []string
 
-// Match reports whether the patterns select a name. A list that begins with an exclusion starts from everything.
+// Match reports whether the patterns select a name. If the first pattern is an exclusion, every name that is not excluded matches.
 func (p Patterns) Match(name string) bool {
 	selected := len(p) > 0 && name != "" && strings.HasPrefix(p[0], "!")
 	for _, pattern := range p {
@@ -42,7 +42,7 @@ func crossingFolders(pattern string) string {
 	return strings.Join(parts, "/")
 }
 
-// matchRef is Match for a branch or tag, which a pattern may also name in full.
+// matchRef is like Match for a branch or tag. A pattern may also give the full ref, such as refs/heads/main.
 func (p Patterns) matchRef(prefix, name string) bool {
 	short := make(Patterns, len(p))
 	for i, pattern := range p {
@@ -52,7 +52,7 @@ func (p Patterns) matchRef(prefix, name string) bool {
 	return short.Match(name)
 }
 
-// matchPath is Match for a file, which a pattern also selects by naming a folder above it.
+// matchPath is like Match for a file. A pattern also matches if it names one of the file's parent folders.
 func (p Patterns) matchPath(name string) bool {
 	var both Patterns
 	for _, written := range p {
@@ -66,7 +66,7 @@ func (p Patterns) matchPath(name string) bool {
 	return both.Match(name)
 }
 
-// cutMark separates the "!" of an exclusion.
+// cutMark splits the leading "!" off an exclusion pattern.
 func cutMark(pattern string) (mark, rest string) {
 	rest = strings.TrimPrefix(pattern, "!")
 	return pattern[:len(pattern)-len(rest)], rest
@@ -93,8 +93,8 @@ func patternAdvice(field, pattern string) string {
 	return ""
 }
 
-// doubts returns the advice on the patterns of refs, and whether the filter can still select some ref. Such a filter
-// has worked in releases before 0.4.0, so it only gets warnings.
+// doubts returns warnings about ref patterns that probably do not match what their author meant, and reports whether the filter can
+// still select any ref. If it can, the filter is not refused, because it worked in releases before 0.4.0.
 func (f Filter) doubts() (doubts []string, selects bool) {
 	judge := func(field string, patterns Patterns) {
 		for i, written := range patterns {
@@ -132,7 +132,7 @@ func (f File) Warnings() (warnings []string) {
 	for i, r := range f.Release {
 		add(fmt.Sprintf("release[%d].only", i), r.Only)
 	}
-	const most = 10 // A matrix repeats its job's warnings.
+	const most = 10 // Limit the warnings, because every job of a matrix repeats them.
 	return warnings[:min(len(warnings), most)]
 }
 

@@ -1,4 +1,4 @@
-// Triggers as people write them for other systems: each means the same here, or is refused with advice.
+// These tests cover triggers written in the style of other CI systems. Each must mean the same here, or be refused with advice.
 
 package model
 

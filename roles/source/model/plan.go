@@ -39,13 +39,13 @@ func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defau
 	c.CacheScope, c.GroupScope = scope(b.Ref), scope("")
 	if main := BranchRef(defaultBranch); b.PullRequest != nil && b.PullRequest.Fork {
 		c.Pool, c.GroupScope = rights.ForkPool, scope(b.Ref)
-		// This fallback holds no caches. It is set because an agent lets a scope without a fallback evict the default
-		// branch's caches.
+		// This fallback scope contains no caches. It is set only because an agent treats a scope without a fallback like the
+		// default branch's, and lets it evict that branch's caches.
 		c.CacheFallback = scope("")
 	} else if b.Ref != main {
 		c.CacheFallback = scope(main)
 	}
-	// Refs without rights get separate groups, or any branch could cancel or block a deployment by naming its group.
+	// Refs without rights get separate concurrency groups. Otherwise any branch could cancel or block a deployment by naming its group.
 	mayRelease := slices.ContainsFunc(rights.Releases, func(r ReleaseRight) bool { return r.Refs.Matches(b.Ref, defaultBranch) })
 	if c.GroupScope == scope("") && !someSecrets && !mayRelease && b.Ref != BranchRef(defaultBranch) {
 		c.GroupScope = scope("without rights")
@@ -86,7 +86,7 @@ func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defau
 	return p, warnings
 }
 
-// expandGroup puts the build's variables into the name of a group. A name that gets too long ends in its hash.
+// expandGroup substitutes the build's variables into the name of a concurrency group. A name that gets too long is truncated, and ends with its hash.
 func expandGroup(name string, variables map[string]string) string {
 	name = strings.ToValidUTF8(cmp.Or(os.Expand(name, func(v string) string { return variables[v] }), name), "?")
 	if len(name) > runs.MaxName {
@@ -96,7 +96,7 @@ func expandGroup(name string, variables map[string]string) string {
 	return name
 }
 
-// checkGroup refuses a variable that builds do not have. It would be empty, and every ref would share the group.
+// checkGroup refuses a concurrency group whose name uses an unknown variable. The variable would be empty, so all refs would share one group.
 func checkGroup(c *runs.Concurrency) (err error) {
 	if c == nil {
 		return nil
@@ -111,13 +111,13 @@ func checkGroup(c *runs.Concurrency) (err error) {
 	return err
 }
 
-// NoRight returns the message that builds of the ref may not make the release.
+// NoRight returns the error message for a ref whose builds are not allowed to create this release.
 func (r ReleaseSpec) NoRight(ref Ref) string {
 	return fmt.Sprintf("%s has no right to release to %s; grant it with: forgeyard repo set --release",
 		ref.Short(), strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))
 }
 
-// variables are the only way in which a ref's name reaches a job.
+// variables returns the environment variables that describe the build to its jobs. A ref's untrusted name reaches a job only through them.
 func (b Build) variables(describe string) map[string]string {
 	branch, pull := b.Ref.Branch(), ""
 	if b.PullRequest != nil {

@@ -1,4 +1,4 @@
-// Refs, and the versions that builds of them release.
+// This file defines Git refs, and derives the version that a build of each ref releases.
 
 package model
 
@@ -42,7 +42,7 @@ func (r Ref) Pull() int64 {
 
 var mergeQueue = regexp.MustCompile(`^gh-readonly-queue/(.+)/(?:pr-([0-9]+)-)?[^/]+$`)
 
-// MergeQueue returns the pull request that GitHub tests on this branch before it merges it; nil for any other ref.
+// MergeQueue returns the pull request that is being tested if the ref is a branch of GitHub's merge queue. It returns nil for any other ref.
 func (r Ref) MergeQueue() *PullRequest {
 	m := mergeQueue.FindStringSubmatch(r.Branch())
 	if m == nil {
@@ -67,7 +67,7 @@ func (r Ref) Short() string {
 	return cmp.Or(r.Branch(), r.Tag(), string(r))
 }
 
-// Event returns the event of a move of the ref.
+// Event returns the kind of build event that a change of this ref causes.
 func (r Ref) Event() Event {
 	switch {
 	case r.Pull() != 0, r.MergeQueue() != nil:
@@ -100,7 +100,8 @@ var (
 	digits       = regexp.MustCompile(`[0-9]+`)
 )
 
-// Version is the version that build number n of a commit releases: the tag without its v, else SLUG.N-SHORTSHA.
+// Version returns the version under which build number n of a commit is released. For a tag, that is its name without the
+// leading v. Otherwise it is SLUG.N-SHORTSHA.
 func (r Ref) Version(n int64, commit string) string {
 	if tag := strings.TrimLeft(notInVersion.ReplaceAllString(leadingV.ReplaceAllString(r.Tag(), "$1"), "-"), "._+-"); tag != "" {
 		return tag[:min(len(tag), 128)]
@@ -110,8 +111,8 @@ func (r Ref) Version(n int64, commit string) string {
 	return fmt.Sprintf("%s.%d-%s", cmp.Or(slug, "build"), n, ShortCommit(commit))
 }
 
-// TagRank returns a text whose byte order is the order of versions: 1.9 is below 1.10, and 1.0-rc.1 below 1.0. It is ""
-// for a ref that is not a tag, and for a tag without a number.
+// TagRank returns a key that sorts tags in version order: 1.9 is below 1.10, and 1.0-rc.1 below 1.0. It is "" for a ref
+// that is not a tag, and for a tag without a number.
 func (r Ref) TagRank() string {
 	start := digits.FindStringIndex(r.Tag())
 	if start == nil {

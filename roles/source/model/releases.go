@@ -1,4 +1,4 @@
-// Entries of `release` that name one project. A build makes one release of a project, so they must agree on its files.
+// This file checks `release` entries that name the same project. A build creates one release per project, so those entries must list the same files.
 
 package model
 
@@ -22,10 +22,11 @@ func CheckReleases(entries []ReleaseSpec) error {
 	return nil
 }
 
-// maxExamples bounds the refs that a pair of entries is tried with.
+// maxExamples limits the number of example refs against which a pair of release entries is checked.
 const maxExamples = 16
 
-// checkReleasePairs tries each pair of entries with refs that their own patterns suggest. A build checks what it selects, too.
+// checkReleasePairs checks each pair of release entries for a conflict, using example refs derived from their own
+// patterns. Each build also checks the entries that it actually selects.
 func (f File) checkReleasePairs() error {
 	for i, r := range f.Release {
 		for _, earlier := range f.Release[:i] {

@@ -28,7 +28,7 @@ type Rights struct {
 	RequireTrusted bool `json:"require_trusted,omitempty"`
 }
 
-// SecretRight lets the builds of some refs name secrets.
+// SecretRight allows the builds of some refs to use secrets.
 type SecretRight struct {
 	Refs  RefPattern `json:"refs"`
 	Names []string   `json:"names,omitempty"` // empty means every secret

@@ -1,4 +1,4 @@
-// Schedules, and their due times.
+// This file defines scheduled builds, and computes when they are due.
 
 package model
 

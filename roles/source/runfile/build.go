@@ -1,4 +1,4 @@
-// This file contains the fields that a build file adds to a run file: on, release, git, and a job's only.
+// This file decodes the fields that a build file adds to a run file: on, release, git, and a job's `only`.
 
 package runfile
 
@@ -20,7 +20,7 @@ func ReadBuild(path string, r io.Reader) (model.File, error) {
 	return f.Build, err
 }
 
-// buildFields are those fields, taken out of the document so that the rest decodes as a run.
+// buildFields holds the fields that only a build file has. They are removed from the document, so that the rest decodes as a run file.
 type buildFields struct {
 	top  ron.Value
 	only map[int]ron.Value // by the job's index
@@ -93,7 +93,7 @@ func (b buildFields) decode(path string, f *File, made matrices) error {
 	return nil
 }
 
-// loosenBuild rewrites, in place, the spellings of the field name that have only one possible meaning.
+// loosenBuild rewrites the unambiguous shorthand forms of the named field into their full form, in place.
 func loosenBuild(name string, v *ron.Value) {
 	null, single := yamlfile.IsNull(*v), *v
 	switch {

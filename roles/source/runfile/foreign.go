@@ -1,4 +1,4 @@
-// Recognition of the files of other CI systems.
+// This file recognizes the configuration files of other CI systems.
 
 package runfile
 

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
 )
 
-// loosen rewrites, in place, the spellings that have only one possible meaning, and expands matrices.
+// loosen rewrites unambiguous shorthand forms in a run file into their full form, in place, and expands matrices.
 func loosen(run *ron.Value) (made matrices, err error) {
 	// Fields that start with x- only hold YAML anchors.
 	run.Fields = slices.DeleteFunc(run.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") })
@@ -47,7 +47,8 @@ func loosenConcurrency(v *ron.Value) {
 	}
 }
 
-// loosenEnv takes values as they are spelt, a missing one as empty, and a list of NAME=VALUE as a map.
+// loosenEnv normalizes an env field. It keeps each value as the text that was written, treats a missing value as empty,
+// and converts a list of NAME=VALUE to a map.
 func loosenEnv(v *ron.Value) {
 	if v.Kind == ron.List && !slices.ContainsFunc(v.Items, func(item ron.Value) bool { return !strings.Contains(item.Text, "=") }) {
 		for _, item := range v.Items {
@@ -64,7 +65,7 @@ func loosenEnv(v *ron.Value) {
 	}
 }
 
-// checkStep recognises a command that YAML has taken for a list or a mapping.
+// checkStep returns an error for a command that YAML has parsed as a list or a mapping instead of a string.
 func checkStep(step ron.Value) error {
 	switch {
 	case step.Kind == ron.List:
@@ -90,7 +91,7 @@ func loosenJobField(name string, v *ron.Value) error {
 		loosenEnv(v)
 	case "allow_failure":
 		yamlfile.AsBool(v)
-		if v.Kind == ron.String && v.Text == "" { // a key of the matrix that this job lacks
+		if v.Kind == ron.String && v.Text == "" { // The value came from a matrix key that this job does not have.
 			*v = yamlfile.Like(*v, ron.Bool, "false")
 		}
 	case "outputs":

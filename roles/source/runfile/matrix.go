@@ -18,7 +18,7 @@ const maxCombinations = 256
 
 type setting struct{ key, value string }
 
-// combination holds the values of one job. The field named counts the leading values that appear in the job's name.
+// combination holds the matrix values of one job. Its field `named` is the number of leading values that appear in the job's name.
 type combination struct {
 	settings []setting
 	named    int
@@ -39,7 +39,7 @@ func (c combination) jobName(base string) string {
 	return base + " (" + strings.Join(values, ", ") + ")"
 }
 
-// matrices has the names of the jobs that each matrix has made.
+// matrices maps the name of each matrix to the names of the jobs that it expands to.
 type matrices map[string][]string
 
 // expander expands the matrices of one file, and limits the size of the result.
@@ -48,13 +48,13 @@ type expander struct {
 	size int // bytes
 }
 
-// maxExpanded is well above the largest valid run, with valueCost for each value.
+// maxExpanded limits the size of a file after matrix expansion, where each value counts valueCost bytes extra. It is well above the largest valid run.
 const (
 	maxExpanded = 4 * runner.MaxRunBytes
 	valueCost   = 64
 )
 
-// expandMatrices works in place on a list of jobs.
+// expandMatrices replaces each matrix job in the list by its expanded jobs, in place.
 func expandMatrices(jobs *ron.Value) (matrices, error) {
 	e, plain := expander{made: matrices{}}, map[string]bool{}
 	var all []ron.Value
@@ -119,7 +119,7 @@ func (e *expander) expand(job ron.Value, name string, matrix ron.Value) (jobs []
 // The placeholders of GitHub Actions and of Buildkite.
 var placeholder = regexp.MustCompile(`\$?\{\{\s*matrix\.([\w-]+)\s*\}\}`)
 
-// substitute returns a copy of v with the combination's values. A key that only other combinations have is empty.
+// substitute returns a copy of v in which the placeholders are replaced by the combination's values. A key that only other combinations have is replaced by "".
 func (e *expander) substitute(v ron.Value, c combination, keys []string) (_ ron.Value, err error) {
 	e.size += len(v.Text) + valueCost
 	if strings.Contains(v.Text, "{{") {
@@ -208,7 +208,8 @@ func combinationsOf(matrix ron.Value) ([]combination, error) {
 	return all, nil
 }
 
-// extend adds an entry's settings to each combination whose own values it agrees with, and reports whether there was one.
+// extend adds the settings of an `include` entry to each combination whose original values it does not contradict. It
+// reports whether there was such a combination.
 func extend(combinations []combination, entry []setting) (extended bool) {
 	for i := range combinations {
 		c := &combinations[i]
@@ -240,7 +241,8 @@ func product(axes ron.Value) ([]combination, error) {
 		if axis.Value.Kind != ron.List {
 			values = []ron.Value{axis.Value}
 		}
-		if len(values) == 0 || len(all)*len(values) > 16*maxCombinations || len(axes.Fields) > maxSettings { // exclude may remove many
+		// Allow more than the limit here, because `exclude` may remove many combinations.
+		if len(values) == 0 || len(all)*len(values) > 16*maxCombinations || len(axes.Fields) > maxSettings {
 			return nil, axis.Value.Errorf("matrix.%s: a matrix has 1 to %d combinations of up to %d keys", yamlfile.Key(axis), maxCombinations, maxSettings)
 		}
 		var next []combination
@@ -292,7 +294,7 @@ func settingOf(f ron.Field) (setting, error) {
 	return setting{yamlfile.Key(f), f.Value.Text}, nil
 }
 
-// resolve replaces each matrix that a job waits for by its jobs, and returns notes for the file's author.
+// resolve replaces each dependency on a matrix by dependencies on its expanded jobs. It returns notes for the file's author.
 func (m matrices) resolve(jobs []runner.JobSpec) (notes []string) {
 	outputs := map[string][]runner.Output{}
 	for _, j := range jobs {
@@ -318,7 +320,7 @@ func (m matrices) resolve(jobs []runner.JobSpec) (notes []string) {
 				}
 			}
 		}
-		if len(needs) > runner.MaxNeeds && len(j.Needs) <= runner.MaxNeeds { // the limit is for jobs that hand over outputs
+		if len(needs) > runner.MaxNeeds && len(j.Needs) <= runner.MaxNeeds { // The limit on needs applies only to dependencies that pass on outputs.
 			needs = slices.DeleteFunc(needs, func(need string) bool {
 				if len(outputs[need]) == 0 {
 					j.After = append(j.After, need)

@@ -62,7 +62,8 @@ func readYAML(path string, text []byte) (File, error) {
 	}
 	f, err := decode(path, v)
 	if located := (*ron.Error)(nil); errors.As(err, &located) {
-		err = errors.New(yamlfile.InYAMLTerms.Replace(located.Summary())) // the values have places, but no source text to quote
+		// The values have line numbers, but there is no source text to quote in the error.
+		err = errors.New(yamlfile.InYAMLTerms.Replace(located.Summary()))
 	}
 	return f, err
 }

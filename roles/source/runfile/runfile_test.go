@@ -1,4 +1,4 @@
-// Run files in every format and spelling, and the errors for invalid ones.
+// These tests cover run files in every format and spelling, and the errors for invalid ones.
 
 package runfile
 

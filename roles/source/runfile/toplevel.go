@@ -1,4 +1,4 @@
-// This file contains the top level of a file: variables for all jobs, and the advice about a field that it does not have.
+// This file handles the top level of a run file. It passes the top-level variables to all jobs, and explains unknown fields.
 
 package runfile
 

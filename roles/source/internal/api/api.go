@@ -116,7 +116,7 @@ func meta(kind string) model.Meta { return model.Meta{APIVersion: "forgeyard.dev
 
 func caller(r *http.Request) string { return store.Text(access.CallerOf(r.Context()).String(), 256) }
 
-// available refuses a request that no coordinator would ever act on.
+// available returns an error if no coordinator would ever process the request.
 func (a API) available() error {
 	view := a.View()
 	switch err := cluster.RequireFeature(view.View, fsm.Feature3, "building repositories"); {

@@ -30,7 +30,7 @@ SELECT b.ordinal, b.id, r.name, b.number, b.event, b.ref, b.commit, b.title, b.a
        b.releases, b.created_at, b.finished_at, r.forge
   FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id `
 
-// listed is a build with its place in lists.
+// listed is a build together with its sort position in lists.
 type listed struct {
 	ordinal int64
 	model.Build
@@ -78,7 +78,7 @@ func (a API) showBuild(_ http.ResponseWriter, r *http.Request) (int, model.Build
 	return http.StatusOK, b, err
 }
 
-// refsNamed returns the refs that a parameter may mean; nil if it is empty.
+// refsNamed returns the full Git refs that a query parameter may mean, such as a branch or a tag of that name. It returns nil for an empty name.
 func refsNamed(name string) []model.Ref {
 	if name == "" {
 		return nil
@@ -86,7 +86,7 @@ func refsNamed(name string) []model.Ref {
 	return model.RefsNamed(store.Text(name, 1024))
 }
 
-// maxNumber bounds the numbers of a query.
+// maxNumber is the largest number that a query parameter may have.
 const maxNumber = 1<<31 - 1
 
 func (a API) listBuilds(_ http.ResponseWriter, r *http.Request) (_ int, list model.BuildList, err error) {

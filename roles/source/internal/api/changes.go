@@ -16,7 +16,7 @@ import (
 
 const (
 	maxChanges = 100
-	// changesTimeout includes a fetch, on a daemon whose mirror lacks the commits.
+	// changesTimeout limits listing the commits between two builds. It allows for a Git fetch, in case this daemon's mirror lacks them.
 	changesTimeout = 8 * time.Second
 )
 

@@ -34,7 +34,7 @@ type problem struct {
 	Repositories             []string // all affected repositories
 }
 
-// One failed poll or request is routine, so each kind counts only once it has lasted.
+// problemsSQL finds the current problems. One failed poll or request is routine, so a problem counts only after it has lasted for a while.
 const problemsSQL = `
 SELECT code, (array_agg(name ORDER BY since, name))[1], (array_agg(detail ORDER BY since, name))[1], count(*), array_agg(DISTINCT name) FROM (
   SELECT '` + CodeUnreadable + `' AS code, name, error AS detail, failing_since AS since FROM forge.repositories
@@ -48,7 +48,7 @@ SELECT code, (array_agg(name ORDER BY since, name))[1], (array_agg(detail ORDER 
    WHERE b.finished_at IS NULL AND b.state = 'pending' AND b.reason <> '' AND b.created_at < coordination.clock() - interval '5 min') p
  GROUP BY code ORDER BY code`
 
-// evidence describes the oldest case. It names the other repositories first, because a chat shortens the text.
+// evidence describes the oldest case. It names the other repositories first, because chat notifications truncate long texts.
 func (p problem) evidence() string {
 	oldest := fmt.Sprintf("%s: %.300s", p.Repository, p.Detail)
 	if len(p.Repositories) == 1 {
@@ -68,7 +68,7 @@ func (a API) problems(ctx context.Context) (problems []problem, repositories int
 	return problems, repositories, err
 }
 
-// Findings lists what keeps pushes from becoming builds and statuses.
+// Findings returns the problems that currently keep pushes from being built, or commit statuses from being sent.
 func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	if len(a.Forges) > 0 {
 		if err := a.Git.Usable(ctx); err != nil {
@@ -78,7 +78,7 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 			})
 		}
 	}
-	problems, repositories, _ := a.problems(ctx) // a database that does not answer has a finding of its own
+	problems, repositories, _ := a.problems(ctx) // The error is ignored, because another check reports an unreachable database.
 	if repositories > 0 && !a.Runnable && a.View().Role(fsm.SourceCoordinator).Vacant() {
 		found = append(found, health.Finding{
 			Code: CodeNoOwner, Severity: health.SeverityFailure, Summary: "there are repositories, and no daemon runs the SourceCoordinator",
@@ -106,8 +106,8 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	return found
 }
 
-// exposedSQL lists the repositories that release without the protection of a trusted agent: those from before feature
-// version 5, and those whose newest release, or a later build, has had the warning under the present rights.
+// exposedSQL lists the repositories whose releases may be built on untrusted agents. Those are the repositories added before feature
+// version 5, and those whose newest release, or a later build, got that warning under the current rights.
 const exposedSQL = `
 SELECT name, detail FROM (
   SELECT r.name, CASE WHEN $2 AND r.rights->'releases' <> '[]' AND NOT (r.rights @> '{"prefer_trusted": true}' OR r.rights @> '{"require_trusted": true}')
@@ -144,7 +144,7 @@ var (
 			"by the code of their finding; only on the coordinator.", []string{"code"}, nil)
 )
 
-// Gauges reads the metrics from PostgreSQL at a scrape of the daemon self, if that owns the role.
+// Gauges is a Prometheus collector that reads its values from PostgreSQL at each scrape. It reports them only if this daemon runs the SourceCoordinator role.
 type Gauges struct {
 	API
 	Self fsm.NodeID

@@ -88,7 +88,7 @@ VALUES ($1, $2, $3::jsonb || $4::jsonb || CASE WHEN NOT $6 THEN '{}' ELSE '{"sec
         $5, 'it is being installed', (SELECT coalesce(max(last_build), 0) FROM forge.repositories WHERE name = $1))
 ON CONFLICT DO NOTHING`
 
-// add may be repeated: it then sets the given rights and installs the webhook again.
+// add adds a repository. Adding one that exists sets the given rights and reinstalls the webhook.
 func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model.Repository, err error) {
 	var in model.AddRequest
 	if err := access.ReadJSON(w, r, &in); err != nil {
@@ -172,7 +172,8 @@ func (a API) listRefs(ctx context.Context, f *forge.Forge, name string) (git.Ref
 	return a.Git.List(ctx, remote, git.Fingerprint{})
 }
 
-// installHook returns why there is no webhook; "" if there is one. Polling works without it.
+// installHook installs the repository's webhook at the forge. It returns the reason if that is not possible, and "" on
+// success. Polling works without a webhook.
 func (a API) installHook(ctx context.Context, f *forge.Forge, name string) string {
 	secret, err := f.HookSecret()
 	switch {
@@ -193,7 +194,7 @@ func (a API) installHook(ctx context.Context, f *forge.Forge, name string) strin
 	return store.Text("installing it failed: "+err.Error(), 500)
 }
 
-// describe puts a request into the audit record. It holds names, and no secret's value.
+// describe adds the request to the audit record. That is safe, because a request contains only the names of secrets.
 func describe[T any](ctx context.Context, repository string, request T) {
 	detail, _ := json.Marshal(request) // It was decoded from JSON, so encoding cannot fail.
 	access.Describe(ctx, "repository/"+repository, string(detail))
@@ -215,7 +216,7 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (_ int, repo model.Repo
 	return http.StatusOK, repo, err
 }
 
-// grant changes the given rights. It creates the channels that they name, if the caller could do that anyway.
+// grant updates a repository's rights. It also creates the release channels that the rights name, if the caller has permission to create channels.
 func (a API) grant(ctx context.Context, name string, in model.RightsRequest) (model.Repository, error) {
 	if in.Releases != nil {
 		for _, right := range *in.Releases {

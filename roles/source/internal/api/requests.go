@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// Both statements take the new id, the caller and the idempotency key first.
+// The first three parameters of both statements are the new build's ID, the caller and the idempotency key.
 const (
 	startSQL = `
 INSERT INTO forge.builds (id, requested_by, idempotency_key, repository_id, cause, event, ref, commit, seq, pull, state)
@@ -29,7 +29,7 @@ SELECT $1, $2, nullif($3, ''), r.id, 'start', CASE WHEN f.pull IS NULL THEN 'man
  WHERE r.name = $4 AND r.removed_at IS NULL AND f.ref = ANY ($5::text[]) ORDER BY array_position($5::text[], f.ref::text) LIMIT 1
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 
-	// A rerun keeps the place of its commit among the ref's moves, and the approval of that commit.
+	// A rerun keeps the original build's position in the order of pushes to its ref, and the approval of its commit.
 	rerunSQL = `
 INSERT INTO forge.builds (id, requested_by, idempotency_key, repository_id, cause, event, ref, commit, seq,
   since, pull, schedule, rerun_of, approved_by, rerun_request, state)
@@ -40,8 +40,8 @@ SELECT $1, $2, nullif($3, ''), b.repository_id, 'rerun', b.event, b.ref, b.commi
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 )
 
-// insert stores a requested build, or returns the one that the caller's key has made. It returns the error none if the
-// statement finds nothing to build. The function same reports whether an earlier build answers the same request.
+// insert stores a requested build, or returns the build that was created earlier with the caller's idempotency key. It returns the error in the parameter
+// none if the statement finds nothing to build. The function same reports whether an earlier build answers the same request.
 func (a API) insert(r *http.Request, none error, same func(model.Build) bool, sql string, args ...any) (int, model.Build, error) {
 	ctx, id := r.Context(), ulid.Make().String()
 	key, err := access.IdempotencyKey(r)
@@ -127,7 +127,7 @@ func (a API) rerun(w http.ResponseWriter, r *http.Request) (int, model.Build, er
 	return a.insert(r, none, func(b model.Build) bool { return b.RerunOf == old.ID }, rerunSQL, old.ID, in)
 }
 
-// checkRerun rejects a selection of jobs early if the build's run would be rejected because of it.
+// checkRerun rejects an invalid selection of jobs to rerun, so that the caller gets the error now instead of a failed build later.
 func (a API) checkRerun(ctx context.Context, old model.Build, in runs.RerunRequest) error {
 	if !in.Partial() {
 		return nil

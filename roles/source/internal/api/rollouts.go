@@ -13,7 +13,7 @@ import (
 // delivery is a build's release in one environment of its project.
 type delivery struct {
 	Facts outcome.Facts
-	// The rest is about the release's promotion to the channel that the environment follows. State is "" without one.
+	// These fields describe the release's promotion to the channel that the environment follows. State is "" if there is no such promotion.
 	State, Reason, CancelledBy string
 	Gate                       *outcome.Gate
 	Followed                   bool // whether the environment has processed its channel's latest promotion
@@ -45,7 +45,7 @@ func rolloutsOf(deliveries []delivery) (list []model.Rollout) {
 	return list
 }
 
-// prospect says whether a rollout will be requested, and what stands in its way.
+// prospect reports whether a rollout of this release to the environment is still expected, and what is blocking it.
 func (d delivery) prospect() (expected bool, reason string) {
 	switch v := d.Gate.Decide(); {
 	case d.State == "Failed":

@@ -1,4 +1,4 @@
-// Scoped permissions: which repository a request concerns, and what a scoped caller may not grant.
+// This file handles permissions that are limited to some repositories. It determines which repository a request concerns, and what such a caller may not grant.
 
 package api
 
@@ -40,7 +40,7 @@ func (a API) scopeOf(method, pattern string) *access.Scope {
 	return nil
 }
 
-// mayGrant keeps whoever manages repositories from giving builds a right that they lack themselves.
+// mayGrant returns an error if the caller would give builds a right that the caller does not have.
 func (a API) mayGrant(ctx context.Context, in model.RightsRequest) error {
 	who := access.CallerOf(ctx)
 	if in.RequireTrusted != nil {

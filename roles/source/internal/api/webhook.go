@@ -65,6 +65,6 @@ func (h webhook) hint(_ http.ResponseWriter, r *http.Request) (int, model.Meta, 
 		return 0, model.Meta{}, model.ErrNoRepository.Because("no repository %s", name)
 	}
 	h.Bus.Notify(events.Sources)
-	_, _ = io.Copy(io.Discard, r.Body) // a sender whose body is left unread reports a failure
+	_, _ = io.Copy(io.Discard, r.Body) // Read the rest of the body, or the forge would report the webhook delivery as failed.
 	return http.StatusAccepted, meta("Hint"), nil
 }

@@ -1,5 +1,4 @@
-// Explaining "I pushed and nothing happened", by finding the first step between the forge and a running job that has
-// not completed.
+// This file answers "I pushed and nothing happened". It finds the first incomplete step between the forge and a running job.
 
 package api
 
@@ -60,7 +59,8 @@ func (a API) whyRef(_ http.ResponseWriter, r *http.Request) (int, model.Explanat
 	return http.StatusOK, e, err
 }
 
-// explainRef asks the forge itself, so it can tell a push that has not been seen from one that has not happened.
+// explainRef explains the state of a ref. It queries the forge directly, to distinguish a push that the coordinator has
+// not seen yet from one that never happened.
 func (a API) explainRef(ctx context.Context, repo model.Repository, name, commit string) (model.Explanation, error) {
 	e := explanation{model.Explanation{Repository: repo.Name}}
 	unreadable := func(why string) (model.Explanation, error) {
@@ -85,7 +85,7 @@ func (a API) explainRef(ctx context.Context, repo model.Repository, name, commit
 	e.Ref = refs[0]
 	stored, short, pushed := append(rows, storedRef{})[0], e.Ref.Short(), atForge.Commits[e.Ref]
 	if e.Ref.Pull() != 0 {
-		pushed = stored.Commit // only the coordinator lists pull requests
+		pushed = stored.Commit // Use the stored commit, because only the coordinator lists the forge's pull requests.
 	}
 	switch stalled, isStalled := a.stalled(e); {
 	case pushed == "" && e.Ref.Pull() == 0:
@@ -111,7 +111,7 @@ func (a API) explainRef(ctx context.Context, repo model.Repository, name, commit
 	if e.Explanation, err = a.explainBuild(ctx, stored.Build); err != nil || e.Cause != model.Cause(model.Filtered) {
 		return e.Explanation, err
 	}
-	// A file that builds only pull requests filters the push, and the pull request's build is what its author looks for.
+	// If the build file builds only pull requests, the push's build is filtered out. The author then wants the build of the pull request, so look for that.
 	var ofPull []string
 	if err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Column(b, &ofPull, pullBuildSQL, stored.Build, e.Ref.Branch()) }); err != nil || len(ofPull) == 0 {
 		return e.Explanation, err

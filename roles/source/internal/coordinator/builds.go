@@ -37,7 +37,7 @@ type build struct {
 	Age           time.Duration
 	Rerun         runs.Rerun
 	Schedule      string
-	CheckedRights string // the RightsDigest that its plan has last been checked against
+	CheckedRights string // the digest of the repository's rights when the build's plan was last checked against them
 
 	RepositoryID  int64
 	Name, Forge   string
@@ -70,7 +70,7 @@ func (b build) stop() *ending {
 	return nil
 }
 
-// ending is an error that finishes a build. It carries the final state and the reason.
+// ending is an error that makes a build finish. It carries the build's final state and the reason.
 type ending struct {
 	state  model.State
 	reason string
@@ -118,7 +118,8 @@ UNION ALL
 SELECT o.run_id FROM pg_snapshot_xip($1::text::pg_snapshot) AS open(xid) CROSS JOIN LATERAL (
   SELECT run_id FROM forge.outbox WHERE xid = open.xid ORDER BY xid, seq LIMIT 5000) o`
 
-// buildKey is a key of the build loop. Stopping has a worker of its own, so it does not wait out the backoff of a failing step.
+// buildKey identifies a worker of the build loop. A build that must stop gets a separate worker, so that stopping does not
+// wait for the backoff of a failing step.
 type buildKey struct {
 	build    string
 	stopping bool
@@ -169,7 +170,7 @@ func (c *Coordinator) newBuilder(pool *loop.Pool[buildKey]) loop.Step {
 	}
 }
 
-// held reports whether maintenance forbids the build's next step.
+// held reports whether cluster maintenance blocks the build's next step.
 func (c *Coordinator) held(b build) bool {
 	return b.State == model.Pending && c.readOnly() || b.State == model.Releasing && access.Promotion.BlockedBy(c.View().Maintenance)
 }
@@ -207,7 +208,7 @@ func (c *Coordinator) advance(ctx, calls context.Context, g cluster.RoleGuard, b
 	return err
 }
 
-// noForkPool is the result for the build of a fork that no agent may run.
+// noForkPool ends the build of a pull request from a fork if the repository has no agent pool for forks.
 var noForkPool = &ending{model.Declined, "forks are not built: the repository has no pool for them (forgeyard repo set --fork-pool)"}
 
 func (c *Coordinator) awaitApproval(ctx context.Context, g cluster.RoleGuard, b build) error {
@@ -228,7 +229,7 @@ func queueState(q *pgx.Batch, b build, state model.State, reason string) {
 	q.Queue(`UPDATE forge.builds SET state = $2, reason = $3 WHERE id = $1 AND finished_at IS NULL`, b.ID, state, store.Text(reason, maxReason))
 }
 
-// end finishes a build that has no result of its jobs to report, or has reported it already. It cancels the run first.
+// end cancels a build's run and finishes the build, without reporting job results. It is for builds that have no such results, or have already reported them.
 func (c *Coordinator) end(ctx context.Context, g cluster.RoleGuard, b build, e ending) (err error) {
 	if b.Run == "" && b.HasPlan {
 		if b.Run, err = c.findRun(ctx, b); err != nil {

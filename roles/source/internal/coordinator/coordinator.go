@@ -27,7 +27,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// How often the loops look for work without a wake-up. The scans also assert the fence.
+// These are the intervals at which the loops poll for work if no notification arrives. Each poll also checks that this daemon still owns the role.
 const (
 	poll     = time.Second
 	idlePoll = 5 * time.Second // while there is no repository
@@ -36,10 +36,10 @@ const (
 // callTimeout bounds one call to a forge's API.
 const callTimeout = 30 * time.Second
 
-// workerPatience is longer than the fetch of a large repository may take.
+// workerPatience is how long a worker may run before it is reported as stalled. It exceeds the timeout for fetching a large repository.
 const workerPatience = 35 * time.Minute
 
-// Step names a point of the flow, at which tests can intervene.
+// Step names a point in the processing of a build at which tests can pause or kill the coordinator.
 type Step string
 
 // The steps. Each is reached when the work that it names is done and not yet recorded.
@@ -83,10 +83,10 @@ type Coordinator struct {
 	Config
 	observe, build, report *loop.Wake
 	outcomes               *loop.Wake
-	turn                   chan struct{} // held during a fenced transaction
+	turn                   chan struct{} // a lock, held during each fenced transaction
 	hasRepositories        atomic.Bool
-	awaitsOthers           atomic.Bool // a build waits for its run or for a channel
-	identified             sync.Map    // maps a repository to whether its forge confirmed its id when last asked
+	awaitsOthers           atomic.Bool // some build is waiting for its run to finish, or for a release channel to become free
+	identified             sync.Map    // maps each repository to whether the forge confirmed its ID at the last check
 	metrics                metrics
 }
 
@@ -128,7 +128,8 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	}
 }
 
-// reconcile marks the statuses that the predecessor may be sending still. Everything else resumes from its row.
+// reconcile runs when this daemon takes over the role. It marks the commit statuses that the previous owner may still be
+// sending. All other work resumes from its database row.
 func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	var repositories, builds, statuses int
 	err := c.fenced(ctx, g, func(b *pgx.Batch) {
@@ -155,7 +156,7 @@ func (c *Coordinator) fenced(ctx context.Context, g cluster.RoleGuard, fill func
 	return c.Store.Fenced(ctx, g, fill)
 }
 
-// write runs a fenced transaction that may make builds, statuses and events.
+// write runs a fenced transaction that may create builds, commit statuses and events.
 func (c *Coordinator) write(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error {
 	err := c.fenced(ctx, g, fill)
 	if err == nil {
@@ -167,7 +168,7 @@ func (c *Coordinator) write(ctx context.Context, g cluster.RoleGuard, fill func(
 	return err
 }
 
-// pause is how long a loop other than the observer waits without a wake-up.
+// pause returns the polling interval of the loops, except for the loop that polls repositories.
 func (c *Coordinator) pause() time.Duration {
 	if c.hasRepositories.Load() {
 		return poll
@@ -190,7 +191,7 @@ func (c *Coordinator) forgeOf(r repository) (*forge.Forge, error) {
 	return nil, fmt.Errorf("the daemon that owns the SourceCoordinator has no forge %q in source.forges", r.Forge)
 }
 
-// as returns a context whose caller is the repository. Runs, releases and promotions bear that name.
+// as returns a context in which the repository is the caller, so that runs, releases and promotions are attributed to it.
 func (r repository) as(ctx context.Context) context.Context {
 	return access.WithCaller(ctx, access.NewCaller(callerMeans, r.Name, "", access.RunRead))
 }

@@ -1,4 +1,4 @@
-// Following a build's run: the statuses of its jobs, and its result.
+// This file follows a build's run, and derives the commit statuses of its jobs and the build's result.
 
 package coordinator
 
@@ -27,7 +27,8 @@ type job struct {
 	AllowFailure bool
 }
 
-// carelessAgentsSQL lists the agents that ran a job with a cache ($2) and do not set the times of its files ($3).
+// carelessAgentsSQL lists the agents that ran a job with a cache ($2), but lack the feature label ($3) for fixing file
+// modification times. Their builds may have used stale files.
 const carelessAgentsSQL = `
 SELECT DISTINCT a.id FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id JOIN forge.agents a ON a.id = l.agent_id
  WHERE j.run_id = $1 AND $2 = ANY (j.labels) AND $3 <> ALL (a.labels) ORDER BY 1`
@@ -71,7 +72,7 @@ func (c *Coordinator) follow(ctx context.Context, g cluster.RoleGuard, b build) 
 	if result.state != model.Succeeded || !releases {
 		return c.finish(ctx, g, b, result, statuses)
 	}
-	// The summary does not wait for the release: a channel can be busy for days.
+	// Report the overall commit status now, before the release, because a channel can be busy for days.
 	return c.write(ctx, g, func(q *pgx.Batch) {
 		queueState(q, b, model.Releasing, "")
 		c.queueFinalStatuses(q, b, result, statuses)

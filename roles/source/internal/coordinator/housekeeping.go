@@ -1,4 +1,4 @@
-// This file does the housekeeping: it handles runs that a former owner has submitted too late, and applies the retention.
+// This file does the housekeeping: it cancels runs that a former coordinator submitted after their build had ended, and deletes old rows.
 
 package coordinator
 
@@ -19,7 +19,8 @@ const (
 	pruneBatch        = 1000 // rows of a table in one transaction
 )
 
-// A submission is not fenced, so a paused former owner can make one for a build that has ended since.
+// lateRunsSQL finds runs that were submitted after their build had ended. That can happen if a former coordinator was
+// paused, because submissions are not fenced.
 const lateRunsSQL = `
 SELECT b.id, u.id, r.name, b.reason FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id
   JOIN forge.runs u ON (u.submitted_by, u.idempotency_key) = ('` + callerMeans + `:' || r.name, 'build:' || b.id)

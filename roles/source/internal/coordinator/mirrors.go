@@ -1,4 +1,5 @@
-// This file tidies the mirrors. Every daemon does it: a former owner keeps its mirrors, and any daemon fetches for the console.
+// This file cleans up the local Git mirrors. Every daemon does that, because a former coordinator keeps its mirrors, and
+// any daemon may fetch one for the console.
 
 package coordinator
 

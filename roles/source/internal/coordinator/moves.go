@@ -1,4 +1,4 @@
-// This file polls a repository once. Each ref that differs from the stored one advances, and creates one build.
+// This file polls a repository once. For each ref that has changed, it stores the new commit and creates one build.
 
 package coordinator
 
@@ -20,14 +20,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// head is where a ref points.
+// head is a Git ref together with the commit that it points to.
 type head struct {
 	Ref    model.Ref          `json:"ref"`
 	Commit string             `json:"commit"`
 	Pull   *model.PullRequest `json:"pull"`
 }
 
-// target is the branch that a pull request is for; "" for another ref.
+// target returns the branch that a pull request would merge into, or "" for other refs.
 func (h head) target() string {
 	if h.Pull == nil {
 		return ""
@@ -65,7 +65,7 @@ type comparison struct {
 	forge     *forge.Forge
 	remote    git.Remote
 	stored    heads
-	confirmed bool // the forge was asked which repository this is
+	confirmed bool // this poll has already checked the repository's ID with the forge
 }
 
 func (o *observer) poll(ctx, calls context.Context, g cluster.RoleGuard, r observed, p *pollState, hinted bool) (err error) {
@@ -104,8 +104,8 @@ func (c *Coordinator) remoteOf(ctx context.Context, f *forge.Forge, name string)
 	return f.Remote(ctx, name)
 }
 
-// apply stores what has changed. Pushes come before pull requests, so a forge whose API is down still builds them.
-// stored are the branches and tags of forge.refs; if it is nil, apply reads them.
+// apply stores what has changed. Pushes come before pull requests, so a forge whose API is down still builds them. The
+// parameter stored holds the branches and tags of forge.refs; if it is nil, apply reads them.
 func (s *comparison) apply(ctx, calls context.Context, refs git.Refs, stored map[model.Ref]string) error {
 	var rows []head
 	if refs.DefaultBranch == "" && s.DefaultBranch == "" {
@@ -153,7 +153,7 @@ func (s *comparison) apply(ctx, calls context.Context, refs git.Refs, stored map
 	return s.syncSchedules(ctx, calls, pushed[model.BranchRef(s.DefaultBranch)].Commit)
 }
 
-// first stores a new repository's refs in one transaction, and builds only its default branch.
+// first handles the first poll of a new repository. It stores all refs in one transaction, and builds only the default branch.
 func (s *comparison) first(ctx, calls context.Context, pushed heads) error {
 	all, err := s.pulls(calls)
 	if err != nil {
@@ -173,7 +173,7 @@ func (s *comparison) first(ctx, calls context.Context, pushed heads) error {
 	})
 }
 
-// advance stores the moves and deletions among the refs of one kind.
+// advance stores the changed and deleted refs that the function ofKind selects.
 func (s *comparison) advance(ctx, calls context.Context, now heads, ofKind func(model.Ref) bool) error {
 	for _, h := range now.moved(s.stored) {
 		if err := s.confirm(ctx, calls); err != nil {
@@ -248,8 +248,8 @@ func (s *comparison) pulls(ctx context.Context) (heads, error) {
 			open[ref] = head{Ref: ref, Commit: p.Commit, Pull: &p.PullRequest}
 		}
 	}
-	// A list that shifts between two pages skips an entry. If that pull request were treated as closed, it would be
-	// built again at the next poll.
+	// If the list changes between two pages, an entry can be skipped. So ask about each missing pull request: if it were
+	// wrongly treated as closed, it would be built again at the next poll.
 	for ref, h := range s.stored {
 		if _, listed := open[ref]; listed || h.Pull == nil || ref.Pull() == 0 {
 			continue

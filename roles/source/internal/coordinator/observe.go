@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	// fullPollEvery is how often pull requests are listed although no ref has moved and no webhook has come. Closing
-	// one moves no ref. Listing them at every poll would use up GitHub's rate limit with a hundred repositories.
+	// fullPollEvery is how often pull requests are listed even if no ref has changed and no webhook has arrived. That is needed because closing a
+	// pull request changes no ref. Listing them at every poll would use up GitHub's rate limit with a hundred repositories.
 	fullPollEvery = 10 * time.Minute
-	// stampEvery is how often the times of uneventful polls are stored.
+	// stampEvery is how often the time of the last poll is stored for repositories in which nothing has changed.
 	stampEvery = 5 * time.Second
 )
 
-// observed is a repository's row, as far as observing needs it.
+// observed holds the columns of a repository's row that the polling loop needs.
 type observed struct {
 	repository
 	Hints           int64
@@ -37,16 +37,16 @@ type observed struct {
 	ForgeID         string
 }
 
-// pollState is what one run of the loop remembers of a repository. Its worker owns it while the worker runs.
+// pollState is the polling loop's in-memory state for one repository. While a poll runs, only its worker may access it.
 type pollState struct {
-	hints       int64 // the count of webhook hints that the last poll covered
+	hints       int64 // the repository's webhook counter at the last poll
 	due         time.Time
 	fullAt      time.Time
-	fingerprint git.Fingerprint // the fingerprint of the refs when all their moves were last stored
+	fingerprint git.Fingerprint // the fingerprint of the refs at the last poll that stored all changes
 	again       bool            // poll again, because a pull request's ref can move before the forge lists it
 	unstamped   bool
 
-	commits map[model.Ref]string // the stored branches and tags, if they are many and the last poll has stored all
+	commits map[model.Ref]string // a cache of the stored branches and tags; set only if there are many, and the last poll stored all changes
 }
 
 type observer struct {
@@ -119,7 +119,7 @@ func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration
 	return next, err
 }
 
-// unstamped returns the repositories that were polled since their times were last stored, if it is time to store them.
+// unstamped returns the repositories whose latest poll time is not in the database yet. It returns none until stampEvery has passed.
 func (o *observer) unstamped() (ids []int64) {
 	if o.Now().Sub(o.stampedAt) < stampEvery {
 		return nil
@@ -135,7 +135,7 @@ func (o *observer) unstamped() (ids []int64) {
 
 // WatchFolders wakes the observer after each push to a repository in a local folder, until ctx is done.
 func (c *Coordinator) WatchFolders(ctx context.Context) error {
-	if err := c.Git.Watch(ctx, c.observe.Notify); err != nil { // such as at the user's limit of inotify instances
+	if err := c.Git.Watch(ctx, c.observe.Notify); err != nil { // Watching can fail, for example at the user's limit of inotify instances.
 		c.Logger.Warn("local repositories cannot be watched, and are only polled", "err", err)
 		<-ctx.Done()
 	}
@@ -178,7 +178,7 @@ func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) t
 	return every
 }
 
-// noteOutcome stores why a repository cannot be read, or that it can again.
+// noteOutcome stores the error of a failed poll, or clears it once the repository is readable again.
 func (o *observer) noteOutcome(ctx context.Context, g cluster.RoleGuard, r observed, failure error) error {
 	text := ""
 	if failure != nil {

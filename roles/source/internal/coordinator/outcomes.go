@@ -21,16 +21,16 @@ import (
 // build.
 const environmentContext = "forgeyard/env/"
 
-// unreported is a version whose outcome in an environment may have changed.
+// unreported is a released version whose rollout result in an environment may have changed, so that its commit status needs an update.
 type unreported struct {
 	IDs                  []int64
 	Environment, Version string
-	Build, Commit, Forge string // Build is "" if it is past retention
+	Build, Commit, Forge string // Build is "" if the retention policy has deleted the build.
 	Number, RepositoryID int64
 	Facts                *outcome.Facts // nil if the environment is deleted
 }
 
-// result has no outcome if the environment is deleted.
+// result returns the version's rollout result. It has no outcome if the environment was deleted.
 func (u unreported) result() outcome.Result {
 	if u.Facts == nil {
 		return outcome.Result{Settled: true}
@@ -45,15 +45,15 @@ SELECT u.ids, u.environment, u.version, coalesce(b.id, ''), coalesce(b.commit, '
   LEFT JOIN forge.builds b ON b.id = u.build LEFT JOIN forge.repositories r ON r.id = b.repository_id
  ORDER BY u.last`
 
-// The latest change wins, whichever build of the commit it concerns.
+// wantOutcomeSQL stores an environment's commit status. If a commit has several builds, the most recent change wins.
 const wantOutcomeSQL = `
 INSERT INTO forge.statuses AS s (repository_id, commit, context, build, state, description, link, verdict) VALUES ($1, $2, $3, $4, $5, $6, $7, true)
 ON CONFLICT (repository_id, commit, context) DO UPDATE
    SET build = excluded.build, state = excluded.state, description = excluded.description, link = excluded.link, ` + resendSQL + `
  WHERE (s.state, s.description) <> (excluded.state, excluded.description)`
 
-// reportOutcomes stores the statuses. It revisits a version that hosts are still switching to or watching, because no
-// rollout changes when they finish.
+// reportOutcomes stores the commit statuses of environments. It checks a version again later while hosts are still switching
+// to it or are in its post-rollout watch period, because no rollout row changes when they finish.
 func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	var all []unreported
 	if err := c.fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &all, unreportedSQL) }); err != nil || len(all) == 0 {

@@ -14,12 +14,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// maxBases is how many commits a build is compared with. Beyond that, every path counts as changed.
+// maxBases limits the earlier commits that a build is compared with to find the changed paths. If there are more, every path counts as changed.
 const maxBases = 12
 
-// earlierSQL lists the commits of the ref's builds since the one that had passed when the ref moved. Any of them may
-// have shipped something, or may still, although a forced push has taken it out of the history. Of the filtered ones
-// only the first counts: it is where a branch that has never passed began.
+// earlierSQL lists the commits of the ref's earlier builds, back to the last one that had passed when the ref moved. Any of them
+// may have released something, or may still, even if a force push has removed it from the history. Of the builds that were filtered
+// out, only the first counts, because it marks the start of a branch that has never passed.
 const earlierSQL = `
 SELECT DISTINCT commit FROM (
   SELECT commit, state, seq = min(seq) OVER () AS first FROM forge.builds
@@ -27,7 +27,8 @@ SELECT DISTINCT commit FROM (
      AND seq >= (SELECT coalesce(max(seq), 0) FROM forge.builds WHERE (repository_id, ref, commit) = ($1, $2, $4) AND state = 'succeeded' AND seq < $3)) b
  WHERE first OR state <> 'filtered' LIMIT $5`
 
-// changedPaths returns nil, which matches every filter, where there is nothing to compare with.
+// changedPaths returns the paths that have changed since the ref's earlier builds. If there is nothing to compare with, it
+// returns nil, which matches every path filter.
 func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGuard, b build, commit git.Commit) (_ *[]string, err error) {
 	base := b.Since
 	switch {
@@ -39,8 +40,7 @@ func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGua
 	case b.Event != model.PushEvent:
 		return nil, nil
 	case base == "" && b.isTopic():
-		// A branch that only follows the default branch has no changes of its own, but has never built the commits that
-		// it received.
+		// A branch that was only fast-forwarded to the default branch has no changes of its own, but it has never built the commits that it received.
 		if base, err = commit.MergeBase(calls, b.DefaultBranch); err != nil || base == commit.ID {
 			return nil, err
 		}
@@ -63,7 +63,7 @@ func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGua
 	return &all, nil
 }
 
-// isTopic reports whether the default branch's builds can substitute for builds that this branch has not had.
+// isTopic reports whether the branch is a topic branch, for which the default branch's builds count as earlier builds.
 func (b build) isTopic() bool {
 	coversRef := func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }
 	return b.Ref.Branch() != b.DefaultBranch && !slices.ContainsFunc(b.Rights.Releases, coversRef)

@@ -1,4 +1,4 @@
-// Isolating the jobs that make a release from the jobs of other branches, and warning when they are not isolated.
+// This file keeps the jobs that build a release apart from the jobs of other branches, and warns when they are not.
 
 package coordinator
 
@@ -24,7 +24,8 @@ func protectionOf(plan model.Plan, rights model.Rights) runs.Protection {
 	return p
 }
 
-// exposureWarnings reads the stored run, so its answer also holds for a run that a predecessor has submitted.
+// exposureWarnings returns warnings if untrusted agents may build the release. It reads the stored run, so it also works
+// for a run that a previous coordinator submitted.
 func (c *Coordinator) exposureWarnings(ctx context.Context, g cluster.RoleGuard, b build) ([]string, error) {
 	plan, _, err := c.storedPlan(ctx, g, b)
 	if err != nil {
@@ -53,7 +54,8 @@ func (b build) exposureWarning(jobs []string, noSecrets bool) string {
 	return fmt.Sprintf("%.120s may run on agents where other branches can change what is built (%s): %s", strings.Join(jobs, ", "), model.CodeExposed, why)
 }
 
-// grantSecretsCommand repeats the present rights, because the flag replaces the whole list. It adds the pattern that lets the ref release.
+// grantSecretsCommand returns the command that gives this build's ref a right to secrets. It repeats the current rights,
+// because the flag replaces the whole list, and adds the pattern that lets the ref release.
 func (b build) grantSecretsCommand() string {
 	rights := slices.Clone(b.Rights.Secrets)
 	if i := slices.IndexFunc(b.Rights.Releases, func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }); i >= 0 {

@@ -19,7 +19,7 @@ import (
 
 var errChannelBusy = errors.New("another promotion of the channel is in flight")
 
-// release processes the first entry of the plan that the build's row does not have yet.
+// release creates the next release in the build's plan, which is the first one not yet recorded in the build's row.
 func (c *Coordinator) release(ctx, calls context.Context, g cluster.RoleGuard, b build) error {
 	plan, made, err := c.storedPlan(ctx, g, b)
 	if err != nil {
@@ -55,13 +55,13 @@ const replaceableSQL = `
 SELECT promotion_id FROM forge.promoted_refs
  WHERE (project, channel, repository) = ($1, $2, $3) AND (ref = $4 OR tag_rank <= nullif($5, '') OR build < $6) ORDER BY build DESC LIMIT 16`
 
-// unrankSQL removes the rank of tags that were deleted, or whose promotions were rejected or cancelled.
+// unrankSQL stops a tag from blocking the promotion of lower versions if the tag was deleted, or its promotion was rejected or cancelled.
 const unrankSQL = `
 UPDATE forge.promoted_refs m SET tag_rank = NULL WHERE (project, channel, repository) = ($1, $2, $3) AND tag_rank IS NOT NULL
    AND (NOT EXISTS (SELECT FROM forge.refs f WHERE (f.repository_id, f.ref) = ($4, m.ref))
         OR EXISTS (SELECT FROM forge.promotions p WHERE p.id = m.promotion_id AND p.state = 'Cancelled'))`
 
-// markSQL fails, and so undoes the promotion of its transaction, if the order of the moves forbids it.
+// markSQL records which push was promoted to the channel. It fails if a newer push was promoted first, which rolls back the promotion in the same transaction.
 const markSQL = `
 INSERT INTO forge.promoted_refs (project, channel, repository, ref, seq, tag_rank, build, promotion_id) VALUES ($1, $2, $3, $4, $5, nullif($6, ''), $7, $8)
 ON CONFLICT (project, channel, repository, ref) DO UPDATE
@@ -129,14 +129,13 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 	return err
 }
 
-// versionIsTaken recognises the release subsystem's refusals by their codes, since coordinators do not import each
-// other.
+// versionIsTaken reports whether err says that the version already exists. It compares error codes, because coordinators must not import each other.
 func versionIsTaken(err error) bool {
 	var fault *access.Fault
 	return errors.As(err, &fault) && (fault.Code == "FY-REL-003" || fault.Code == "FY-REL-015")
 }
 
-// notShipped is the warning of a green build whose release has not reached its channel.
+// notShipped returns the warning for a successful build whose release was not promoted to its channel.
 func notShipped(b build, made model.Release) string {
 	if made.Version == "" {
 		return made.Note

@@ -47,13 +47,13 @@ type dueStatus struct {
 	Failures          int
 }
 
-// Results come before pending values, and a summary before its jobs.
+// nextStatusSQL selects the next commit status to send. Final results go before pending ones, and a build's overall status goes before those of its jobs.
 const nextStatusSQL = `
 SELECT commit, context, state, description, link, version, sent = version, failures FROM forge.statuses
  WHERE repository_id = $1 AND due_at <= (SELECT coordination.clock())
  ORDER BY sent = version, failures, state = 'pending', due_at, context LIMIT 1`
 
-// nextCheckSQL is the time of a final status's next read-back: NULL if it needs none, or has had them all.
+// nextCheckSQL computes when a final status is next read back from the forge to verify it. It is NULL if no further check is needed.
 const nextCheckSQL = `CASE WHEN state <> 'pending' THEN coordination.clock() + ('{2s, 10s, 1min, 5min, 30min, 2h, 24h}'::interval[])[checks + 1] END`
 
 const thisVersionSQL = ` WHERE (repository_id, commit, context, version) = ($1, $2, $3, $4)`
@@ -86,7 +86,7 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, r reposi
 	switch {
 	case err != nil:
 		return "", err
-	case f.API == nil: // the forge has become plain Git
+	case f.API == nil: // The forge was reconfigured as a plain Git server, which has no commit statuses.
 		return `UPDATE forge.statuses SET due_at = NULL`, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -114,7 +114,7 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, r reposi
 }
 
 func queueFailure(b *pgx.Batch, r repository, s dueStatus, failure error) {
-	if !s.Sent && forge.OutcomeUnknown(failure) { // whichever version the row has by now
+	if !s.Sent && forge.OutcomeUnknown(failure) { // The request may still arrive late, so mark the row, even if it has a newer value by now.
 		b.Queue(`UPDATE forge.statuses SET checks = 0 WHERE (repository_id, commit, context) = ($1, $2, $3)`, r.ID, s.Commit, s.Context)
 	}
 	pause := new(backoff.Delay(s.Failures, time.Second, time.Minute))

@@ -1,4 +1,4 @@
-// A build uses only the rights that its repository has now, and only while the name still means that repository.
+// This file ensures that a build uses only the rights that its repository has now, and only while the name still refers to the same repository at the forge.
 
 package coordinator
 
@@ -77,7 +77,8 @@ func (c *Coordinator) checkRightsNow(ctx context.Context, g cluster.RoleGuard, b
 
 var errOtherRepository = errors.New("the name now belongs to another repository than the one that was added")
 
-// identify returns the forge's id of a repository. Whoever registers the old name of a renamed one must not get its rights.
+// identify returns the forge's ID of a repository. The ID matters because someone who registers the old name of a renamed
+// repository must not inherit its rights.
 func (c *Coordinator) identify(ctx context.Context, f *forge.Forge, r repository, known string) (id string, err error) {
 	if f.API == nil {
 		return known, nil
@@ -94,7 +95,7 @@ func (c *Coordinator) identify(ctx context.Context, f *forge.Forge, r repository
 	return id, err
 }
 
-// confirm checks the repository's identity once per poll, before a move is stored. Pushes are still built while the
+// confirm checks the repository's identity once per poll, before a changed ref is stored. Pushes are still built while the
 // forge's API is down, but awaitIdentity holds back those that use a right.
 func (s *comparison) confirm(ctx, calls context.Context) error {
 	if s.confirmed {
@@ -111,7 +112,7 @@ func (s *comparison) confirm(ctx, calls context.Context) error {
 	return s.fenced(ctx, s.guard, func(b *pgx.Batch) { b.Queue(`UPDATE forge.repositories SET forge_id = $2 WHERE id = $1`, s.ID, id) })
 }
 
-// awaitIdentity returns an error while a build that could use a right may belong to a different repository.
+// awaitIdentity returns an error if the build could use a right, such as secrets, but the forge has not confirmed that its repository is still the same one.
 func (c *Coordinator) awaitIdentity(ctx, calls context.Context, g cluster.RoleGuard, f *forge.Forge, b build, plan model.Plan) error {
 	if identified, _ := c.identified.Load(b.RepositoryID); identified == true || b.ForgeID == "" {
 		return nil

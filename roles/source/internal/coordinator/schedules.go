@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	maxLateness = 10 * time.Minute // a firing that is later is recorded as missed
-	maxCatchUp  = 24 * time.Hour   // after a longer outage, the due times before this are recorded as one
+	maxLateness = 10 * time.Minute // a scheduled build that would start later than this is recorded as missed
+	maxCatchUp  = 24 * time.Hour   // after a longer outage, all scheduled times older than this are recorded as a single missed build
 )
 
 // setScheduleSQL keeps the next due time of an unchanged schedule, so that a push just after that time loses no firing.
@@ -57,7 +57,7 @@ func (s *comparison) syncSchedules(ctx, calls context.Context, commit string) er
 		}
 		names := []string{}
 		for _, x := range schedules {
-			if next, err := x.Next(now); err == nil { // else it is never due again
+			if next, err := x.Next(now); err == nil { // An error means that the schedule is never due again.
 				names = append(names, x.Name)
 				b.Queue(setScheduleSQL, s.ID, x.Name, x.Cron, x.Zone, next)
 			}
@@ -88,14 +88,14 @@ SELECT $5, r.id, 'schedule', 'schedule', f.ref, f.commit, f.seq, $2, $3, CASE WH
  WHERE r.id = $1
 ON CONFLICT DO NOTHING`
 
-// fire moves a schedule's next time and inserts the build of the due one, in one transaction.
+// fire creates the build of a schedule that is due, and advances the schedule to its next time, in one transaction.
 func (c *Coordinator) fire(ctx context.Context, g cluster.RoleGuard, s dueSchedule) error {
 	after := s.Due
 	if oldest := s.Now.Add(-maxCatchUp); after.Before(oldest) {
 		after = oldest
 	}
 	next, err := model.Schedule{Cron: s.Cron, Zone: s.Zone}.Next(after)
-	if err != nil { // it is never due again; a changed file replaces it
+	if err != nil { // The schedule is never due again, until a changed build file replaces it.
 		next = s.Now.AddDate(100, 0, 0)
 	}
 	c.At(Due)
@@ -104,7 +104,8 @@ func (c *Coordinator) fire(ctx context.Context, g cluster.RoleGuard, s dueSchedu
 	})
 }
 
-// A due time that only seemed missed is forgotten, so that it can be built. One that was built early keeps its row, and is not built again.
+// rewindScheduleSQL resets a schedule after the clock was set back. A time that was wrongly recorded as missed is deleted,
+// so that it can be built. A time that was built early keeps its row, and is not built again.
 const rewindScheduleSQL = `
 WITH moved AS (UPDATE forge.schedules SET next_at = $4 WHERE repository_id = $1 AND name = $2 AND next_at = $3)
 DELETE FROM forge.builds WHERE repository_id = $1 AND cause = 'schedule' AND schedule = $2 AND due_at >= $4 AND state = 'missed'`

@@ -1,4 +1,5 @@
-// This file stores a build's source: whole if it is small, and else as the changes to a base of its repository.
+// This file stores a build's source tree. A small tree is stored whole. A large one is stored as the changes to a base,
+// which is an earlier packed tree of the repository.
 
 package coordinator
 
@@ -21,7 +22,7 @@ import (
 )
 
 const (
-	leastBase  = 256 << 10 // bytes of a tree, before compression, below which a base saves nothing
+	leastBase  = 256 << 10 // the uncompressed size in bytes below which a tree is stored whole, because a base would save nothing
 	maxChanges = 1 << 30   // the stored size in bytes; the limit is the same as for any source
 )
 
@@ -32,7 +33,7 @@ type storedBase struct {
 	Spent           int64
 }
 
-// baseSQL skips a base that has a submodule which the build may not see, since its agent gets the whole base.
+// baseSQL selects the repository's base archive. It skips one with a submodule that this build may not read, because the agent receives the whole base.
 const baseSQL = `
 SELECT id, digest, listing, spent FROM (SELECT * FROM forge.source_bases WHERE repository_id = $1 ORDER BY id DESC LIMIT 1) newest
  WHERE NOT damaged AND submodules <@ $2`
@@ -63,7 +64,7 @@ func (c *Coordinator) pack(
 	case !useBases || whole < leastBase || b.Pull != nil && changed > whole/2:
 		source, err = c.putWhole(calls, func(w io.Writer) error { return tree.Pack(calls, nil, w) })
 		return source, tree.Warnings(), err
-	case b.Pull != nil: // A pull request's files are not accepted yet, so it neither creates a base nor counts towards replacing one.
+	case b.Pull != nil: // A pull request's files are not merged yet, so it never creates a base, and its changes do not count towards replacing one.
 		changed = 0
 	case worn:
 		if row, base, err = c.putBase(calls, tree); err != nil {
@@ -86,12 +87,13 @@ func (c *Coordinator) pack(
 	})
 }
 
-// changesSQL leaves an assembled source as it is: a tag and a branch at one commit share the row, and a job may be fetching it.
+// changesSQL records a source that consists of changes. It keeps an existing assembled source, because a tag and a branch
+// at the same commit share the row, and a job may be fetching it.
 const changesSQL = `
 INSERT INTO forge.source_changes (digest, base_id) VALUES ($1, (SELECT id FROM base))
 ON CONFLICT (digest) DO UPDATE SET base_id = excluded.base_id, needed_at = excluded.needed_at`
 
-// findBase returns nil if the repository has no base, or the artifact store has lost it.
+// findBase returns the repository's current base archive, or nil if there is none or the artifact store has lost it.
 func (c *Coordinator) findBase(ctx, calls context.Context, g cluster.RoleGuard, b build, submodules []string) (storedBase, *git.Base, error) {
 	var rows []storedBase
 	if err := c.fenced(ctx, g, func(q *pgx.Batch) { query.Structs(q, &rows, baseSQL, b.RepositoryID, submodules) }); err != nil || len(rows) == 0 {
@@ -158,7 +160,7 @@ func (c *Coordinator) submoduleFetcher(b build, f *forge.Forge, allowed []string
 			return "", git.Commit{}, nil
 		}
 		remote, err := c.remoteOf(ctx, f, name)
-		if forge.NotFound(err) { // an App has no installation for a public repository of another owner
+		if forge.NotFound(err) { // A GitHub App has no installation for another owner's public repository.
 			remote, err = f.Anonymous(name), nil
 		}
 		var sub git.Commit
@@ -179,7 +181,8 @@ func queueDamagedBase(q *pgx.Batch, run string) {
 		   AND EXISTS (SELECT FROM forge.jobs j WHERE j.run_id = $1 AND strpos(j.reason, $2) > 0))`, run, artifact.ErrCorrupt.Code)
 }
 
-// pruneChangesSQL looks at each row once a day: it stays if a run names it. A day also covers the time from packing to submitting.
+// pruneChangesSQL deletes the stored source changes that no run refers to. It checks each row once a day, which also
+// leaves enough time between packing a source and submitting its run.
 const pruneChangesSQL = `
 WITH due AS MATERIALIZED (
   SELECT c.digest, EXISTS (SELECT FROM forge.runs r WHERE r.source = c.digest) AS named FROM forge.source_changes c

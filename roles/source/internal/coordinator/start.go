@@ -24,8 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// commitGrace is how long a reachable forge may lack a build's commit. A pull request's ref can lag behind the forge's
-// API.
+// commitGrace is how long a build retries if the forge answers but does not have its commit. A pull request's ref can lag behind the forge's API.
 const commitGrace = time.Minute
 
 // submoduleGrace is how long transient failures to fetch a submodule are retried.
@@ -41,17 +40,17 @@ func givesUp(err error, age time.Duration) bool {
 	return age > commitGrace && (errors.Is(err, git.ErrNoCommit) || errors.Is(err, errSubmodule))
 }
 
-// errInOrder stops the first step of a build that has a concurrency group. The build loop decides when it continues.
+// errInOrder pauses a build with a concurrency group at its first step, so that builds enter the group in order. The build loop decides when it continues.
 var errInOrder = errors.New("the build enters its concurrency group in order")
 
 func (c *Coordinator) start(ctx, calls context.Context, g cluster.RoleGuard, b build) (err error) {
-	if b.HasPlan { // an earlier attempt may have submitted it
+	if b.HasPlan { // an earlier attempt may have submitted the run already.
 		if b.Run, err = c.findRun(ctx, b); err != nil {
 			return err
 		}
 	}
 	var warnings []string
-	checked := b.Run == "" // submit checks the rights
+	checked := b.Run == "" // Without a run, the method submit checks the rights later.
 	if b.Run == "" {
 		b.Run, warnings, err = c.submit(ctx, calls, g, b)
 		if errors.Is(err, errInOrder) {
@@ -136,7 +135,8 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 	plan.Run.Source = source.String()
 	run, err = c.Others.SubmitRun(b.repository().as(ctx), g, plan.Run, b.key(), plan.Confinement, b.Rerun, protectionOf(plan, b.Rights))
 	switch {
-	case errors.Is(err, runner.ErrKeyReused): // A predecessor has submitted the run, with a source that another Forgeyard version packed.
+	// A previous coordinator has already submitted the run. Its source differs because another version of Forgeyard packed it.
+	case errors.Is(err, runner.ErrKeyReused):
 		run, err = c.findRun(ctx, b)
 	case errors.Is(err, runner.ErrSourceMissing):
 	default:
@@ -236,7 +236,7 @@ func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b bu
 	if err := model.CheckReleases(selection.Releases); err != nil {
 		return plan, nil, &ending{model.Invalid, "release: " + err.Error()}
 	}
-	describe := b.Ref.Tag() // git would prefer another tag of the same commit, if that is annotated
+	describe := b.Ref.Tag() // For a tag, use its own name, because `git describe` would prefer an annotated tag of the same commit.
 	if describe == "" {
 		if describe, err = commit.Describe(calls); err != nil {
 			return plan, nil, err
@@ -255,6 +255,6 @@ func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b bu
 	return plan, warnings, c.versionMovedTag(ctx, g, b, &plan)
 }
 
-// skipMarker skips a push to a branch. It does not apply to a pull request or a merge queue, which would pass its
-// required check untested.
+// skipMarker matches markers such as [skip ci] in a commit message, which skip the build of a push to a branch. They do not
+// apply to pull requests or merge queues, which would otherwise pass a required check untested.
 var skipMarker = regexp.MustCompile(`(?i)\[(skip[ _-]ci|ci[ _-]skip|no ci|skip actions|actions skip)\]`)

@@ -1,4 +1,4 @@
-// A build's commit statuses. Each is stored in the same transaction as the state change that it reports.
+// This file stores a build's commit statuses. Each is stored in the same transaction as the state change that it reports.
 
 package coordinator
 
@@ -25,7 +25,8 @@ type status struct {
 	Verdict     bool              `json:"verdict"` // whether the status is, or will become, a result for the commit
 }
 
-// summaryContext differs for each event, so that a push cannot satisfy the check that a pull request needs.
+// summaryContext returns the name of the build's overall commit status. It differs for each kind of event, so that a push
+// cannot satisfy the check that a pull request needs.
 func (b build) summaryContext() string {
 	event := b.Event
 	if event == model.ManualEvent {
@@ -126,7 +127,8 @@ func (c *Coordinator) queueFinalStatuses(q *pgx.Batch, b build, e ending, jobs [
 	default:
 		summary.Verdict = false
 	}
-	if b.State != model.Releasing || e.state == model.Failed { // else the jobs' verdict stands
+	// If a build with successful jobs is stopped while it releases, its commit status stays successful.
+	if b.State != model.Releasing || e.state == model.Failed {
 		c.queueStatuses(q, b, append(jobs, summary)...)
 	}
 	q.Queue(`UPDATE forge.statuses s SET state = 'error', description = $4, verdict = false, `+resendSQL+`

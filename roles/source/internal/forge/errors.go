@@ -19,7 +19,7 @@ type Refusal struct {
 func (r *Refusal) Error() string { return fmt.Sprintf("the forge answers %d: %.300v", r.Status, r.Err) }
 func (r *Refusal) Unwrap() error { return r.Err }
 
-// refusal adds the answer's status to a library's error.
+// refusal wraps an API client's error with the HTTP status of the response.
 func refusal(answer *http.Response, err error) error {
 	if err == nil || answer == nil || answer.StatusCode < http.StatusMultipleChoices {
 		return err

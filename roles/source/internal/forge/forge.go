@@ -44,7 +44,7 @@ type API interface {
 	SetStatus(ctx context.Context, repo, commit string, s Status) error
 	// Statuses returns the newest status of each context.
 	Statuses(ctx context.Context, repo, commit string) (map[string]Status, error)
-	// SetHook installs the webhook of a URL, or brings it up to date. With an empty secret it removes it.
+	// SetHook creates or updates the repository's webhook for the given URL. If the secret is empty, it removes the webhook.
 	SetHook(ctx context.Context, repo, url, secret string) error
 }
 
@@ -53,7 +53,7 @@ type Forge struct {
 	Name string
 	Poll time.Duration
 	API  API // nil for plain Git
-	// Rationed says that the forge limits its requests and statuses, so that few must be sent.
+	// Rationed means that the forge has strict limits on requests and commit statuses, so as few as possible are sent.
 	Rationed bool
 
 	cfg   config.Forge
@@ -113,7 +113,7 @@ func (f *Forge) HookSecret() (string, error) { return readSecret(f.cfg.Secret) }
 // URL is where git fetches a repository.
 func (f *Forge) URL(repo string) string { return f.base + repo + ".git" }
 
-// Pages returns the web pages of a commit and of a pull request (0: none). Plain Git has neither.
+// Pages returns the URLs of a commit's and a pull request's pages at the forge. pull is 0 if there is no pull request. A plain Git server has no such pages.
 func (f *Forge) Pages(repo, commit string, pull int64) (commitURL, pullURL string) {
 	if f.API == nil {
 		return "", ""

@@ -19,7 +19,7 @@ type gitea struct {
 	token     func(context.Context, string) (string, error)
 }
 
-// giteaRepository is a client for one call: the library keeps the context in its client.
+// giteaRepository is a Gitea client for a single call, because the SDK stores the context in its client.
 type giteaRepository struct {
 	*sdk.Client
 	owner, name string
@@ -86,7 +86,7 @@ func (g gitea) Pulls(ctx context.Context, repo string) (pulls []Pull, err error)
 		if p == nil || p.Head == nil || p.Base == nil || p.Head.Sha == "" {
 			continue
 		}
-		// With AGit, any reader opens a pull request inside the repository. It has no branch.
+		// With Gitea's AGit workflow, anyone who can read a repository can open a pull request in it without a branch. Treat that as a fork.
 		fork := p.Head.RepoID != p.Base.RepoID || strings.HasPrefix(p.Head.Ref, "refs/pull/")
 		pull := Pull{Commit: p.Head.Sha, PullRequest: model.PullRequest{Number: p.Index, Title: p.Title, Branch: p.Head.Ref, Target: p.Base.Ref, Fork: fork}}
 		if p.Poster != nil {
@@ -130,7 +130,7 @@ func (g gitea) Statuses(ctx context.Context, repo, commit string) (map[string]St
 	})
 	newest, ids := map[string]Status{}, map[string]int64{}
 	for _, s := range all {
-		if s != nil && s.ID > ids[s.Context] { // the list is sorted by time, in whole seconds
+		if s != nil && s.ID > ids[s.Context] { // Compare IDs, because the list is sorted by a time that has only whole seconds.
 			ids[s.Context], newest[s.Context] = s.ID, Status{
 				Context: s.Context, State: model.StatusState(s.State), Description: s.Description, URL: s.TargetURL,
 			}

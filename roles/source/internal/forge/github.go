@@ -27,7 +27,8 @@ type gitHub struct {
 	app           *ghinstallation.AppsTransport // nil with a token
 	mu            sync.Mutex
 	installations map[string]*ghinstallation.Transport // by the repositories' owner
-	limiters      map[string]*rateLimiter              // by owner too, since each installation has its own limit; a token has one, under ""
+	// by repository owner, because each App installation has its own rate limit; with a token there is one limiter, under ""
+	limiters map[string]*rateLimiter
 }
 
 func newGitHub(cfg config.Forge, transport http.RoundTripper, now func() time.Time, token func(context.Context, string) (string, error)) (*gitHub, error) {
@@ -50,7 +51,8 @@ func newGitHub(cfg config.Forge, transport http.RoundTripper, now func() time.Ti
 	if err != nil {
 		return nil, err
 	}
-	// The App's own requests have their own limit. Fetching needs its tokens, whatever an installation has used up.
+	// The App's own requests get a separate rate limiter. Git fetches need the tokens that these requests return, even if an
+	// installation has used up its limit.
 	if g.app, err = ghinstallation.NewAppsTransport(&rateLimiter{next: transport, now: now}, cfg.AppID, []byte(key)); err != nil {
 		return nil, fmt.Errorf("app_key: %w", err)
 	}
@@ -77,7 +79,7 @@ func (g *gitHub) installationToken(ctx context.Context, repo string) (string, er
 		if err != nil {
 			return "", fmt.Errorf("find the App's installation for %s: %w", repo, gitHubError(answer, err))
 		}
-		app := *g.app // each installation writes to the transport that it is given
+		app := *g.app // Copy the transport, because each installation modifies the one that it is given.
 		installation = ghinstallation.NewFromAppsTransport(&app, found.GetID())
 	}
 	token, err := installation.Token(ctx)
@@ -85,7 +87,7 @@ func (g *gitHub) installationToken(ctx context.Context, repo string) (string, er
 	defer g.mu.Unlock()
 	g.installations[owner] = installation
 	if err != nil {
-		delete(g.installations, owner) // the App may have been installed anew
+		delete(g.installations, owner) // Forget the cached installation, because the App may have been reinstalled.
 	}
 	return token, err
 }

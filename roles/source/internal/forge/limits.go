@@ -1,4 +1,4 @@
-// This file contains the rate limits that a forge announces, and the pace that keeps below GitHub's secondary ones.
+// This file honours the rate limits that a forge announces, and paces requests to stay below GitHub's secondary rate limits.
 
 package forge
 
@@ -28,7 +28,7 @@ const (
 	maxTurn   = 10 * time.Second // a request that would have to wait longer fails instead
 )
 
-// rateLimiter sends no request to a forge that has asked for a pause. Forges block clients that keep sending.
+// rateLimiter is an HTTP transport that sends no requests while a forge has asked for a pause. Forges block clients that keep sending.
 type rateLimiter struct {
 	next  http.RoundTripper
 	now   func() time.Time
@@ -37,7 +37,7 @@ type rateLimiter struct {
 	mu       sync.Mutex
 	until    time.Time
 	refusals int       // consecutive refusals
-	postedTo time.Time // when the POSTs so far would have been sent at an even pace
+	postedTo time.Time // the time at which all POSTs so far would have been sent if they were evenly paced
 }
 
 // admit returns how long a request waits for its turn.
@@ -94,7 +94,7 @@ func (l *rateLimiter) RoundTrip(r *http.Request) (*http.Response, error) {
 
 var secondaryLimit = regexp.MustCompile(`(?i)rate.limit|abuse`)
 
-// pauseOf reports whether an answer is a refusal for too many requests, and the pause that it names, if any.
+// pauseOf reports whether a response is a rate-limit error, and returns the delay that it asks for, if any.
 func (l *rateLimiter) pauseOf(answer *http.Response) (pause time.Duration, limited bool) {
 	if answer.StatusCode != http.StatusTooManyRequests && answer.StatusCode != http.StatusForbidden {
 		return 0, false

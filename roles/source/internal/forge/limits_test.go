@@ -1,4 +1,4 @@
-// GitHub's limits as its manual describes them.
+// This test checks that the client respects GitHub's documented rate limits.
 
 package forge
 
@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 )
 
-// inMemory answers without a network.
+// inMemory is an HTTP transport that answers requests without a network.
 type inMemory http.HandlerFunc
 
 func (h inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -47,7 +47,7 @@ func TestGitHubAppRateLimitsAreRespected(t *testing.T) {
 				http.Error(w, `{"message": "You have exceeded a secondary rate limit."}`, http.StatusForbidden)
 			case strings.HasPrefix(r.URL.Path, "/repos/calm/secret/"):
 				http.Error(w, `{"message": "Resource not accessible by integration"}`, http.StatusForbidden)
-			default: // tokens are always about to expire
+			default: // The tokens that this server issues are always about to expire.
 				fmt.Fprintf(w, `{"id": 7, "token": "t", "expires_at": %q}`, time.Now().Format(time.RFC3339))
 			}
 		}), time.Now)

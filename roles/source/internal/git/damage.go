@@ -1,4 +1,4 @@
-// A mirror is only a cache, so one that is damaged is deleted and fetched anew.
+// This file detects damaged Git mirrors. A mirror is only a cache, so a damaged one is deleted and fetched again.
 
 package git
 
@@ -46,7 +46,7 @@ func (m *Mirror) condemn(generation int64) {
 
 func (m *Mirror) isDamaged() bool { return m.generation.Load() < m.condemned.Load() }
 
-// discard deletes the mirror. The caller holds writing.
+// discard deletes the mirror. The caller must hold the lock m.writing.
 func (m *Mirror) discard() error {
 	err := os.RemoveAll(m.dir)
 	if err == nil {

@@ -30,7 +30,7 @@ const (
 // followed is the listing of refs with which the mirror was last synchronised.
 type followed struct {
 	commits    map[model.Ref]string
-	arrived    []string // the commits to which refs have just moved
+	arrived    []string // the commits that the last fetch brought for changed refs
 	generation int64
 	wholeAt    time.Time // the time of the last fetch of all refs
 }
@@ -41,7 +41,7 @@ func (m *Mirror) hasJustFetched(id string) bool {
 	return f != nil && f.generation == m.generation.Load() && slices.Contains(f.arrived, id)
 }
 
-// Follow brings all branches and tags up to date with a listing, or with a later state. It keeps refs.Commits.
+// Follow updates the mirror's branches and tags to match the listing refs, or a newer state of the remote. It retains the map refs.Commits.
 func (m *Mirror) Follow(ctx context.Context, r Remote, refs Refs) error {
 	return m.write(ctx, func(ctx context.Context) error {
 		was := m.followed.Swap(nil)
@@ -55,7 +55,7 @@ func (m *Mirror) Follow(ctx context.Context, r Remote, refs Refs) error {
 		if err := m.fetchHeld(ctx, r, allBranches, allTags); err != nil || len(refs.Commits) <= ManyRefs {
 			return err
 		}
-		// A fetch writes a file for each ref, and every later command would read them all.
+		// Pack the refs, because a fetch writes one file per ref, and every later git command would read them all.
 		if _, err := m.run(ctx, m.command("pack-refs", "--all")); err == nil {
 			m.followed.Store(&followed{commits: refs.Commits, generation: m.generation.Load(), wholeAt: time.Now()})
 		}
@@ -68,8 +68,7 @@ var plainRef = regexp.MustCompile(`^refs/(heads|tags)/[^\x00-\x20\x7f*:?\[\\^~]+
 
 var errNotNarrow = errors.New("the change needs a fetch of all refs")
 
-// fetchMoved fetches into a repository that shares the mirror's objects and has only a few refs, and then updates the
-// mirror's refs.
+// fetchMoved fetches only the changed refs. It uses a helper repository that shares the mirror's objects but has few refs, and then updates the mirror's refs.
 func (m *Mirror) fetchMoved(ctx context.Context, r Remote, was map[model.Ref]string, now Refs) (arrived []string, err error) {
 	var moved []model.Ref
 	var updates strings.Builder
@@ -105,7 +104,7 @@ func (m *Mirror) fetchMoved(ctx context.Context, r Remote, was map[model.Ref]str
 	return arrived, err
 }
 
-// fetchAside returns the object that each ref names. The forge leaves out the history of the known commits.
+// fetchAside fetches refs into the helper repository, and returns the object ID of each. The forge omits the history of the commits listed in known.
 func (m *Mirror) fetchAside(ctx context.Context, r Remote, refs []model.Ref, known []string) (ids []string, err error) {
 	dir := filepath.Join(m.dir, "aside")
 	defer os.RemoveAll(dir)

@@ -60,7 +60,7 @@ func TestMirrorWithManyRefsFetchesOnlyThoseThatMoved(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "release", described)
 
-	git(remote.URL, "", "update-ref", "-d", "refs/heads/topic") // a branch becomes a folder of branches
+	git(remote.URL, "", "update-ref", "-d", "refs/heads/topic") // Delete the branch, so that its name can become a folder of branches.
 	commit("refs/heads/topic/inner", "fourth")
 	follow()
 

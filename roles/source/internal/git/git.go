@@ -32,10 +32,10 @@ type Remote struct {
 
 // Limits on git processes. Each forge has its own slots, and local work in mirrors has another set.
 const (
-	quickSlots = 4               // operations at a time
-	slowAfter  = 2 * time.Second // an operation that takes longer gives its quick slot to the next
+	quickSlots = 4               // the number of concurrent operations, not counting slow ones
+	slowAfter  = 2 * time.Second // an operation that takes longer counts as slow, and no longer occupies one of quickSlots
 	allSlots   = 64              // operations at a time, the slow ones included
-	niceness   = 10              // the role usually shares its daemon with the Raft leader
+	niceness   = 10              // git runs at a low CPU priority, because its daemon is usually the Raft leader too
 	killWait   = 3 * time.Second // after this, a process in an uninterruptible read is abandoned
 	maxOutput  = 64 << 20
 	maxStderr  = 4 << 10
@@ -50,7 +50,7 @@ type Git struct {
 	mu      sync.Mutex
 	mirrors map[string]*Mirror
 	gates   map[string]gate          // by forge
-	reading map[string]chan struct{} // by folder; held while its refs are read
+	reading map[string]chan struct{} // a lock for each local repository folder, held while its refs are read
 	usable  atomic.Bool
 	watcher watcher
 }
@@ -64,7 +64,7 @@ func New(dir string, transport http.RoundTripper) *Git {
 	}
 }
 
-// LeastVersion is the first git that takes its settings, and so a credential, from the environment.
+// LeastVersion is the oldest version of git that can read its configuration, and so a credential, from environment variables.
 const LeastVersion = "2.31"
 
 var tooOld = regexp.MustCompile(`^git version (1\.|2\.([12]?[0-9]|30)\b)`)
@@ -85,7 +85,7 @@ func (g *Git) Usable(ctx context.Context) error {
 	return err
 }
 
-// gate holds the slots of one forge.
+// gate limits the concurrent git operations for one forge.
 type gate struct{ quick, all chan struct{} }
 
 // slot waits for a free slot for one operation on a forge, or in a local mirror if forge is "". Slots are per forge, so
@@ -127,7 +127,7 @@ func (g gate) take(ctx context.Context) (release func(), err error) {
 type command struct {
 	dir    string // the repository; "" for none
 	args   []string
-	remote Remote // whose credential it needs
+	remote Remote // the remote whose credential the command needs
 	env    []string
 	stdin  io.Reader
 }
@@ -167,7 +167,8 @@ func says(err error, words *regexp.Regexp) bool {
 	return errors.As(err, &exit) && words.MatchString(exit.stderr)
 }
 
-// inherited are the variables of git that say how to reach a server. The others could point it at another repository.
+// inherited lists the prefixes of the git environment variables that are passed on, which configure how to reach a server.
+// Other variables could point git at another repository.
 var inherited = []string{"GIT_SSH", "GIT_SSL_", "GIT_PROXY_", "GIT_CONFIG_GLOBAL=", "GIT_CONFIG_SYSTEM=", "GIT_CONFIG_NOSYSTEM=", "GIT_EXEC_PATH="}
 
 func (c command) environment() []string {
@@ -182,7 +183,7 @@ func (c command) environment() []string {
 		{"core.hooksPath", os.DevNull}, {"maintenance.auto", "false"}, {"gc.autoDetach", "false"}, {"pack.threads", "1"},
 		{"http.lowSpeedLimit", "100"}, {"http.lowSpeedTime", "120"}, {"log.showSignature", "false"},
 	}
-	if c.remote.Authorization != "" { // git would send the header to wherever a redirect leads
+	if c.remote.Authorization != "" { // Disable redirects, because git would send the credential to wherever they lead.
 		settings = append(settings, [2]string{"http.extraHeader", "Authorization: " + c.remote.Authorization}, [2]string{"http.followRedirects", "false"})
 	}
 	for i, s := range settings {
@@ -213,7 +214,7 @@ func (c command) stream(ctx context.Context, read func(io.Reader) error) error {
 	if readErr != nil {
 		kill()
 	}
-	ended := tasks.Async(cmd.Wait) // awaited, unless the kernel holds the process
+	ended := tasks.Async(cmd.Wait) // The result is awaited, unless the process is stuck in the kernel.
 	select {
 	case err = <-ended:
 	case <-ctx.Done():

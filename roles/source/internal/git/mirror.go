@@ -1,4 +1,4 @@
-// Bare mirrors: a cache of each repository's objects, which any daemon can fetch anew.
+// This file manages bare Git mirrors. Each is a cache of one repository's objects, which any daemon can fetch again.
 
 package git
 
@@ -27,9 +27,9 @@ const (
 type Mirror struct {
 	git     *Git
 	dir     string
-	writing chan struct{} // held while the mirror is changed
+	writing chan struct{} // a lock, held while the mirror is modified
 
-	generation atomic.Int64 // counts its deletions
+	generation atomic.Int64 // incremented each time the mirror is deleted
 	condemned  atomic.Int64 // the generations below this one are damaged
 	used       atomic.Bool  // whether the mirror was used since it was last tidied
 	followed   atomic.Pointer[followed]
@@ -188,11 +188,10 @@ func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (C
 }
 
 func (m *Mirror) local(ctx context.Context, id string) (Commit, error) {
-	// A fetch that was cut short can leave a commit without its files, so everything that is not reachable from a ref
-	// is checked.
+	// An interrupted fetch can leave a commit without its files, so verify all objects that no ref reaches.
 	c := Commit{ID: id, mirror: m, generation: m.generation.Load()}
 	complete, refs := m.hasJustFetched(id), "%D"
-	if complete { // naming the commit's refs would read all of them
+	if complete { // Do not ask git for the commit's ref names, which would read all refs.
 		refs = ""
 	}
 	out, err := c.run(ctx, m.command("log", "-1", "--format="+refs+"%x00%ct%x00%<(100,trunc)%an%x00%<(200,trunc)%s%x00%B", id+"^{commit}", "--"))
@@ -248,7 +247,7 @@ func (c Commit) MergeBase(ctx context.Context, branch string) (string, error) {
 	return strings.TrimSpace(string(out)), unlessRefused(err)
 }
 
-// unlessRefused returns nil if git exited with a failure status or printed too much, and any other error unchanged.
+// unlessRefused ignores the error if git exited with a failure status or printed too much. It returns any other error unchanged.
 func unlessRefused(err error) error {
 	if exitStatus(err) > 0 || errors.Is(err, errTooMuch) {
 		return nil

@@ -27,7 +27,7 @@ func (o objects) next() (kind string, size int64, err error) {
 	return fields[1], size, err
 }
 
-// ReadFile returns the first of some files that the commit has at its root; name is "" if it has none. It returns at
+// ReadFile returns the first of the named files that exists at the commit's root; name is "" if none exists. It returns at
 // most limit+1 bytes, so the caller can tell a file that is too large. The names must be constants.
 func (c Commit) ReadFile(ctx context.Context, names []string, limit int64) (name string, text []byte, err error) {
 	release, err := c.mirror.git.slot(ctx, "")
@@ -59,7 +59,7 @@ func (c Commit) ReadFile(ctx context.Context, names []string, limit int64) (name
 		}
 		return nil
 	})
-	// To cat-file, a file that cannot be read is missing. Only the tree tells whether the commit has it.
+	// `git cat-file` reports an unreadable file as missing, so check the tree to see whether the commit really lacks it.
 	if err == nil && name != names[0] {
 		var listed []byte
 		listed, err = c.mirror.command(append([]string{"ls-tree", c.ID, "--"}, names...)...).output(ctx)
@@ -89,8 +89,8 @@ type entry struct {
 	note           note
 }
 
-// entries lists the commit's tree, and stops if admit fails, because a few objects can make a tree of billions of
-// files. Getting the sizes requires a lookup of every object.
+// entries lists the commit's tree, and stops if the function admit returns an error, because a few objects can make a tree
+// of billions of files. Getting the sizes requires a lookup of every object.
 func (c Commit) entries(ctx context.Context, sizes bool, admit func(entry) error) (list []entry, err error) {
 	args, columns := []string{"ls-tree", "-r", "-z", "--full-tree"}, 3
 	if sizes {

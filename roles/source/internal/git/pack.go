@@ -21,7 +21,7 @@ const (
 	lfsPointer    = "version https://git-lfs.github.com/spec/"
 )
 
-// note is what packing has found in a file. The listing of a base stores its number.
+// note marks a file that needs a warning when it is packed. The numeric values are stored in the file listings of bases.
 type note uint8
 
 const (
@@ -29,7 +29,7 @@ const (
 	noteLeftOut note = 2 // a link that leads out of the tree
 )
 
-// Warnings say what a job may miss. They are complete once the tree is packed.
+// Warnings describes the files that a job may find missing, such as Git LFS content. The list is complete once the tree is packed.
 func (t *Tree) Warnings() (all []string) {
 	for e := range t.entries {
 		switch {
@@ -49,7 +49,7 @@ func (t *Tree) Pack(ctx context.Context, base *Base, w io.Writer) error {
 	return t.pack(ctx, base, t.options.History, w)
 }
 
-// PackBase writes the whole tree without a history, which would differ at every commit.
+// PackBase writes the whole tree as a base for later builds. It omits the .git history, which would differ at every commit.
 func (t *Tree) PackBase(ctx context.Context, w io.Writer) error { return t.pack(ctx, nil, false, w) }
 
 func (t *Tree) pack(ctx context.Context, base *Base, history bool, w io.Writer) error {
@@ -83,7 +83,7 @@ type packer struct {
 	buffer []byte
 }
 
-// part packs the entries of one commit that base lacks.
+// part packs the files of one commit or submodule, except those that base already has.
 func (p *packer) part(ctx context.Context, of part, base *Base) error {
 	var blobs []*entry
 	for i, e := range of.entries {

@@ -25,7 +25,7 @@ import (
 
 // Refs is what a remote has at one moment.
 type Refs struct {
-	Commits       map[model.Ref]string // branches and tags; nil if the fingerprint is the known one
+	Commits       map[model.Ref]string // the commit of each branch and tag; nil if the refs still match the fingerprint that the caller passed
 	DefaultBranch string
 	Fingerprint   Fingerprint
 }
@@ -48,7 +48,7 @@ type Fingerprint [sha256.Size]byte
 
 const (
 	listTimeout = time.Minute
-	maxRefName  = 1024 // bytes; a longer name does not fit into an index, and is not built
+	maxRefName  = 1024 // in bytes; a ref with a longer name is not built, because the name does not fit into a database index
 )
 
 var objectID = regexp.MustCompile(`^[0-9a-f]{40}$`)
@@ -99,7 +99,8 @@ func (r *Refs) parse(listing string) error {
 	r.Commits = map[model.Ref]string{}
 	for line := range strings.Lines(listing) {
 		id, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "\t")
-		ref := model.Ref(strings.TrimSuffix(name, "^{}")) // what an annotated tag points to follows the tag
+		// An annotated tag is followed by a line with the suffix ^{}, which has the commit that it points to.
+		ref := model.Ref(strings.TrimSuffix(name, "^{}"))
 		target, symbolic := strings.CutPrefix(id, "ref: ")
 		switch {
 		case !utf8.ValidString(line) || len(name) > maxRefName || strings.ContainsRune(line, 0):
@@ -210,8 +211,8 @@ func (g *Git) readFolder(ctx context.Context, dir string) (Fingerprint, error) {
 	}
 }
 
-// folderFingerprint covers the files in which a bare repository keeps its refs. It is zero if one cannot be read.
-// It watches each folder before reading it, so that no change falls between the two.
+// folderFingerprint returns a fingerprint of the files in which a local bare repository keeps its refs, or zero if one
+// cannot be read. It starts watching each folder before reading it, so that no change is missed.
 func (g *Git) folderFingerprint(dir string) Fingerprint {
 	h := sha256.New()
 	add := func(path string) error {

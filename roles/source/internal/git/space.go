@@ -57,7 +57,7 @@ func (g *Git) makeRoom() error {
 	return g.checkReserve()
 }
 
-// withinReserve runs a command that writes to a mirror, and stops it before it uses up the reserve.
+// withinReserve runs a command that writes to a mirror, and stops it if the free disk space falls to the reserve.
 func (g *Git) withinReserve(ctx context.Context, write func(context.Context) error) error {
 	if err := g.makeRoom(); err != nil {
 		return err
@@ -81,7 +81,7 @@ func (g *Git) withinReserve(ctx context.Context, write func(context.Context) err
 	return write(ctx)
 }
 
-// unlessBusy runs change, unless a fetch is writing to the mirror.
+// unlessBusy calls the function change, unless a fetch is writing to the mirror.
 func (m *Mirror) unlessBusy(change func() error) error {
 	select {
 	case m.writing <- struct{}{}:
@@ -92,10 +92,11 @@ func (m *Mirror) unlessBusy(change func() error) error {
 	}
 }
 
-// touch records a use in the modification time of HEAD, which survives a restart.
+// touch records that the mirror was used by updating the modification time of its HEAD file, which survives a restart.
 func (m *Mirror) touch() {
 	m.used.Store(true)
-	_ = os.Chtimes(filepath.Join(m.dir, "HEAD"), time.Time{}, time.Now()) // it only orders deletions
+	// An error is harmless, because the time only decides which mirror is deleted first.
+	_ = os.Chtimes(filepath.Join(m.dir, "HEAD"), time.Time{}, time.Now())
 }
 
 func (m *Mirror) usedAt() time.Time {
@@ -106,7 +107,7 @@ func (m *Mirror) usedAt() time.Time {
 	return info.ModTime()
 }
 
-// removeLeftovers deletes the half-written packs and objects of a git that was killed. The caller holds writing.
+// removeLeftovers deletes the half-written packs and objects of a git that was killed. The caller must hold the lock m.writing.
 func (m *Mirror) removeLeftovers() {
 	for _, pattern := range []string{"objects/pack/tmp_*", "objects/pack/.tmp-*", "objects/tmp_*", "objects/??/tmp_*"} {
 		for _, path := range glob(m.dir, pattern) {

@@ -47,7 +47,7 @@ func TestHungForgeDoesNotBlockOtherForges(t *testing.T) {
 	})
 }
 
-// mirrorWith makes a mirror that has one file more.
+// mirrorWith creates a mirror that contains an extra file with the given name.
 func mirrorWith(t *testing.T, g *Git, repository int64, name string) (m *Mirror, path string) {
 	m = g.Mirror(repository, "")
 	path = filepath.Join(m.dir, name)

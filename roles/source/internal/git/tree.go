@@ -25,12 +25,12 @@ type PackOptions struct {
 	Repository string // the commit's repository
 	Limits     artifact.Limits
 	History    bool // add a .git with the commit's history and tags
-	// Submodule returns the commit of a submodule that the repository parent names by url, and the submodule's own
-	// name. The name is "" if the submodule may not be fetched.
+	// Submodule resolves a submodule that the repository parent references by url. It returns the submodule's repository name
+	// and its commit. The name is "" if the build may not fetch the submodule.
 	Submodule func(ctx context.Context, parent, url, commit string) (name string, c Commit, err error)
 }
 
-// Base is a stored tree with its list of files.
+// Base is a stored source tree with its file list. Later builds send only their changes to it.
 type Base struct {
 	Digest artifact.Digest
 	files  map[string]entry // by path
@@ -61,8 +61,8 @@ type part struct {
 	entries []entry
 }
 
-// Tree lists the commit and its submodules. base may be nil; it avoids reading the objects of unchanged files. A tree
-// beyond the limits is an artifact.ErrLimit.
+// Tree lists the commit and its submodules. If base is not nil, the objects of unchanged files are not read. If the tree
+// exceeds the limits, it returns artifact.ErrLimit.
 func (c Commit) Tree(ctx context.Context, o PackOptions, base *Base) (*Tree, error) {
 	o.Limits = o.Limits.WithDefaults()
 	t := &Tree{Submodules: []string{}, options: o}
@@ -135,7 +135,7 @@ func (t *Tree) list(ctx context.Context, c Commit, base *Base, dir string) (own 
 	return own, urls, err
 }
 
-// admitPath and admitSize refuse early what the artifact store would refuse after it has received gigabytes.
+// admitPath and admitSize check the artifact store's limits early, so that an oversized tree is refused before gigabytes are uploaded.
 func (t *Tree) admitPath(e entry) error {
 	limits := t.options.Limits
 	if t.contents.Entries++; t.contents.Entries > limits.Entries {
@@ -205,7 +205,7 @@ func (t *Tree) header(base *Base, at time.Time) sourcebase.Header {
 	return h
 }
 
-// AsBase returns the tree as the base that PackBase has written, and that was stored under a digest.
+// AsBase converts the tree to a Base, given the digest under which the output of PackBase was stored.
 func (t *Tree) AsBase(digest artifact.Digest) *Base {
 	b := &Base{Digest: digest, files: make(map[string]entry, t.contents.Entries)}
 	for e := range t.entries {
@@ -214,7 +214,7 @@ func (t *Tree) AsBase(digest artifact.Digest) *Base {
 	return b
 }
 
-// WriteListing writes what ReadBase reads: in zstd, for each entry "MODE ID SIZE NOTE PATH" and a NUL.
+// WriteListing writes the base's file list for ReadBase. The list is compressed with zstd, and has "MODE ID SIZE NOTE PATH" and a NUL for each entry.
 func (t *Tree) WriteListing(w io.Writer) error {
 	var text []byte
 	for e := range t.entries {

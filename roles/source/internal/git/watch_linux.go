@@ -36,7 +36,7 @@ func (g *Git) Watch(ctx context.Context, wake func()) error {
 	}
 }
 
-// record reports whether one of the events is a change of a ref.
+// record processes inotify events, and reports whether any of them changed a ref.
 func (w *watcher) record(events []byte) (changed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -58,7 +58,7 @@ func (w *watcher) record(events []byte) (changed bool) {
 
 // add watches one folder of a repository's refs. After a failure the folder is only polled.
 func (w *watcher) add(repository, folder string) {
-	// The call can hang on a share, so it holds no lock, and uses a descriptor of its own that Close does not wait for.
+	// The system call can hang on a network share. So it runs without the lock, on a duplicate descriptor that Close does not wait for.
 	fd := -1
 	w.mu.Lock()
 	events := w.events

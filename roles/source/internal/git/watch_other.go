@@ -1,6 +1,6 @@
 //go:build !linux
 
-// Other systems only poll local folders.
+// On systems other than Linux, repositories in local folders are only polled.
 
 package git
 

@@ -18,9 +18,8 @@ import (
 type ReleaseAPI interface {
 	// Create makes a release of a run's outputs (JOB/NAME). It does nothing if that run has made it already.
 	Create(ctx context.Context, project, version, run string, outputs []string) error
-	// Prepare admits a promotion and returns its id, and the statements that store it. They first cancel the channel's
-	// promotion if it is listed in replaces and waits for approval. queue is nil while any other promotion is in
-	// flight.
+	// Prepare runs the admission checks for a promotion. It returns the promotion's ID, and a function that queues the SQL to store it. That SQL first cancels
+	// the channel's current promotion, if it is listed in replaces and waits for approval. queue is nil while any other promotion is in flight.
 	Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error)
 	// EnsureChannel creates a channel without publishers and approvals, unless it exists.
 	EnsureChannel(ctx context.Context, project, channel string) error
@@ -39,29 +38,29 @@ func New(db *store.Store, runs *runner.API, releases ReleaseAPI) Subsystems {
 	return Subsystems{db: db, runs: runs, releases: releases}
 }
 
-// SubmitRun is runner.API.SubmitProtected.
+// SubmitRun calls runner.API.SubmitProtected under the role's fence.
 func (s Subsystems) SubmitRun(
 	ctx context.Context, g cluster.RoleGuard, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun, p model.Protection,
 ) (id string, err error) {
 	return s.runs.SubmitProtected(store.WithGuard(ctx, g), spec, key, c, rerun, p)
 }
 
-// CancelRun is runner.CancelRun for a whole run.
+// CancelRun calls runner.CancelRun for a whole run, under the role's fence.
 func (s Subsystems) CancelRun(ctx context.Context, g cluster.RoleGuard, run, reason string) (marked int, err error) {
 	return runner.CancelRun(store.WithGuard(ctx, g), s.db, run, "", reason)
 }
 
-// ExposedJobs is runner.API.ExposedJobs, which only reads.
+// ExposedJobs calls runner.API.ExposedJobs. It needs no fence, because it only reads.
 func (s Subsystems) ExposedJobs(ctx context.Context, run string, released []string) ([]string, error) {
 	return s.runs.ExposedJobs(ctx, run, released)
 }
 
-// CreateRelease is ReleaseAPI.Create.
+// CreateRelease calls ReleaseAPI.Create under the role's fence.
 func (s Subsystems) CreateRelease(ctx context.Context, g cluster.RoleGuard, project, version, run string, outputs []string) error {
 	return s.releases.Create(store.WithGuard(ctx, g), project, version, run, outputs)
 }
 
-// PreparePromotion is ReleaseAPI.Prepare.
+// PreparePromotion calls ReleaseAPI.Prepare under the role's fence.
 func (s Subsystems) PreparePromotion(
 	ctx context.Context, g cluster.RoleGuard, project, channel, version, key string, replaces []string,
 ) (id string, queue func(*pgx.Batch), err error) {
