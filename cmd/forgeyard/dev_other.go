@@ -1,6 +1,6 @@
 //go:build !linux
 
-// Other systems get the client, without forgeyard dev and demo.
+// On systems other than Linux, the binary has no `forgeyard dev` and `forgeyard demo`.
 
 package main
 

@@ -68,7 +68,7 @@ func Command(build string) *cobra.Command {
 			if err := identity.Usable(pki.KindAgent, time.Now()); err != nil {
 				return err
 			}
-			// The link in /proc stays true when the binary is replaced under a running agent.
+			// Use /proc/self/exe, which still refers to this binary after an upgrade has replaced the file.
 			process := runner.Process{Supervisor: []string{"/proc/self/exe", cmd.Name(), superviseName, runner.SuperviseAtInit}, Limits: limits}
 			watch.Enter("asking the container runtime")
 			if err := containers.apply(ctx, &cfg, process); err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// The variables stand in for the flags, also for the agents that `dev` and `standalone` start.
+// These environment variables can replace the flags. They also apply to the agents that `dev` and `standalone` start.
 const (
 	runtimeEnv = "FORGEYARD_CONTAINER_RUNTIME"
 	argsEnv    = "FORGEYARD_CONTAINER_ARGS"
@@ -36,7 +36,7 @@ func (c *containerFlags) declare(cmd *cobra.Command) {
 	f.StringVar(&c.defaultImage, "default-image", "", "with --containers-only, the `image` of jobs that name none")
 }
 
-// apply checks that the runtime answers, so that an agent never takes jobs that it cannot run.
+// apply configures containers for the agent. It checks that the container runtime responds, so that the agent never accepts jobs that it cannot run.
 func (c *containerFlags) apply(ctx context.Context, cfg *runner.AgentConfig, p runner.Process) (err error) {
 	runtime := strings.Fields(cmp.Or(c.runtime, os.Getenv(runtimeEnv)))
 	cfg.DockerAccess = inDockerGroup()

@@ -1,4 +1,4 @@
-// Flags that take a number of bytes.
+// This file defines a flag type for sizes in bytes.
 
 package agent
 

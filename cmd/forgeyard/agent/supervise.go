@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// superviseName is the command of the process between the agent and a job's processes.
+// superviseName is the subcommand that runs a supervisor, the process between the agent and a job's processes.
 const superviseName = "supervise"
 
 func supervise() *cobra.Command {
@@ -23,8 +23,8 @@ func supervise() *cobra.Command {
 	}
 }
 
-// onSignals calls shutDown at the first SIGINT or SIGTERM, because an embedder's context may not end then, and hurry at
-// the second. The third signal is not caught, and ends the process.
+// onSignals calls the function shutDown at the first SIGINT or SIGTERM, and the function hurry at the second. It handles the first signal
+// itself because an embedding program's context may ignore signals. The third signal is not caught, and ends the process.
 func onSignals(shutDown, hurry func()) (stop func()) {
 	signals, quit, ended := make(chan os.Signal, 2), make(chan struct{}), make(chan struct{})
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)

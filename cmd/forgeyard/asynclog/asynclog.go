@@ -21,15 +21,15 @@ type Writer struct {
 	end   sync.Once
 }
 
-// line is a line to write, or a mark in the queue that is closed when it is reached.
+// line is a queue entry. It is either a log line, or a flush marker whose channel is closed when the writer reaches it.
 type line struct {
 	text []byte
 	mark chan struct{}
 	last bool
 }
 
-// New starts a Writer for out. If lines were dropped, it calls lost with their number once out accepts writes again.
-// lost may log.
+// New starts a Writer for out. If lines were dropped, it passes their number to the callback lost once out accepts writes
+// again. That callback may write to the log.
 func New(out io.Writer, lost func(lines uint64)) *Writer {
 	w := &Writer{out: out, lines: make(chan line, queued), said: lost}
 	go w.run()
@@ -58,7 +58,7 @@ func (w *Writer) Fd() uintptr {
 // Read always returns io.EOF. It exists because terminal detection requires a readable file.
 func (w *Writer) Read([]byte) (int, error) { return 0, io.EOF }
 
-// Flush waits until what was written so far is out, but no longer than bound.
+// Flush waits until all queued lines are written, or until the timeout bound has passed.
 func (w *Writer) Flush(bound time.Duration) { w.await(bound, false) }
 
 // Close flushes the log. Later writes are discarded.

@@ -1,4 +1,4 @@
-// This file tests what build check says of a file whose releases would surprise.
+// This file tests the warnings of `build check` about a build file that would release something unexpected.
 
 package cli
 

@@ -25,9 +25,9 @@ type Deps struct {
 	Agent  *cobra.Command
 	Dev    *cobra.Command
 	Demo   *cobra.Command
-	// TrustedAgent is a second command like Agent, which standalone runs for stored secrets.
+	// TrustedAgent is a second instance of the Agent command. `standalone` runs it for the jobs that use stored secrets.
 	TrustedAgent *cobra.Command
-	// HostKeep and HostRun are the two processes of a host.
+	// HostKeep and HostRun are the commands for a host's two processes: the keeper, which runs the services, and the link, which connects to a daemon.
 	HostKeep, HostRun *cobra.Command
 	// HostUser changes the user of an environment on its host.
 	HostUser *cobra.Command
@@ -40,7 +40,7 @@ type Deps struct {
 	Transport http.RoundTripper
 }
 
-// app lets this package add methods to the invocation.
+// app wraps the state of one CLI invocation, so that this package can add methods to it.
 type app struct{ *shell.App }
 
 // Run executes one command line and returns its exit code. args are without the program's name.

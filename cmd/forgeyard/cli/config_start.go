@@ -20,7 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// startFaults reads what the configuration refers to, as a start would. It connects to nothing and writes nothing.
+// startFaults reads the files and secrets that the configuration refers to, and returns the errors that a daemon would hit
+// at startup. It connects to nothing and writes nothing.
 func startFaults(cfg config.Config, now time.Time) (faults config.Errors) {
 	check := func(path string, err error) {
 		if err != nil {
@@ -99,7 +100,7 @@ func identityFault(cfg config.Config, now time.Time) error {
 	return config.CheckIdentity(cfg.IdentityDir(), config.NodeState{Cluster: id.Subject().Cluster, Node: node})
 }
 
-// startWarnings lists what a start would accept of the secrets, but warn about.
+// startWarnings returns the warnings about secrets that a daemon would log at startup.
 func startWarnings(cfg config.Config) (warnings []string) {
 	for _, p := range cfg.Release.Publishers {
 		if warning, _ := checkWebhookSecret(p); warning != "" { // startFaults reports the error

@@ -68,7 +68,8 @@ func (a *app) connect(ctx context.Context, given string) (err error) {
 	}})
 }
 
-// readAddress accepts a name, or any link to the console. It does not quote the text, which may be a token or a sign-in link.
+// readAddress parses a fleet's address, given as a host name or as any link to the console. Its errors do not quote the
+// input, which may be a token or a sign-in link.
 func readAddress(given string) (string, error) {
 	given = strings.TrimSpace(given)
 	if !strings.Contains(given, "://") {

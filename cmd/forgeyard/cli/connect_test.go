@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// fleetWithToken returns the address of a fleet with one environment, and the file of its authority.
+// fleetWithToken starts a fake fleet with one environment. It returns the fleet's address and the path of its CA certificate.
 func fleetWithToken(t *testing.T, token, environment string) (address, authority string) {
 	id := cluster.NewClusterID()
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

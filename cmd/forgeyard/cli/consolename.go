@@ -55,8 +55,8 @@ func consoleFlags(server string, settings config.Config) string {
 	return " --console " + server
 }
 
-// checkConsoleSetting refuses a folder whose settings give the console the name of an application. It leaves settings that
-// cannot be read to the installer, which explains them.
+// checkConsoleSetting refuses a fleet folder in which the console has the same domain as an application. It ignores
+// unreadable settings, because the installer explains those.
 func (a *app) checkConsoleSetting(ctx context.Context, folder setup.Fleet) error {
 	if settings, err := setup.Settings(folder); err == nil && settings.Console.Name != "" {
 		return a.refuseTakenConsoleName(ctx, folder, settings.Console.Name)
@@ -64,8 +64,8 @@ func (a *app) checkConsoleSetting(ctx context.Context, folder setup.Fleet) error
 	return nil
 }
 
-// refuseTakenConsoleName accepts a fleet that does not answer, because it may not be installed yet. The coordinator never takes
-// a name from an environment, and doctor reports the conflict.
+// refuseTakenConsoleName returns an error if an environment already uses the console's domain. If the fleet does not answer, it returns nil, because the fleet
+// may not be installed yet. That is safe: the coordinator never takes a domain from an environment, and doctor reports the conflict.
 func (a *app) refuseTakenConsoleName(ctx context.Context, folder setup.Fleet, name string) error {
 	list, _ := a.domainsOf(ctx, folder)
 	for _, d := range list.Domains {
@@ -77,7 +77,7 @@ func (a *app) refuseTakenConsoleName(ctx context.Context, folder setup.Fleet, na
 	return nil
 }
 
-// domainsOf calls the folder's fleet, whichever one the shell's variables name.
+// domainsOf lists the domains of the fleet that the folder describes, even if the shell's variables select another fleet.
 func (a *app) domainsOf(ctx context.Context, folder setup.Fleet) (model.DomainList, error) {
 	api, err := installer.Connect(folder, folder.Hosts)
 	if err != nil {

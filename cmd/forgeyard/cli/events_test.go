@@ -67,7 +67,7 @@ func TestEventsResumeAfterDisconnects(t *testing.T) {
 		cut := 1 << 20
 		if left > 0 {
 			left--
-			cut = rng.IntN(1200) // Cut inside an id, inside data, or between them.
+			cut = rng.IntN(1200) // Break the stream inside an event's ID, inside its data, or between them.
 		}
 		mu.Unlock()
 		serveEvents(w, r, events, cut)
@@ -90,7 +90,7 @@ func TestEventsResumeAfterDisconnects(t *testing.T) {
 	require.Equal(t, events-1, n)
 }
 
-// Only the daemon can confirm that all events were sent.
+// The command must not treat a silent stream as complete, because only the daemon can confirm that all events were sent.
 func TestEventsCommandFailsIfTheStreamGoesSilent(t *testing.T) {
 	t.Parallel()
 	held := fleet{"GET /v1/events": func(w http.ResponseWriter, r *http.Request) {

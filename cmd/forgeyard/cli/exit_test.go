@@ -1,4 +1,4 @@
-// Exit codes, errors on standard error, and trying the next endpoint.
+// These tests cover exit codes, errors on standard error, and falling back to the next endpoint.
 
 package cli
 
@@ -25,7 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// dead is an address at which nobody listens. The port stays bound, or the test's next server could get it.
+// dead returns an address at which nobody listens. The port stays bound, so that the test's next server cannot get it.
 func dead(t *testing.T) string {
 	t.Helper()
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)

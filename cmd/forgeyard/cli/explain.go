@@ -70,7 +70,7 @@ func (a *app) explainCode(code string) error {
 	}})
 }
 
-// family returns a code without its number. Similar codes of different families are unrelated.
+// family returns an error code's prefix, without its number. Codes with different prefixes are unrelated, however similar they look.
 func family(code string) string { return code[:max(0, strings.LastIndexByte(code, '-'))] }
 
 func (a *app) listCodes() error {

@@ -25,7 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// screen is one invocation: its terminal and what it wrote.
+// screen holds the fake terminal of one CLI invocation, and the output that was written to it.
 type screen struct {
 	shell.IO
 	out, err bytes.Buffer
@@ -44,7 +44,7 @@ func invoke(t *testing.T, endpoints []string, prepare func(*screen), args ...str
 	return s
 }
 
-// at makes the output a terminal of a width.
+// at returns an option for invoke that makes the output a terminal of the given width.
 func at(width int) func(*screen) {
 	return func(s *screen) { s.OutTTY, s.InTTY, s.Width = true, true, width }
 }
@@ -52,8 +52,8 @@ func at(width int) func(*screen) {
 // fleet serves documents and errors by "METHOD /path".
 type fleet map[string]any
 
-// serve starts a daemon's stand-in. A func answers as a handler, an error as a
-// refusal, anything else as a document.
+// serve starts a fake daemon and returns its address. A map value that is a func is called as the handler, an error is
+// sent as an error response, and any other value is sent as JSON.
 func (f fleet) serve(t *testing.T) string {
 	t.Helper()
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -187,7 +187,7 @@ func run(state runner.RunState) runner.RunDocument {
 	return d
 }
 
-// everything is a fleet that answers every read.
+// everything returns a fake fleet that has a response for every read request.
 func everything() fleet {
 	f := plane()
 	f["GET /v1/cluster/status"] = degraded()

@@ -12,10 +12,10 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
-// pathFlags name a file or directory, as does every flag that ends in -file or -dir.
+// pathFlags lists the flags whose value is a path. Flags that end in -file or -dir also count as paths.
 var pathFlags = []string{"binary", "bundle", "ca", "cert", "cert-key", "config", "dir", "file", "key", "out", "source"}
 
-// acceptUsualForms lets every duration flag of the tree take days, and every path flag a leading ~.
+// acceptUsualForms makes all duration flags of c and its subcommands accept days, and all path flags accept a leading ~.
 func acceptUsualForms(c *cobra.Command) {
 	adapt := func(f *pflag.Flag) {
 		isPath := slices.Contains(pathFlags, f.Name) || strings.HasSuffix(f.Name, "-file") || strings.HasSuffix(f.Name, "-dir")

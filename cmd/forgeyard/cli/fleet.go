@@ -94,7 +94,7 @@ func (f *fleetApp) open(named []string) (in installer.Installer, hosts []string,
 	return in, hosts, err
 }
 
-// reached returns the hosts that the command has not left out.
+// reached returns the hosts that the command has not skipped as unreachable.
 func (f *fleetApp) reached(hosts []string) []string {
 	return slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return slices.Contains(f.leftOut, host) })
 }
@@ -115,7 +115,7 @@ func (f *fleetApp) done(hosts []string, text string) error {
 
 var errLeftOut = &access.Fault{Code: "FY-FLEET-008"}
 
-// checkLeftOut fails a command that has left out a machine, unless the user accepts that.
+// checkLeftOut returns an error if the command has skipped more unreachable machines than --absent allows.
 func (f *fleetApp) checkLeftOut() error {
 	if uint(len(f.leftOut)) <= f.absent {
 		return nil
@@ -129,7 +129,7 @@ func (f *fleetApp) absentFlag(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// onThisFleet returns a command line that runs a command of the API on the folder's fleet, whichever one the shell calls now.
+// onThisFleet returns a command line that runs the given API command against this folder's fleet, even if the shell currently selects another fleet.
 func (f *fleetApp) onThisFleet(command string) string {
 	if load := f.LoadVariables(f.dir); load != "" {
 		return load + " && " + command
@@ -244,7 +244,7 @@ func (f *fleetApp) applyCommand() *cobra.Command {
 	})
 }
 
-// apply also adds the machines of more, and gives labels to its deploy hosts.
+// apply updates the named machines from the folder. It first adds the machines in the parameter more, and gives the labels to their deploy hosts.
 func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet, labels []string) error {
 	in, hosts, err := f.open(named)
 	if err != nil {
@@ -310,7 +310,8 @@ func (f *fleetApp) addCommand() *cobra.Command {
 			if err := runs.ValidateLabels(labels); err != nil {
 				return shell.Usagef("for example --label env=production", "%s", err.Error())
 			}
-			// Only a new daemon concerns the other machines. A new host is often the replacement of one that is off.
+			// Adding a daemon affects the other machines, but adding a host does not. A new host often replaces one that is down, so
+			// tolerate unreachable machines.
 			if more.Hosts == nil && !c.Flags().Changed("absent") {
 				f.absent = math.MaxUint
 			}

@@ -96,8 +96,8 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 	return c
 }
 
-// changeRepository gives a recovery file another address or other keys, if they are named. Its password and its region stay. It
-// returns the password among the keys, if there is one, which may well be an application's.
+// changeRepository updates the backup repository's address or access keys in a recovery file, if they are given. The file keeps its password
+// and region. If the secrets file contains a password, it is only returned, because it may belong to an application.
 func (f *fleetApp) changeRepository(ctx context.Context, r *setup.Recovery, address, secretsFile string) (givenPassword string, err error) {
 	password := cmp.Or(r.Password(), rand.Text())
 	if secretsFile != "" {
@@ -130,7 +130,7 @@ const sharedPasswordWarning = "warning: the fleet's backup uses the RESTIC_PASSW
 // generatedPassword matches a result of rand.Text.
 var generatedPassword = regexp.MustCompile(`^[A-Z2-7]{26,}$`)
 
-// setUpBackup sets the backup up, or without a repository only changes its keys.
+// setUpBackup sets up the fleet's backup. If no repository is given, it only changes the access keys.
 func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s backupSetup) (state model.FleetBackup, err error) {
 	files, file := backups.Installer.Folder.Backup(), userinput.Path(s.recoveryFile)
 	r, err := files.NewRecovery()
@@ -157,7 +157,7 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	if !s.keepAllGiven {
 		s.keepAll = state.KeepAll
 	}
-	// Only --init takes a given password. If that does not open the fleet's present repository, the saved one stays.
+	// Only --init uses a password from the user. If that password does not open the fleet's current repository, the saved one is kept.
 	candidates := []setup.Recovery{r}
 	if s.repository != "" && givenPassword != "" && givenPassword != r.Password() {
 		if candidates[0] = r.WithPassword(givenPassword); r.Address == saved.Address {
@@ -174,7 +174,7 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	}
 	if r.Password() == givenPassword {
 		f.Note(sharedPasswordWarning, s.secrets)
-	} else if s.repository != "" && !generatedPassword.MatchString(r.Password()) { // also after an --init that has failed
+	} else if s.repository != "" && !generatedPassword.MatchString(r.Password()) { // This also applies after a failed --init.
 		f.Note(sharedPasswordWarning, "an earlier --init")
 	}
 	if givenPassword != "" && givenPassword != r.Password() {
@@ -254,8 +254,8 @@ func (f *fleetApp) listBackups(ctx context.Context, backups installer.Backups) e
 	}})
 }
 
-// backUpFolderAfter makes a command and its subcommands give the fleet's folder to the daemons when they end, unless they
-// were refused. The folder is at the relative path from the directory that the flag names.
+// backUpFolderAfter makes a command and its subcommands upload the fleet's folder to the daemons for backup when they finish,
+// unless the command was refused. The folder's path is the value of the named flag, joined with relative.
 func (a *app) backUpFolderAfter(c *cobra.Command, flag, relative string) {
 	for _, sub := range c.Commands() {
 		a.backUpFolderAfter(sub, flag, relative)
@@ -282,8 +282,8 @@ func (f *fleetApp) folderVersion() setup.Version {
 	return versions.Current()
 }
 
-// backUpFolder only warns, because the command's own work is done. Without a recovery file in the folder it calls the fleet
-// only after a command that has just reached it.
+// backUpFolder uploads the fleet's folder for backup. A failure is only a warning, because the command's own work is done. If
+// the folder has no recovery file, it contacts the fleet only after a command that has just reached it.
 func (f *fleetApp) backUpFolder(ctx context.Context, succeeded, callsFleet bool) {
 	if in, err := f.installer(); err != nil || !in.Folder.Backup().HasRecoveryFile() && !(succeeded && callsFleet) {
 		return
@@ -292,7 +292,7 @@ func (f *fleetApp) backUpFolder(ctx context.Context, succeeded, callsFleet bool)
 	if err == nil {
 		err = installer.Backups{Installer: in, Overwrite: f.useThisFolder}.StoreFolder(ctx)
 	}
-	if err == nil || !succeeded { // the failed command will be repeated
+	if err == nil || !succeeded { // After a failed command no warning is needed, because the user will repeat it.
 		return
 	}
 	advice := "when the fleet answers, run: forgeyard fleet backup"

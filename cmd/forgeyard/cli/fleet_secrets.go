@@ -1,4 +1,4 @@
-// What forgeyard fleet and forgeyard standalone do for stored secrets.
+// This file sets up the trusted agent that stored secrets need, for `forgeyard fleet` and `forgeyard standalone`.
 
 package cli
 

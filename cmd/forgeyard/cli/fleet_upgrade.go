@@ -48,7 +48,8 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 	return c
 }
 
-// noteOtherCommand covers the operator's own machine, which the upgrade does not change unless it belongs to the fleet.
+// noteOtherCommand tells the operator if the forgeyard binary on their own machine differs from the fleet's new one. An
+// upgrade does not change that machine unless it belongs to the fleet.
 func (f *fleetApp) noteOtherCommand(image []byte) {
 	path, err := exec.LookPath("forgeyard")
 	if err != nil {

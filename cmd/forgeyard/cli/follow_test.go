@@ -55,7 +55,7 @@ func TestSubmitSendsTheSpecification(t *testing.T) {
 	require.Contains(t, s.err.String(), path+":2:21: unknown field `agrv` in jobs[0]; did you mean `argv`?")
 }
 
-// answers serves one document after the other and then the last one for ever.
+// answers returns a handler that serves the documents in order, and then repeats the last one forever.
 func answers(docs ...any) func(http.ResponseWriter, *http.Request) {
 	var mu sync.Mutex
 	return func(w http.ResponseWriter, _ *http.Request) {
@@ -78,7 +78,7 @@ func TestSubmitWaitExitsWithTheRunsResult(t *testing.T) {
 	for end, want := range map[runner.RunState]int{runner.RunSucceeded: shell.ExitOK, runner.RunFailed: shell.ExitFailed} {
 		url := fleet{
 			"POST /v1/runs": run(runner.RunRunning),
-			// A failover in the middle is waited out.
+			// The command keeps waiting through a failover.
 			"GET /v1/runs/01JDVW0000000000000000RUN1": answers(run(runner.RunRunning), cluster.ErrNoQuorum, run(end)),
 		}.serve(t)
 		s := invoke(t, []string{url}, nil, "run", "submit", "--wait", "--", "true")

@@ -31,10 +31,11 @@ func fitHelp(root *cobra.Command, columns int) {
 	from := strings.Index(t, "{{if .HasAvailableInheritedFlags}}")
 	to := strings.Index(t, "{{if .HasHelpSubCommands}}")
 	if from < 0 || to < from {
-		return // Keep an unknown template, which is long but complete.
+		return // The template is not the expected one. Keep it: its help is long, but complete.
 	}
 	t = strings.TrimRight(t[:from], "\n") + sharedFlags + t[to:]
-	t = strings.Replace(t, "for more information about a command.", "for more about a command.", 1) // it must fit a nested group, too
+	// Shorten this line, so that it fits the width even for a nested command.
+	t = strings.Replace(t, "for more information about a command.", "for more about a command.", 1)
 	root.SetUsageTemplate(strings.ReplaceAll(t, ".LocalFlags.FlagUsages", fmt.Sprintf(".LocalFlags.FlagUsagesWrapped %d", width)))
 }
 

@@ -1,4 +1,4 @@
-// This file implements forgeyard init: the database, the authority and a folder for each machine, in one command.
+// This file implements `forgeyard init`, which sets up the database, the certificate authority and a folder for each machine.
 
 package cli
 
@@ -231,7 +231,7 @@ func (a *app) drawInit(p *shell.Painter, r setup.Result, dir string, onlyService
 	p.Line("next:")
 	p.Line("  %s", a.Advice("forgeyard fleet apply"))
 	p.Line("  . %s/env", render.Path(dir))
-	if onlyServices { // no agent would run a job
+	if onlyServices { // A fleet that only runs services has no agent to run jobs.
 		p.Line("  forgeyard host list")
 	} else {
 		p.Line("  forgeyard run exec -- uname -a")

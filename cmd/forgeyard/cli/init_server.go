@@ -36,14 +36,14 @@ type serverDocument struct {
 	Console string     `json:"console,omitempty"` // Console is the URL of the console's public name, if it has one.
 }
 
-// openPort is a port on which a server listens at all of its addresses.
+// openPort is a port on which a server listens on all network interfaces.
 type openPort struct {
 	Port    string `json:"port"`
 	Purpose string `json:"purpose"`
 }
 
-// openPorts returns the ports that the world reaches unless a firewall closes them. A listener that the settings keep on
-// loopback or on one address is left out.
+// openPorts returns the ports that are reachable from the internet unless a firewall blocks them. It omits listeners that
+// are bound to loopback or to a single address.
 func openPorts(settings config.Config) []openPort {
 	ports := []openPort{{"80,443/tcp", "visitors, once an environment has a domain; a firewall must admit these"}}
 	add := func(listen, protocols, purpose string) {
@@ -65,7 +65,7 @@ func openPorts(settings config.Config) []openPort {
 const dockerWarning = "Docker runs the services here, because it is installed already. Unlike Podman, it gives an environment no user " +
 	"namespace, so treat whoever may deploy an image as root on this server"
 
-// initServer can be repeated: each of its steps does only what is missing.
+// initServer sets this machine up as a complete fleet. It is idempotent, because each step does only what is still missing.
 func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
 	if err := a.ensureSudo(ctx); err != nil {
 		return err
@@ -142,12 +142,13 @@ func (a *app) writeServer(ctx context.Context, f setup.Init) (written setup.Resu
 	}
 	f.Amend = true
 	err = a.withAdmin(ctx, &f.Database, func() error { written, err = f.Write(ctx); return err })
-	written.Waiting = []string{} // The command proceeds to install them.
+	written.Waiting = []string{} // Do not list the machines as waiting, because this command installs them next.
 	written.Warnings = slices.DeleteFunc(written.Warnings, func(w string) bool { return w == setup.FewDaemonsWarning })
 	return written, setupError(err)
 }
 
-// withAdmin calls do. If the administrator is given as setup.LocalPostgres, d has the URL of a temporary one meanwhile.
+// withAdmin calls the function do. If the database administrator is setup.LocalPostgres, it creates a temporary
+// administrator for the duration of the call, and puts its URL into d.
 func (a *app) withAdmin(ctx context.Context, d *setup.Database, do func() error) error {
 	if d.Admin != setup.LocalPostgres {
 		return do()
@@ -167,7 +168,7 @@ func (a *app) withAdmin(ctx context.Context, d *setup.Database, do func() error)
 	return err
 }
 
-// ensureSudo lets sudo ask for the user's password, which it then remembers for the steps that cannot ask.
+// ensureSudo makes sudo ask for the user's password now. sudo caches it for the later steps, which cannot prompt.
 func (a *app) ensureSudo(ctx context.Context) error {
 	if os.Geteuid() == 0 || setup.AsUser(ctx, "root", "true").Run() == nil {
 		return nil
@@ -182,7 +183,7 @@ func (a *app) ensureSudo(ctx context.Context) error {
 	return &shell.Refusal{Message: "this command needs root, and sudo has not granted it", Hint: "run it as root, or as a user who may use sudo"}
 }
 
-// testChat calls this folder's fleet, whichever one the shell's variables name.
+// testChat sends a test notification through this folder's fleet, even if the shell's variables select another fleet.
 func (a *app) testChat(ctx context.Context, folder setup.Fleet) error {
 	api, err := installer.Connect(folder, folder.Hosts)
 	if err != nil {

@@ -1,4 +1,5 @@
-// This file tests that input as people save and type it gives the same result as the clean form, or a message that names the cause.
+// This file tests input in the forms in which people really save and type it. Each must give the same result as the
+// canonical form, or an error that names the cause.
 
 package cli
 

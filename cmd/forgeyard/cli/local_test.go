@@ -26,7 +26,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// authority makes an authority and returns its directory.
+// authority creates a certificate authority and returns its directory.
 func authority(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "pki")
@@ -213,7 +213,7 @@ func TestTextsNameCommandsThatExist(t *testing.T) {
 		texts = append(texts, literal.FindAllString(string(b), -1)...)
 		return err
 	}))
-	// Words, then the arguments and flags that follow them.
+	// The pattern matches a command's words, followed by its arguments and flags.
 	mention := regexp.MustCompile(`forgeyard ((?:[a-z][a-z-]* ?)+)((?:(?:--[a-z0-9-]+|[A-Z%][A-Za-z_-]*) ?)*)`)
 	page := regexp.MustCompile(`docs/[a-z-]+\.md`)
 	found := 0
@@ -225,7 +225,7 @@ func TestTextsNameCommandsThatExist(t *testing.T) {
 			words := strings.Fields(m[1])
 			if first, _, err := root.Find(words[:1]); err != nil || first == root {
 				if words[0] == "process" || words[0] == "quic" || text == `"forgeyard migrate "` {
-					continue // a sentence about the program, the name of a key or of a database session
+					continue // This is not a command, but prose about the program, or the name of a key or of a database session.
 				}
 				t.Errorf("%q names no command: %s", words[0], text)
 				continue
@@ -237,7 +237,7 @@ func TestTextsNameCommandsThatExist(t *testing.T) {
 				t.Errorf("%q has no command %q: %s", c.CommandPath(), rest[0], text)
 			}
 			for _, word := range strings.Fields(m[2]) {
-				// The commands that run processes are stubs here.
+				// Skip the flags of the commands that run daemons and agents, which are only stubs in this test.
 				if flag, ok := strings.CutPrefix(word, "--"); ok && c.GroupID != "Processes:" && flag != "help" && c.Flag(flag) == nil {
 					t.Errorf("%q has no flag %s: %s", c.CommandPath(), word, text)
 				}

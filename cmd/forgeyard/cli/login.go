@@ -1,4 +1,4 @@
-// This file implements forgeyard login, logout and session revoke: sessions of people.
+// This file implements forgeyard login, logout and session revoke: the commands for users' sign-in sessions.
 
 package cli
 

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-// reads are the commands that print what a daemon answers, by their golden files' name.
+// reads returns the read-only commands to test, keyed by the name of their golden file.
 func reads() map[string][]string {
 	return map[string][]string{
 		"status":  {"cluster", "status"},

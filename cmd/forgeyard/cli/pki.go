@@ -163,8 +163,7 @@ func (a *app) issue(ctx context.Context, dir, out, kind, name, id string, validi
 	}, nil
 }
 
-// placeAuthority puts the authority's certificate beside an issued one. The
-// same certificate may be there already; another one is never replaced.
+// placeAuthority writes the CA certificate next to an issued certificate. It accepts an identical existing file, but never replaces a different one.
 func placeAuthority(path string, pem []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, os.ErrExist) {

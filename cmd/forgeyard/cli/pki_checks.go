@@ -26,7 +26,7 @@ import (
 // reloadWait is how long the machines get to load the files that a fleet command has just installed, and to connect again.
 const reloadWait = 15 * time.Second
 
-// folderOfAuthority returns the fleet's folder that contains an authority's directory, or "" if that stands alone.
+// folderOfAuthority returns the fleet folder that contains the given CA directory, or "" if the directory is not in one.
 func folderOfAuthority(dir string) string {
 	if folder := filepath.Join(dir, ".."); shell.IsFolder(folder) && setup.HasSettings(folder) {
 		return folder
@@ -34,7 +34,8 @@ func folderOfAuthority(dir string) string {
 	return ""
 }
 
-// checkCluster refuses to send the certificates of one fleet to another, which would accept a revocation that has no effect.
+// checkCluster returns an error if the called fleet is not the one that issued the certificates. The wrong fleet would
+// accept a revocation, but it would have no effect.
 func (a *app) checkCluster(ctx context.Context, want fsm.ClusterID) error {
 	status, err := shell.Call(ctx, a.App, (*client.Client).ClusterStatus)
 	if err == nil && !status.ClusterID.IsZero() && status.ClusterID != want {
@@ -84,8 +85,8 @@ func lacksFeature(err error) bool {
 	return ok && (refusal.Status == http.StatusNotFound || refusal.Problem.Code == cluster.ErrFeature.Code)
 }
 
-// checkHosts refuses to retire an authority that a host may still need, because that host would stop its services with volumes.
-// An agent loses no data, and may be gone permanently, so it is only named.
+// checkHosts refuses to retire the old CA while a host may still need it, because that host would stop its services that have volumes.
+// An agent without the new certificate is only reported, because it loses no data and may be gone permanently.
 func (a *app) checkHosts(ctx context.Context, req admin.RotateRequest) error {
 	hosts, agents, err := a.unconfirmed(ctx, req.Rotation.To)
 	switch {
@@ -102,7 +103,8 @@ func (a *app) checkHosts(ctx context.Context, req admin.RotateRequest) error {
 	return nil
 }
 
-// checkRotation makes a dry run of a step. In a fleet of forgeyard init, it waits for a moment, and advises that fleet's commands.
+// checkRotation performs a dry run of a CA rotation step. For a fleet that `forgeyard init` set up, it waits briefly for
+// machines to reload their certificates, and its advice uses the `fleet` commands.
 func (a *app) checkRotation(ctx context.Context, dir string, req admin.RotateRequest) (admin.Rotated, error) {
 	req.DryRun = true
 	for deadline := time.Now().Add(reloadWait); ; {
@@ -133,7 +135,7 @@ func (a *app) adviseFleetCommand(ctx context.Context, problem access.Problem, re
 		return refusal.Hinted("switch every machine on, and repeat this command after: forgeyard fleet apply")
 	}
 	if list, err := shell.Call(ctx, a.App, (*client.Client).Certificates); err == nil && len(list.Revoked) >= fsm.MaxRevoked {
-		return refusal.Hinted("%s", problem.Hint) // A renewal does not help against a full list of revocations.
+		return refusal.Hinted("%s", problem.Hint) // Keep the daemon's advice, because renewing certificates does not help if the revocation list is full.
 	}
 	return refusal.Hinted("switch every machine on, and repeat this command after: forgeyard fleet renew")
 }

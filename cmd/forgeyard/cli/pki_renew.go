@@ -27,7 +27,8 @@ func validFor(days int) (pki.Validity, error) {
 	return pki.Validity{NotAfter: time.Now().AddDate(0, 0, days)}, nil
 }
 
-// record warns instead of failing: the certificate is written already, and the authority's directory may be read-only.
+// record adds an issued certificate to the CA's list. A failure is only a warning, because the certificate is already
+// written and the CA's directory may be read-only.
 func (a *app) record(issued *pki.Issued, dir string) {
 	if err := issued.Record(dir); err != nil {
 		_, _ = a.IO.Err.Write([]byte("warning: keep a copy of the certificate in order to revoke it: " + shell.Clean(err.Error()) + "\n"))
@@ -251,7 +252,7 @@ func revokedResult(doc admin.Revoked, holder string) shell.Result {
 	}}
 }
 
-// revocation is a request with the cluster of its certificates, which is unknown for a serial number.
+// revocation is a request to revoke certificates, with the cluster that issued them. The cluster is unknown if only a serial number was given.
 type revocation struct {
 	admin.RevokeRequest
 	cluster fsm.ClusterID
@@ -269,7 +270,7 @@ func toRevoke(dir, serial string, given []string) (req revocation, err error) {
 		if err != nil {
 			return req, shell.Usagef(hint, "--serial: %s", err.Error())
 		}
-		expires := fsm.UnixMilli(time.Now().Add(pki.AuthorityLifetime).UnixMilli()) // no certificate lives longer
+		expires := fsm.UnixMilli(time.Now().Add(pki.AuthorityLifetime).UnixMilli()) // The real expiry is unknown, so assume the longest possible lifetime.
 		req.Holder, req.Certificates = "an unnamed holder", []fsm.Revocation{{ID: id, Expires: expires}}
 		return req, nil
 	case len(given) == 2:

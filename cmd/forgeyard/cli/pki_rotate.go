@@ -154,7 +154,7 @@ func (a *app) loadRotation(ctx context.Context, dir string) (*pki.Rotation, erro
 type nextSteps struct {
 	byHand       string // what to do for a fleet that was set up by hand
 	fleetCommand string // the equivalent command for a fleet from forgeyard init
-	outside      string // what that command leaves to do
+	outside      string // the manual work that remains after fleetCommand
 	step         string // the next step of the rotation, if there is one
 }
 

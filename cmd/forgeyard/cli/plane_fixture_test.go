@@ -73,7 +73,7 @@ func queues() scheduler.QueuesDocument {
 	}}
 }
 
-// plane are the answers of the job plane.
+// plane returns a fake fleet that answers requests about runs, jobs and agents.
 func plane() fleet {
 	return fleet{
 		"GET /v1/runs": runner.RunListDocument{APIVersion: shell.APIVersion, Kind: "RunList", Next: failedRun,
@@ -102,7 +102,7 @@ func log(text string) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, r *http.Request) { serveLog(w, r, text, len(text)) }
 }
 
-// serveLog serves a log from the offset that is asked for up to a byte.
+// serveLog serves a log from the requested offset up to the offset end.
 func serveLog(w http.ResponseWriter, r *http.Request, text string, end int) {
 	offset, err := strconv.Atoi(r.URL.Query().Get("offset"))
 	if err != nil || offset > len(text) {

@@ -74,7 +74,7 @@ func TestCancelCommandSendsItsRequest(t *testing.T) {
 	require.Equal(t, "requested the cancellation of job test of run "+waitingRun+"\nit is running, 1 of 3 jobs have ended\nnext: forgeyard run show "+waitingRun+"\n", s.out.String())
 }
 
-// packed is an artifact as daemons store it.
+// packed returns an artifact in the archive format that daemons store.
 func packed(t *testing.T) []byte {
 	t.Helper()
 	dir := t.TempDir()
@@ -86,7 +86,7 @@ func packed(t *testing.T) []byte {
 	return b.Bytes()
 }
 
-// left is a fleet in which one artifact is left, and served by a handler.
+// left returns a fake fleet that has one artifact, whose download the given handler serves.
 func left(b []byte, serve func(http.ResponseWriter, *http.Request)) fleet {
 	f := plane()
 	x := artifacts()

@@ -77,7 +77,7 @@ func TestStatusListsRolesThatNoMemberOffers(t *testing.T) {
 		"not offered by any member: ReleaseCoordinator, SchedulerLeader, DeploymentCoordinator\n")
 }
 
-// If a daemon does not run a role, its list of actors ends by naming the role's owner.
+// If a daemon does not run a role, its list of actors ends with the name of the daemon that does.
 func TestActorsCommandNamesTheDaemonThatRunsARole(t *testing.T) {
 	idle := forest()
 	idle.Actors = []actors.ActorInfo{{Path: "roles/SchedulerLeader", Kind: actors.KindRoleSupervisor, Role: fsm.SchedulerLeader, State: "running", StartedAt: when()}}

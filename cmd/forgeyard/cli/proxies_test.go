@@ -1,4 +1,4 @@
-// Commands through HTTPS_PROXY, and behind a proxy with an ordinary certificate.
+// These tests run commands through HTTPS_PROXY, and against a reverse proxy with an ordinary certificate.
 
 package cli
 
@@ -50,7 +50,7 @@ func TestOrdinaryCertificateIsAcceptedOnlyWithoutTheClustersAuthority(t *testing
 	require.Contains(t, s.err.String(), "with --ca or FORGEYARD_CA")
 }
 
-// tunnelTo is a proxy that connects each request with a login to one address.
+// tunnelTo returns an HTTP proxy that tunnels every authenticated request to the given address.
 func tunnelTo(t *testing.T, address string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodConnect || r.Header.Get("Proxy-Authorization") == "" {
@@ -78,7 +78,8 @@ func TestCommandsHonourHTTPSProxy(t *testing.T) {
 	proxy := httptest.NewServer(tunnelTo(t, strings.TrimPrefix(g.base, "https://")))
 	defer proxy.Close()
 	endpoint := strings.Replace(g.base, "127.0.0.1", "0.0.0.0", 1) // the same daemon, by an address that does not count as loopback
-	const reached = "FY-API-007"                                   // only the daemon itself answers that this address is not one of its names
+	// This code proves that the daemon was reached: only the daemon reports that the address is not one of its names.
+	const reached = "FY-API-007"
 	withLogin := strings.Replace(proxy.URL, "//", "//ci:password@", 1)
 	for _, c := range []struct{ proxy, except, authority, want string }{
 		{withLogin, "", g.pki, reached},

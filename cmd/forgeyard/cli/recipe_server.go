@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recipe"
 )
 
-// checkedRecipe is a recipe whose flags can be wrong.
+// checkedRecipe is a recipe that can validate its flags.
 type checkedRecipe interface {
 	recipe.Recipe
 	Check() error

@@ -1,4 +1,4 @@
-// This file gives init and the fleet commands their folder, and remembers that of init --server.
+// This file chooses the fleet folder for init and the fleet commands, and remembers the folder of init --server as the default.
 
 package cli
 
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// rememberFleet only warns of a failure, because the fleet works without it.
+// rememberFleet saves the folder as the user's default fleet. A failure is only a warning, because the fleet works without that.
 func (a *app) rememberFleet(dir string) {
 	before := a.RememberedFleet()
 	switch file, err := a.RememberFleet(dir); {

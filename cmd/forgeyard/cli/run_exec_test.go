@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// one is a run of one job in a state.
+// one returns a run with a single job in the given state.
 func one(state runner.JobState, outcome runner.Outcome, exit int) runner.RunDocument {
 	d := run(runner.RunRunning)
 	d.Jobs = d.Jobs[:1]
@@ -119,7 +119,7 @@ func TestCtrlCCancelsTheRun(t *testing.T) {
 		access.WriteJSON(w, http.StatusOK, state)
 	}
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = func(w http.ResponseWriter, r *http.Request) {
-		keys <- os.Interrupt // once its output is seen
+		keys <- os.Interrupt // Press Ctrl-C after the job's output has appeared.
 		serveLog(w, r, "hello\n", 6)
 	}
 	f["POST /v1/runs/"+failedRun+"/cancel"] = func(w http.ResponseWriter, r *http.Request) {
@@ -141,7 +141,7 @@ func TestSecondCtrlCExitsWithoutWaitingForTheRun(t *testing.T) {
 	keys := make(presser, 2)
 	f := execution(one(runner.JobLeased, "", 0))
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = func(w http.ResponseWriter, r *http.Request) {
-		keys <- os.Interrupt // once its output is seen
+		keys <- os.Interrupt // Press Ctrl-C after the job's output has appeared.
 		serveLog(w, r, "hello\n", 6)
 	}
 	f["POST /v1/runs/"+failedRun+"/cancel"] = func(w http.ResponseWriter, _ *http.Request) {

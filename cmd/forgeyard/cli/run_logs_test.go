@@ -63,7 +63,7 @@ func TestLogsOfAnUnstartedJobSuggestRunWhy(t *testing.T) {
 	require.Contains(t, s.err.String(), "forgeyard run why "+waitingRun+" test")
 }
 
-// cutter is a daemon, or two of them, that cuts the stream of a log at random places.
+// cutter simulates one or two daemons that break the stream of a log at random offsets.
 type cutter struct {
 	text string
 	mu   sync.Mutex
@@ -78,7 +78,7 @@ func (c *cutter) serve(w http.ResponseWriter, r *http.Request) {
 	end, kind := len(c.text), "whole"
 	if c.cuts > 0 {
 		c.cuts--
-		// Near enough to what was read that every cut happens before the log has ended.
+		// Keep each break close to the current offset, so that all breaks happen before the log ends.
 		end = min(len(c.text)-1, offset+c.rng.IntN(2*len(c.text)/60))
 		kind = []string{"abort", "abort", "refuse", "empty"}[c.rng.IntN(4)]
 	}
@@ -160,7 +160,7 @@ func TestLogsWithoutAStoreFailAtOnce(t *testing.T) {
 	require.NotEqual(t, client.CodeUnreachable, s.problem(t).Code)
 }
 
-// A later attempt ends the wait for the log of one that was lost.
+// When a job's next attempt starts, the command stops waiting for the log of the lost attempt.
 func TestFollowedLogSwitchesToTheJobsNextAttempt(t *testing.T) {
 	t.Parallel()
 	first, second := run(runner.RunRunning), run(runner.RunSucceeded)
@@ -175,7 +175,7 @@ func TestFollowedLogSwitchesToTheJobsNextAttempt(t *testing.T) {
 		serveLog(w, r, text, len(text))
 		_ = http.NewResponseController(w).Flush()
 		if r.URL.Query().Get("attempt") == "1" && r.URL.Query().Get("follow") == "true" {
-			<-r.Context().Done() // the agent never tells how it ended
+			<-r.Context().Done() // The lost attempt's log never ends.
 		}
 	}
 	s := invoke(t, []string{f.serve(t)}, nil, "run", "logs", "-f", failedRun, "vet")

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// standaloneCommand is nil for a program that lacks the daemon or the agent.
+// standaloneCommand returns `forgeyard standalone`, or nil if the program has no daemon or no agent command.
 func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 	daemon, agent := deps.Daemon, deps.Agent
 	if daemon == nil || agent == nil {
@@ -75,7 +75,8 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 				}
 				others = append(others, deps.HostKeep, deps.HostRun)
 			}
-			_, _ = fmt.Fprintf(a.IO.Err, "settings: %s\nin another terminal: forgeyard run exec -- uname -a\n", shell.Clean(files.Config)) // a hint only
+			// This is only a hint, so a write error is ignored.
+			_, _ = fmt.Fprintf(a.IO.Err, "settings: %s\nin another terminal: forgeyard run exec -- uname -a\n", shell.Clean(files.Config))
 			return runTogether(c.Context(), daemon, others)
 		},
 	}
@@ -88,7 +89,8 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 	return c
 }
 
-// writeStandalone borrows the local administrator only for the first start, so that later ones need neither sudo nor PostgreSQL.
+// writeStandalone sets up the standalone server's files. It uses the local PostgreSQL administrator only at the first
+// start, so that later starts need neither sudo nor a running PostgreSQL.
 func (a *app) writeStandalone(ctx context.Context, dir string, db setup.Database) (files setup.Standalone, err error) {
 	if db.Admin == setup.LocalPostgres && setup.HasStandalone(dir) {
 		db.Admin = ""

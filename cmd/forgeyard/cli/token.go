@@ -151,7 +151,7 @@ func (a *app) tokenRequest(f issueFlags) (s token.Signer, req token.Request, err
 		req.Permissions = append(req.Permissions, access.Permission(strings.TrimSpace(p)))
 	}
 	var fault *access.Fault
-	// Only the daemon knows which permissions its modules have.
+	// Only the daemon can validate the permissions that an embedder's modules have added.
 	custom := slices.DeleteFunc(slices.Clone(req.Permissions), func(p access.Permission) bool { return !p.Custom() })
 	if err := req.CheckWith(custom); errors.As(err, &fault) {
 		return s, req, shell.Usagef("see: forgeyard token issue --help", "%s", fault.Message)

@@ -34,7 +34,8 @@ func developerPermissions(project string) ([]string, error) {
 	return all, nil
 }
 
-// warnOfUnknownProjects catches a typing error. It is no refusal, because a token may precede its project's first environment.
+// warnOfUnknownProjects warns about project names that may be mistyped. It does not refuse them, because a token may be
+// created before its project's first environment.
 func (a *app) warnOfUnknownProjects(ctx context.Context, projects []string) {
 	list, err := shell.Call(ctx, a.App, (*client.Client).Environments)
 	for _, project := range projects {
@@ -44,7 +45,7 @@ func (a *app) warnOfUnknownProjects(ctx context.Context, projects []string) {
 	}
 }
 
-// colleagueAdvice tells how the holder of a token connects. file is where the token was written, or "".
+// colleagueAdvice returns instructions on how the new token's holder connects to the fleet. file is where the token was written, or "".
 func (a *app) colleagueAdvice(ctx context.Context, file string) (text, command string) {
 	flags := ""
 	if file != "" {

@@ -76,7 +76,7 @@ func (a *app) createToken(ctx context.Context, f issueFlags) error {
 	for _, p := range f.permissions {
 		in.Permissions = append(in.Permissions, access.Permission(strings.TrimSpace(p)))
 	}
-	// Only the daemon knows which permissions its modules have.
+	// Only the daemon can validate the permissions that an embedder's modules have added.
 	custom := slices.DeleteFunc(slices.Clone(in.Permissions), func(p access.Permission) bool { return !p.Custom() })
 	if fault := (*access.Fault)(nil); errors.As(credentials.Check(in, custom), &fault) {
 		return shell.Usagef("see: forgeyard token create --help", "%s", fault.Message)

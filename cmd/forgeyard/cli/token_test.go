@@ -54,7 +54,7 @@ func serveGuarded(t *testing.T) guarded {
 	granter := token.Granter{
 		Cluster: ca.Cluster(), Epoch: func() fsm.Epoch { return 1 }, Keys: keys, Audit: g.audit, Now: time.Now,
 	}
-	dir, err := os.MkdirTemp("", "fy") // socket paths are bounded
+	dir, err := os.MkdirTemp("", "fy") // Use a short directory, because the path of a Unix socket has a length limit.
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	socket := filepath.Join(dir, "s")

@@ -18,7 +18,7 @@ import (
 // site holds the components that check whether this database, and not a restored copy of it, owns the artifact store
 // and the published release channels.
 type site struct {
-	keeper     *storesite.Keeper // decides whether this daemon may claim the artifact store and delete in it
+	keeper     *storesite.Keeper // decides whether this daemon may take ownership of the artifact store and delete blobs in it
 	publishers pointers.Publishers
 	recovery   dbrecovery.Recovery
 }

@@ -25,7 +25,7 @@ func loadAuthentication(p *process) (a authentication, err error) {
 		if err != nil {
 			return a, err
 		}
-		api.Hosts = slices.Concat(api.Hosts, names) // The API also accepts requests for the certificate's host names.
+		api.Hosts = slices.Concat(api.Hosts, names) // The API also accepts requests whose Host header is one of the certificate's names.
 	}
 	a.access = server.Access{Hosts: api.HostNames(), PublicMetrics: api.Metrics == config.Everyone}
 	if a.access.Public, err = p.publicName(); err != nil {

@@ -46,7 +46,7 @@ type visitors struct {
 
 var testName = server.PublicName{Name: "console.example.org", Key: "key"}
 
-// started returns a running daemon with every module. It has no database, since routes are mounted without one.
+// started returns a running daemon with every module. It has no database, because mounting the routes needs none.
 func started(t *testing.T, c *servertest.Cluster) *Daemon {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")

@@ -149,8 +149,7 @@ func (b *moduleBuilder) addRoles(
 ) (*deploy.System, error) {
 	runnable := func(r fsm.Role) bool { return slices.Contains(b.cfg.Roles, r) }
 
-	// These closures break a cycle: the policy modules of package deploy check runs and promotions, while the hooks of
-	// package deploy submit runs.
+	// These closures break a cycle: the policy modules of package deploy check runs and promotions, while its hook modules submit runs.
 	var deploys *deploy.System
 	admitRun := func(ctx context.Context, spec runner.RunSpec, store func(runner.RunSpec, string) error) error {
 		return deploys.AdmitRun(ctx, spec, store)

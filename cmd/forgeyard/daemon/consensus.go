@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/rafttransport"
 )
 
-// consensus is the open coordination backend, with the parts that are built directly on it.
+// consensus holds the open coordination backend (Raft or standalone), and the components that are built directly on it.
 type consensus struct {
 	*process
 	engine    cluster.Backend // the backend itself
@@ -102,7 +102,8 @@ func openRaft(ctx context.Context, p *process, db *database, start Start) (*cons
 	c.raft, c.nodes, c.admission, c.members = node, nodes, admission, members
 
 	boots.Bind(node)
-	p.life.vital("boot witness", boots.Run) // The check for a restored data directory cannot be a supervised service: Raft waits for it.
+	// The boot witness detects a restored data directory. It cannot be a supervised service, because Raft waits for it.
+	p.life.vital("boot witness", boots.Run)
 	// Start admitting peers only now. Until this call they are told to retry, so none can call a handler above before
 	// it is registered.
 	admission.Bind(node, nodes)

@@ -64,7 +64,7 @@ func (l *laterParts) awaitRequests(ctx context.Context) (unfinished int) {
 	return 0
 }
 
-// servingButForDrain runs the readiness checks, except the one that a drained node fails.
+// servingButForDrain runs all readiness checks except the drain check. It tells whether a drained node would be ready.
 func (l *laterParts) servingButForDrain(ctx context.Context) error {
 	api := l.api.Load()
 	if api == nil {

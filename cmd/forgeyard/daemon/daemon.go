@@ -52,7 +52,8 @@ func (d *Daemon) Start(ctx context.Context) error {
 	return nil
 }
 
-// build calls begin with the name of each part before it builds that part. cycles.go lists the references to later parts.
+// build creates the daemon's parts in order, and calls the function begin with each part's name first. cycles.go lists the
+// references from a part to later ones.
 func (d *Daemon) build(ctx context.Context, begin func(part string)) error {
 	begin("identity")
 	p, err := newProcess(d.cfg, d.out, d.life)

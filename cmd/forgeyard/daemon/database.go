@@ -75,7 +75,7 @@ func openDatabase(ctx context.Context, p *process) (*database, error) {
 
 func (db *database) migrate(ctx context.Context) error {
 	if db.cfg.Postgres.Owner.IsZero() {
-		return nil // This daemon is not the one that migrates. The pools check the schema's owner on every new connection.
+		return nil // This daemon has no owner credentials, so another one migrates. The pools check the schema's owner on every new connection.
 	}
 	err := db.store.Migrate(ctx)
 	// If the schema's owner cannot log in, this daemon will never migrate. Do not report a pending migration then,

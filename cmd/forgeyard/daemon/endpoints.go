@@ -63,7 +63,7 @@ func (e *endpoints) serveAgents(modules []Module, db *database, sickness func() 
 			e.self.Cluster, e.self.Node, e.cfg.IdentityDir()))
 		return nil
 	}
-	// The transport has already checked the peer's kind and the family.
+	// Accept every call: the transport has already checked that the peer's kind may use this RPC family.
 	anyAgent := func(transport.Peer, transport.Family, string) error { return nil }
 	agents, err := e.listen(e.out.Agents, pki.KindAgent, e.cfg.Cluster.Limits.Agents, anyAgent)
 	if err != nil {
@@ -111,7 +111,7 @@ func (e *endpoints) serveNodes(admission *membership.Admission, directory *membe
 	return nodes, nil
 }
 
-// incumbent returns the id of the process that the committed view lists for a node.
+// incumbent returns the incarnation, the ID of one process run, that the committed cluster state lists for a node.
 func (e *endpoints) incumbent(node fsm.NodeID) (committed fsm.IncarnationID) {
 	if b := e.later.backend.Load(); b != nil {
 		m, _ := (*b).View().Member(node)

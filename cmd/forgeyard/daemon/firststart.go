@@ -99,7 +99,7 @@ func useTicket(ctx context.Context, c *consensus, recovery dbrecovery.Recovery, 
 
 var errNotJoined = errors.New("this node has not joined yet")
 
-// finishJoining promotes this node once it has joined, if it is to be a voter.
+// finishJoining waits until this node has joined the cluster, and then promotes it if it should be a voter.
 func finishJoining(ctx context.Context, c *consensus, voter bool) error {
 	m, known := c.backend.View().Member(c.self.Node)
 	switch {

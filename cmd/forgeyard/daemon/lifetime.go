@@ -76,7 +76,7 @@ func (l *lifetime) vital(name string, f func(context.Context) error) {
 	})
 }
 
-// aside runs a short piece of work that outlives the request that started it. A panic is logged.
+// aside runs f in the background, for short work that outlives the request that started it. A panic is logged.
 func (l *lifetime) aside(f func()) {
 	l.work.Go(func() { _ = l.protect("diagnosis", func() error { f(); return nil }) })
 }

@@ -1,4 +1,4 @@
-// This file produces doctor's findings about files that have gone from this daemon's machine.
+// This file produces doctor's findings about files that are missing from this daemon's machine.
 
 package daemon
 
@@ -41,8 +41,8 @@ func (c *consensus) lostFiles() (found []health.Finding) {
 	return found
 }
 
-// missingKeeperFiles returns those of the unit files that order a keeper's stop which this machine lacks. It returns none unless
-// forgeyard fleet has installed the daemon, and the machine has a keeper.
+// missingKeeperFiles lists the missing systemd unit files that make a host's keeper, the process that runs its services, stop in the
+// right order. It returns none unless `forgeyard fleet` installed this daemon and the machine has a keeper.
 func missingKeeperFiles(dataDir string) []string {
 	root, standard := strings.CutSuffix(dataDir, "/var/lib/forgeyard")
 	exists := func(path string) bool {

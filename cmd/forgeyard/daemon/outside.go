@@ -75,8 +75,7 @@ type Outside struct {
 	Postgres store.Dial
 	// Disk injects faults between Raft and its disk. It is empty in production.
 	Disk Disk
-	// Trailing is the number of log entries that are kept after a snapshot. In production it is 0, which selects the
-	// default.
+	// Trailing is the number of Raft log entries that are kept after a snapshot. In production it is 0, which selects the default.
 	Trailing uint64
 	// Applied receives the hash of the coordination state after every entry. Only test harnesses set it.
 	Applied func(index uint64, hash [32]byte)

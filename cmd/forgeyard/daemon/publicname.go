@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service"
 )
 
-// publicName returns the API's part of the setting console. The key outlasts a restart if the daemon has a certificate, so the
-// name works while PostgreSQL is down and the hosts cannot learn a new key.
+// publicName returns the API server's settings for the console's public host name. If the daemon has a certificate, the key that hosts use to
+// forward requests survives a restart. So the name keeps working while PostgreSQL is down and the hosts cannot learn a new key.
 func (p *process) publicName() (server.PublicName, error) {
 	name := server.PublicName{Name: p.cfg.Console.Name, Key: rand.Text()}
 	if id := p.out.Identity; id != nil {
@@ -27,7 +27,7 @@ func (p *process) publicName() (server.PublicName, error) {
 	return name, err
 }
 
-// consoleTarget tells the hosts how to reach this daemon's API.
+// consoleTarget returns the information that hosts need to forward console requests to this daemon's API.
 func (p *process) consoleTarget(callers server.Access) service.Console {
 	console := service.Console{Name: callers.Public.Name, Key: callers.Public.Key, Identity: callers.Identity}
 	if p.out.API != nil {
@@ -36,8 +36,8 @@ func (p *process) consoleTarget(callers server.Access) service.Console {
 	return console
 }
 
-// apiAddresses lists the addresses of a listener for the hosts. Loopback is among them, because behind NAT a machine may not
-// reach itself by its name.
+// apiAddresses returns the addresses at which hosts can reach the API listener. They include loopback, because behind NAT
+// a machine may be unable to reach itself by its name.
 func apiAddresses(listener net.Addr, cfg config.Config) []string {
 	tcp, ok := listener.(*net.TCPAddr)
 	if !ok || !tcp.IP.IsUnspecified() {

@@ -18,8 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// These are the RPC methods with which daemons exchange their status. The data is sent as JSON, which is the form in
-// which the API shows them.
+// These are the RPC methods with which daemons exchange their status. The data is sent as JSON, in the same form as in the API.
 const (
 	methodFacts = "facts"
 	methodEcho  = "echo"
@@ -91,7 +90,7 @@ func (s *statusCalls) askFacts(ctx context.Context, leader fsm.NodeID) (health.F
 	return f, json.Unmarshal(text, &f)
 }
 
-// echo probes a member. The request also tells it the latest commit that PostgreSQL is known to have acknowledged.
+// echo sends a latency probe to a member. The request also carries the latest commit that PostgreSQL is known to have acknowledged.
 func (s *statusCalls) echo(ctx context.Context, n fsm.NodeID) error {
 	witness, err := json.Marshal(s.commits.Known())
 	if err != nil {

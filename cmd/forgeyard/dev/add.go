@@ -43,7 +43,7 @@ func addCommand() *cobra.Command {
 	return cmd
 }
 
-// serveAdd answers with the text that the command prints.
+// serveAdd returns the handler that adds a daemon. Its response is the text that `dev add` prints.
 func serveAdd(f *fleet.Fleet) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		observer := r.URL.Query().Get("observer") == "true"

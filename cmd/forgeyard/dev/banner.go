@@ -24,8 +24,8 @@ type suggestion struct{ command, why string }
 
 func (s suggestion) line() string { return fmt.Sprintf("  %-34s %s", s.command, s.why) }
 
-// tryNext lists the commands of the banner, in an order in which they work one after the other: LEADER and FOLLOWER
-// stand for the current leader and a follower.
+// tryNext lists the commands that the banner suggests, in an order in which they all work. LEADER and FOLLOWER are
+// placeholders for the current leader and a follower.
 var tryNext = []suggestion{
 	{"forgeyard cluster status --watch", "see it live (Ctrl-C ends it)"},
 	{"forgeyard cluster roles", "who owns what, under which epoch"},
@@ -43,7 +43,7 @@ var tryNext = []suggestion{
 	{"forgeyard dev crash watcher", "make an actor panic, and see it restart"},
 }
 
-// suggestions fills the daemons' names in.
+// suggestions returns tryNext with the placeholders replaced by the daemons' names.
 func suggestions(leader, follower string) []suggestion {
 	names := strings.NewReplacer("LEADER", leader, "FOLLOWER", follower)
 	var out []suggestion
@@ -56,7 +56,7 @@ func suggestions(leader, follower string) []suggestion {
 // logsLine tells where the daemons log.
 func logsLine(dir string) string { return "Logs        " + dir + "/node-*/daemon.log" }
 
-// printPlaces tells where things are, once the fleet is ready.
+// printPlaces prints the fleet's addresses and paths once it is ready.
 func printPlaces(out io.Writer, f *fleet.Fleet, exe string) {
 	fmt.Fprintf(out, "Console     %s/console/\n", f.Nodes()[0].Endpoint())
 	fmt.Fprintf(out, "API         %s\n", f.Nodes()[0].Endpoint())

@@ -1,4 +1,4 @@
-// A repository on the fleet's own forge, and a checkout from which the example and the demo push to it.
+// This file creates a repository on the dev fleet's local forge, and a checkout from which the example and the demo push to it.
 
 package dev
 
@@ -22,7 +22,7 @@ func newCheckout(ctx context.Context, f *fleet.Fleet, name string) (checkout, er
 	if err := os.MkdirAll(c.dir, 0o700); err != nil {
 		return c, err
 	}
-	// The identity and the settings are the checkout's own, so that pushing works whatever the user's Git is set up for.
+	// Set the author and other Git settings in the checkout itself, so that pushing works with any user configuration.
 	return c, c.gits(ctx,
 		[]string{"init", "--quiet", "--bare", "--initial-branch=main", bare}, []string{"init", "--quiet", "--initial-branch=main"},
 		[]string{"remote", "add", "origin", bare}, []string{"config", "user.name", "forgeyard dev"}, []string{"config", "user.email", "dev@localhost"},

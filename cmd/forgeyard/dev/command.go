@@ -198,7 +198,7 @@ func ports(base int) fleet.Ports {
 	return fleet.Ports{Cluster: base, Agents: p.Agents + move, HTTP: p.HTTP + move, Step: p.Step}
 }
 
-// run is `forgeyard dev` in the foreground: start, banner, wait, stop, say what was removed.
+// run implements `forgeyard dev`. It starts the fleet, prints the banner, waits for Ctrl-C, stops the fleet and reports what was removed.
 func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 	left, err := sweep()
 	if err != nil {

@@ -38,7 +38,7 @@ type Status struct {
 	Dir        string       `json:"dir"`
 	Nodes      []NodeStatus `json:"nodes"`
 	Endpoints  []string     `json:"endpoints"`
-	// Hosts have the state and pid of their keeper, and the address of their public ports as the endpoint.
+	// Hosts lists the hosts. The state and pid are those of each host's keeper process, and the endpoint is the address of its public ports.
 	Hosts []NodeStatus `json:"hosts,omitempty"`
 }
 
@@ -80,7 +80,7 @@ func (c *control) close() error {
 	return err
 }
 
-// act does one thing to one daemon or host.
+// act applies one action, such as kill or pause, to the named daemon or host.
 func act(ctx context.Context, f *fleet.Fleet, what, name string) error {
 	if strings.HasPrefix(name, hostPrefix) {
 		return actOnHost(ctx, f, what, name)
@@ -157,7 +157,7 @@ var errNoFleet = errors.New("no fleet of `forgeyard dev` runs here: start one wi
 // the one that runs now.
 var errEnded = errors.New("the fleet that FORGEYARD_DEV names has ended and another one runs: eval \"$(forgeyard dev env)\"")
 
-// connect finds the running fleet: $FORGEYARD_DEV, else the pointer file.
+// connect returns a client for the running fleet. It finds the fleet through $FORGEYARD_DEV, or else through the file that records the last started fleet.
 func connect() (*controlClient, error) {
 	dir := os.Getenv("FORGEYARD_DEV")
 	if dir == "" {

@@ -26,7 +26,7 @@ func shortDir(t *testing.T) string {
 	return dir
 }
 
-// answering serves a control socket in dir, as a running fleet does.
+// answering serves a fake control socket in dir, as a running fleet would.
 func answering(t *testing.T, dir string) {
 	t.Helper()
 	l, err := net.Listen("unix", filepath.Join(dir, socketName))

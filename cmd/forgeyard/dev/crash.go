@@ -58,7 +58,7 @@ func serveCrash(f *fleet.Fleet) http.HandlerFunc {
 			return
 		}
 		switch err := n.Crash(r.Context(), victim.Path); {
-		case victim.Kind == actors.KindRoot: // the daemon may have ended before its answer
+		case victim.Kind == actors.KindRoot: // Ignore an error here: crashing the root actor may end the daemon before it responds.
 			fmt.Fprintf(w, "root of %s panics, which ends the daemon. Start it again: forgeyard dev resume %[1]s\n", n.Name)
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusConflict)

@@ -25,7 +25,7 @@ const (
 	demoAttempts = 8                // how often a stage is tried if its kill comes too late
 )
 
-// errMissed means that the work had finished or the role had moved when the daemon died, so the attempt proves nothing.
+// errMissed means that the daemon was killed too late, after the work had finished or the role had moved, so the attempt proves nothing.
 var errMissed = errors.New("the kill did not interrupt the work")
 
 // DemoCommand returns `forgeyard demo`.
@@ -89,12 +89,12 @@ func demo(ctx context.Context, out io.Writer) (err error) {
 type demoRun struct {
 	fleet *fleet.Fleet
 	out   io.Writer
-	exe   string // the file that is released: it is large, so publishing it takes long enough to interrupt
+	exe   string // the file that the demo releases; it is large, so that publishing takes long enough to be interrupted
 
 	checkout checkout
 	pushed   int
 	site     site
-	rollout  model.Rollout // the last one
+	rollout  model.Rollout // the latest rollout
 }
 
 // victim is the daemon that an attempt kills, and the epoch under which it owns the stage's role.
@@ -104,7 +104,8 @@ type victim struct {
 	epoch fsm.Epoch
 }
 
-// stage kills the owner of a role during its work. attempt returns errMissed to be run again; n counts from 1.
+// stage is one part of the demo, which kills the daemon that runs a role in the middle of its work. Its function attempt
+// returns errMissed to be run again, and gets the attempt's number, starting at 1.
 type stage struct {
 	name    string
 	role    fsm.Role
@@ -112,7 +113,7 @@ type stage struct {
 	check   func(ctx context.Context) error
 }
 
-// stages runs them all, then checks them all, so that a later kill cannot damage an earlier result unnoticed.
+// stages runs all stages of the demo first and checks their results afterwards, so that a later kill cannot damage an earlier result unnoticed.
 func (d *demoRun) stages(ctx context.Context) error {
 	all := []stage{
 		{"jobs", fsm.SchedulerLeader, d.killAmidJobs, d.checkJobs},

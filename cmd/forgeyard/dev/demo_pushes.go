@@ -18,7 +18,7 @@ func (d *demoRun) killAmidPushes(ctx context.Context, v victim, n int) (err erro
 			return err
 		}
 	}
-	// Each push waits until it has been seen, because two pushes between two polls make one build.
+	// Wait until the fleet has seen each push, because two pushes between two polls would create only one build.
 	push := func(ctx context.Context) error {
 		for range demoPushes {
 			commit, err := d.checkout.push(ctx, "a change", map[string][]byte{".forgeyard.yaml": []byte("jobs: {test: {run: echo $FORGEYARD_COMMIT}}\n")})
@@ -39,7 +39,7 @@ func (d *demoRun) killAmidPushes(ctx context.Context, v victim, n int) (err erro
 		d.killed(v, fmt.Sprintf("after it had seen push %d of %d", second, d.pushed))
 		err = d.holds(ctx, `SELECT bool_and(finished_at IS NOT NULL) FROM forge.builds`)
 	}
-	if err == nil { // the build was open when the successor raised its fence
+	if err == nil { // The build was still unfinished when the next coordinator took over.
 		err = d.fleet.Query(ctx, `SELECT b.finished_at > f.raised_at AND b.created_at < f.raised_at
 			FROM forge.builds b, coordination.fence f WHERE b.number = $1 AND f.role = 5`,
 			[]any{second}, &interrupted)

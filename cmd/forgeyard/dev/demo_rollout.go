@@ -73,7 +73,7 @@ func (d *demoRun) killAmidRollout(ctx context.Context, v victim, n int) (err err
 	return nil
 }
 
-// visitAll asks every host until stop is called, or a request fails.
+// visitAll keeps sending requests to every host until the returned function is called, or a request fails.
 func (d *demoRun) visitAll(ctx context.Context) (stop func() (requests int, failure error)) {
 	var visiting sync.WaitGroup
 	requests, failure, done := 0, error(nil), make(chan struct{})

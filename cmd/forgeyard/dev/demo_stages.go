@@ -25,7 +25,7 @@ const (
 	demoPoll  = 50 * time.Millisecond
 )
 
-// until polls done until it is true or fails.
+// until polls the function done until it returns true or an error.
 func until(ctx context.Context, done func() (bool, error)) error {
 	for {
 		if ok, err := done(); ok || err != nil {
@@ -39,7 +39,7 @@ func until(ctx context.Context, done func() (bool, error)) error {
 	}
 }
 
-// during runs a request while it waits for the moment to kill the victim. It fails as soon as either does.
+// during calls the function request, and concurrently waits for the right moment to kill the victim. It fails as soon as either of the two fails.
 func (d *demoRun) during(ctx context.Context, v victim, request func(context.Context) error, moment string, args ...any) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -116,7 +116,7 @@ func (d *demoRun) killAmidPromotion(ctx context.Context, v victim, n int) error 
 	if err := forgeyard(ctx, d.fleet, nil, "release", "create", "demo", version, "--file", d.exe); err != nil {
 		return err
 	}
-	if n == 1 { // so that the interrupted promotion replaces a release that readers can see
+	if n == 1 { // Publish a first release, so that the interrupted promotion replaces one that readers can see.
 		for _, args := range [][]string{
 			{"release", "channel", "set", "demo/stable", "--publish", "downloads"},
 			{"release", "create", "demo", "1.0.0", "--file", d.exe},
@@ -187,7 +187,7 @@ func (d *demoRun) deploy(ctx context.Context, version string) error {
 }
 
 func (d *demoRun) killAmidDeployment(ctx context.Context, v victim, n int) error {
-	if n == 1 { // so that a rollback has modules to restore
+	if n == 1 { // Deploy a first version, so that a rollback has modules to restore.
 		if err := d.deploy(ctx, "0"); err != nil {
 			return err
 		}
@@ -201,7 +201,7 @@ func (d *demoRun) killAmidDeployment(ctx context.Context, v victim, n int) error
 		return err
 	}
 	var t deploy.Target
-	// Wait until the canary has the new code. A target that ended unclaimed also ends the wait.
+	// Wait until the canary has the new code. Also stop waiting if the deployment ended before any coordinator picked it up.
 	err = d.during(ctx, v, func(ctx context.Context) error {
 		return forgeyard(ctx, d.fleet, &t, "deploy", "apply", file, "--no-wait", "--idempotency-key", revision)
 	}, `SELECT EXISTS (SELECT FROM forge.deploy_targets t LEFT JOIN forge.deployments d ON d.target_id = t.id
@@ -248,8 +248,7 @@ func (d *demoRun) redeploy(ctx context.Context) error {
 	return nil
 }
 
-// converged waits until every daemon is ready, and returns the revision of the newest live receipt.
-// It fails if the code of a ready daemon answers under any other revision.
+// converged waits until every daemon is ready, and returns the revision of the newest live receipt. It fails if a ready daemon runs any other revision.
 func (d *demoRun) converged(ctx context.Context) (revision string, err error) {
 	err = d.fleet.Query(ctx, `SELECT coalesce((SELECT artifact_sha256 FROM forge.deploy_receipts
 		WHERE outcome = 'live' ORDER BY completed_at DESC LIMIT 1), '')`, nil, &revision)

@@ -1,4 +1,5 @@
-// This file serves HTTPS without root, DNS or the internet. It has the hosts' ports, and the command that requests a name below localhost.
+// This file lets the dev fleet serve HTTPS without root, DNS or the internet. It chooses the hosts' ports, and builds the
+// curl command for a domain below localhost.
 
 package dev
 
@@ -14,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// freePort returns the wanted port if the first host can have it, and otherwise any that it can.
+// freePort returns the wanted port if it is free on the first host's address, and otherwise any free port.
 func freePort(wanted uint16) uint16 {
 	for _, port := range []uint16{wanted, 0} {
 		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.11:", port)); err == nil {
@@ -22,7 +23,7 @@ func freePort(wanted uint16) uint16 {
 			return l.Addr().(*net.TCPAddr).AddrPort().Port()
 		}
 	}
-	return wanted // env status says what keeps the hosts from opening it
+	return wanted // If the hosts cannot open the port, `env status` shows why.
 }
 
 // curlLine returns a curl command that requests a domain from the first host. authority is the file of the CA that
@@ -32,7 +33,7 @@ func curlLine(f *fleet.Fleet, name, authority string) string {
 	return fmt.Sprintf("curl --cacert %s --connect-to ::%s: https://%s:%d", authority, h.Address, name, h.HTTPSPort())
 }
 
-// awaitDomain returns the command that requests a domain, once all hosts serve it.
+// awaitDomain waits until all hosts serve a domain, and returns a curl command that requests it.
 func awaitDomain(ctx context.Context, f *fleet.Fleet, name string) (string, error) {
 	var list model.DomainList
 	err := until(ctx, func() (bool, error) {

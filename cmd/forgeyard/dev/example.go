@@ -41,7 +41,7 @@ type example struct {
 	site     site
 }
 
-// runExample takes the steps in order, with a line for each, and stops at the first that fails.
+// runExample runs the example's steps in order, prints a line for each, and stops at the first failure.
 func runExample(ctx context.Context, out io.Writer, f *fleet.Fleet) error {
 	e := &example{fleet: f, out: out}
 	for _, step := range []struct {
@@ -118,7 +118,7 @@ func (e *example) push(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// The user's own cache has the standard library compiled already.
+	// Use the user's Go build cache, in which the standard library is already compiled.
 	const file = ".forgeyard.yaml"
 	files[file] = bytes.Replace(files[file], []byte("/tmp/hello-go-cache"), []byte(strconv.Quote(strings.TrimSpace(string(cache)))), 1)
 	e.commit, err = e.checkout.push(ctx, "Say hello", files)

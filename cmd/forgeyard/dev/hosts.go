@@ -34,8 +34,8 @@ type site struct {
 	urls       []string // one for each host
 }
 
-// newSite writes the environment's file, with more lines if given, and sets it. It listens on port, or if that is 0
-// or taken, on a free one.
+// newSite writes an environment's settings file, with the extra lines in more, and applies it. The site listens on the
+// given port, or on a free one if that is 0 or in use.
 func newSite(ctx context.Context, f *fleet.Fleet, name string, port uint16, more string) (site, error) {
 	s := site{name: name, file: filepath.Join(f.Dir(), strings.ReplaceAll(name, "/", "-")+".yaml")}
 	first := f.Hosts()[0].Address
@@ -58,7 +58,7 @@ func newSite(ctx context.Context, f *fleet.Fleet, name string, port uint16, more
 	return s, forgeyard(ctx, f, nil, "env", "set", s.file)
 }
 
-// visitor uses no proxy, whatever the user's shell says.
+// visitor is an HTTP client that ignores the proxy variables of the user's shell.
 var visitor = &http.Client{Transport: &http.Transport{}}
 
 // visit returns the text of a page that answers 200.

@@ -40,12 +40,12 @@ func keepText(temporary bool, dir string) string {
 	return "kept in " + dir
 }
 
-// pointerFile names the directory of the fleet that this user started last.
+// pointerFile returns the path of the file that records the directory of this user's most recently started dev fleet.
 func pointerFile() string {
 	return filepath.Join(os.TempDir(), fmt.Sprintf("forgeyard-dev.%d", os.Getuid()))
 }
 
-// pointedAt reads the pointer; "" when there is none.
+// pointedAt returns the directory of the most recently started dev fleet, or "" if none is recorded.
 func pointedAt() string {
 	b, err := os.ReadFile(pointerFile())
 	if err != nil {
@@ -54,10 +54,10 @@ func pointedAt() string {
 	return string(b)
 }
 
-// point makes dir the fleet that sub-commands find.
+// point records dir as the dev fleet that the subcommands act on.
 func point(dir string) error { return os.WriteFile(pointerFile(), []byte(dir), 0o600) }
 
-// unpoint removes the pointer, unless a later fleet has taken it over.
+// unpoint removes the record that point wrote, unless a later fleet has replaced it.
 func unpoint(dir string) error {
 	if pointedAt() != dir {
 		return nil

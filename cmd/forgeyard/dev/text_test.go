@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// running is a fleet as status sees it.
+// running returns the status of a sample dev fleet.
 func running() Status {
 	dir := "/tmp/forgeyard-dev-1234567890"
 	s := Status{APIVersion: "forgeyard.dev/v1", Kind: "DevStatus", Dir: dir}
@@ -40,7 +40,7 @@ func TestTextsFitTheTerminal(t *testing.T) {
 }
 
 func TestDevStatusIsPrintedAsJSONYAMLOrNames(t *testing.T) {
-	for _, format := range []string{"json", "yaml"} { // JSON is YAML
+	for _, format := range []string{"json", "yaml"} { // The YAML output is JSON, which is valid YAML.
 		var out strings.Builder
 		require.NoError(t, printStatus(&out, running(), format))
 		var got Status

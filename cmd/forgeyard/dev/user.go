@@ -28,7 +28,7 @@ func forgeyard(ctx context.Context, f *fleet.Fleet, answer any, args ...string) 
 		cmd.Args = append(cmd.Args, "--endpoint", n.Endpoint())
 	}
 	for _, kv := range os.Environ() {
-		if !strings.HasPrefix(kv, "FORGEYARD_") { // the shell's settings and credentials are another fleet's
+		if !strings.HasPrefix(kv, "FORGEYARD_") { // Drop the shell's FORGEYARD_ variables, which belong to another fleet.
 			cmd.Env = append(cmd.Env, kv)
 		}
 	}

@@ -3,8 +3,7 @@ package examples
 
 import "embed"
 
-// Pipeline is a run that takes this very module as its source: it vets and
-// builds it, and tries what was built. Its jobs need GOCACHE and GOMODCACHE, or HOME.
+// Pipeline is a run that takes this Go module as its source: it vets and builds it, and tries what was built. Its jobs need GOCACHE and GOMODCACHE, or HOME. ¶
 //
 //go:embed pipeline.ron
 var Pipeline []byte

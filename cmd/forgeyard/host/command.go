@@ -47,7 +47,7 @@ func KeepCommand() *cobra.Command {
 			"On SIGUSR2 it executes its binary anew once no rollout, watch or command runs, and no service notices.",
 		Example: "  forgeyard host keep --dir ~/host --bind 10.0.0.31",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			syscall.Umask(0o022) // services of other users must reach their revisions; private files are created private
+			syscall.Umask(0o022) // Services that run as other users must be able to read their files. Private files get an explicit mode.
 			var flush func()
 			cfg.Logger, flush = newLogger(cmd)
 			defer flush()
@@ -138,8 +138,8 @@ func AddressCommand() *cobra.Command {
 	return cmd
 }
 
-// idle is how long a daemon may be silent before the link tries another one. It is twice an agent's, because a host
-// that changes its daemon is absent for a moment.
+// idle is how long a daemon may be silent before the host reconnects to another one. It is twice an agent's timeout,
+// because a host counts as absent while it reconnects.
 const idle = 3 * time.Second
 
 // RunCommand returns `forgeyard host run`.
@@ -169,7 +169,8 @@ func RunCommand(build string) *cobra.Command {
 			defer hangup.Handle(logger, stop)()
 			warnings.Go(func() { identity.WarnOfExpiry(ctx, logger, time.Now) })
 			order := slices.Clone(daemons)
-			rand.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] }) // spreads hosts over daemons
+			// Shuffle the endpoints, to spread the hosts over the daemons.
+			rand.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
 			logger.Info("link started", "host", identity.Subject().ID)
 			host.Link(ctx, host.LinkConfig{Endpoint: endpoint, Daemons: order, Dir: dir, Build: build, Logger: logger})
 			return endpoint.Close()

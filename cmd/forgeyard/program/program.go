@@ -40,7 +40,7 @@ func MainWith(opts Options, modules ...module.New) { os.Exit(run(opts, modules))
 func run(opts Options, modules []module.New) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	context.AfterFunc(ctx, stop) // Unregister the handler after the first signal, so that a second one ends the process at once.
 	build := cli.BuildVersion(opts.Version)
 	adjust := func(out *daemon.Outside) {
 		out.Modules = modules

@@ -28,7 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// gate is a server that requires authentication, together with credentials for it.
+// gate is a test server that requires authentication, together with credentials for it.
 type gate struct {
 	*servertest.Cluster
 	base string
@@ -160,8 +160,7 @@ func TestAPIRefusesOldTLSVersionsAndPlainHTTP(t *testing.T) {
 	require.ErrorIs(t, trust(impostor), pki.ErrAuthority)
 }
 
-// A certificate that is replaced on disk serves the next connection, and an
-// agent's certificate never passes for a daemon.
+// A certificate that is replaced on disk is used for the next connection. An agent's certificate is never accepted as a daemon's.
 func TestCertificateIsReplacedWhileServing(t *testing.T) {
 	ca, err := pki.NewAuthority("", pki.AuthorityOptions{})
 	require.NoError(t, err)
@@ -198,7 +197,7 @@ func TestCertificateIsReplacedWhileServing(t *testing.T) {
 	require.ErrorIs(t, err, pki.ErrPurpose)
 }
 
-// Off loopback nothing is served in plain text, whatever else is configured.
+// On an address other than loopback, the API is never served without TLS, whatever else is configured.
 func TestPlainHTTPIsRefusedOffLoopback(t *testing.T) {
 	g := newGate(t)
 	node, err := g.CA.Issue(pki.Node(fsm.ClusterID{}, fsm.NodeID(ulid.Make())), pki.Validity{})
@@ -307,7 +306,7 @@ func TestWrongContentTypesAndOversizedHeadersAreRefused(t *testing.T) {
 	require.Equal(t, 200, resp.StatusCode, "no browser reaches the socket")
 }
 
-// The names by which a listener off loopback is reached.
+// The server accepts only requests whose Host header is a configured name or a loopback address.
 func TestOnlyConfiguredHostnamesAndLoopbackAreServed(t *testing.T) {
 	ok := func(w http.ResponseWriter, _ *http.Request) { access.WriteJSON(w, 200, "ok") }
 	_, base, _ := serve(t, Config{Access: Access{Hosts: []string{"ci.example.org"}}, Routes: []access.Route{route("POST", "/x", ok)}})

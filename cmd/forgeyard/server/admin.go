@@ -36,10 +36,9 @@ func ListenAdmin(path string) (net.Listener, error) {
 	return bindPrivately(path)
 }
 
-// bindPrivately binds inside a private directory and moves the socket into
-// place afterwards: between bind and chmod anybody could have connected.
+// bindPrivately binds the socket inside a private directory, and moves it into place afterwards. Otherwise anybody could connect between bind and chmod.
 func bindPrivately(path string) (net.Listener, error) {
-	dir, err := os.MkdirTemp(filepath.Dir(path), ".s") // mode 0700, short: socket paths are bounded
+	dir, err := os.MkdirTemp(filepath.Dir(path), ".s") // The directory gets mode 0700. Its name is short, because socket paths have a length limit.
 	if err != nil {
 		return nil, fmt.Errorf("administration socket: %w", err)
 	}

@@ -1,4 +1,4 @@
-// This file contains the names of this package's documents, which cluster/model declares so that a client can use them alone.
+// This file declares aliases for this package's API types. The types are in cluster/model, so that a client can use them without importing the server.
 
 package server
 

@@ -88,7 +88,7 @@ func TestBodyMustBeValidUnicode(t *testing.T) {
 	}
 }
 
-// A decoder would merge repeated keys, and so turn two commands into one.
+// A body with a repeated key is refused, because a decoder would merge the values and so turn two commands into one.
 func TestRepeatedKeyIsRefused(t *testing.T) {
 	type job struct {
 		Name  string            `json:"name"`
@@ -115,7 +115,7 @@ func TestRepeatedKeyIsRefused(t *testing.T) {
 	}
 }
 
-// A decoder would turn a null element into an empty argument. A null field counts as absent.
+// A null list element is refused, because a decoder would turn it into an empty argument. A null field counts as absent.
 func TestNullElementIsRefused(t *testing.T) {
 	read := func(w http.ResponseWriter, r *http.Request) {
 		var got []struct {

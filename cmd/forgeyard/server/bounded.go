@@ -1,5 +1,4 @@
-// This file keeps a slow collector from delaying a scrape. Each runs in its own goroutine, one call at a time, and is
-// omitted if it is late.
+// This file keeps a slow Prometheus collector from delaying a scrape. Each runs in its own goroutine, one call at a time, and is omitted if it is late.
 
 package server
 
@@ -27,7 +26,7 @@ type boundedCollector struct {
 	now *collection // the running collection, or nil
 }
 
-// collection is one call of the collector; metrics may be read once ended is closed.
+// collection is one call of a collector. Its metrics may be read once the channel ended is closed.
 type collection struct {
 	ended   chan struct{}
 	metrics []prometheus.Metric
@@ -103,7 +102,7 @@ func gather(c prometheus.Collector) (metrics []prometheus.Metric, err error) {
 	return // A bare return is needed, because the reader is still appending to metrics.
 }
 
-// value is a metric that was read.
+// value is a metric whose value has already been read.
 type value struct {
 	desc *prometheus.Desc
 	text *dto.Metric

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/module"
 )
 
-// Bounds of readiness checks.
+// These are the time limits of readiness checks.
 const (
 	CheckTimeout = time.Second // for one check
 	CheckMaxAge  = time.Second // how long a result is cached
@@ -138,8 +138,7 @@ func guarded(ctx context.Context, check Check) (err error) {
 	return check.Ask(ctx)
 }
 
-// settle waits until the running checks return or ctx is done. Its goroutine lives until the last check returns,
-// however late that is.
+// settle waits until the running checks return or ctx is done. The goroutine that it starts exits only when the last check returns, however late that is.
 func (c *Checks) settle(ctx context.Context) error {
 	ended := make(chan struct{})
 	go func() {

@@ -34,8 +34,7 @@ func (s *Server) Close(ctx context.Context) error {
 	return errors.Join(append(errs, s.cfg.Ready.settle(checks), s.metrics.settle(checks))...)
 }
 
-// shutdown waits for the requests and not for the connections: net/http gives an
-// HTTP/2 client a whole second to close its own.
+// shutdown waits for running requests, but not for open connections, because net/http would give each HTTP/2 client a whole second to close its connection.
 func (s *Server) shutdown(ctx context.Context, srv *http.Server) error {
 	served, cancel := context.WithCancel(ctx)
 	defer cancel()

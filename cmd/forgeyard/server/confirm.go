@@ -1,4 +1,4 @@
-// This file delays the success response to a change until the database has confirmed the change.
+// This file delays the success response to a change until PostgreSQL has confirmed that its synchronous standby has the change.
 
 package server
 
@@ -54,7 +54,7 @@ func (w *confirmingWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// begin sends the status that net/http assumes when a handler names none.
+// begin sends status 200, which net/http assumes if a handler sets no status.
 func (w *confirmingWriter) begin() { w.WriteHeader(http.StatusOK) }
 
 func (w *confirmingWriter) Write(b []byte) (int, error) {

@@ -40,8 +40,8 @@ func (s *Server) limit(route access.Route, web bool, next http.Handler) http.Han
 	})
 }
 
-// flow gives uploads and streams their own deadlines. It runs after guard, so an unauthenticated client cannot hold a
-// connection beyond the ordinary deadlines.
+// flow gives uploads and streams their own, longer deadlines. It runs after authentication, so an unauthenticated client
+// cannot hold a connection beyond the ordinary deadlines.
 func (s *Server) flow(route access.Route) http.Handler {
 	switch {
 	case route.Stream:
@@ -59,8 +59,8 @@ func (s *Server) flow(route access.Route) http.Handler {
 	return route.Handler
 }
 
-// admit limits concurrent requests to the capacity of places. A slot may be held for a long time, so further requests
-// are rejected rather than queued, and the client retries here or at another daemon.
+// admit limits concurrent requests to the capacity of the semaphore places. A slot may be held for a long time, so further
+// requests are rejected rather than queued, and the client retries here or at another daemon.
 func admit(places chan struct{}, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
@@ -111,7 +111,7 @@ type streamWriter struct {
 	begun    bool
 	counted  bool
 
-	deadlineMu sync.Mutex // keeps a write from replacing the deadline of the server's stop
+	deadlineMu sync.Mutex // keeps a write from overriding the short deadline that is set when the server stops
 }
 
 func (w *streamWriter) begin() {
@@ -138,12 +138,12 @@ func (w *streamWriter) WriteHeader(status int) {
 
 func (w *streamWriter) extend() error { return w.setDeadline(time.Now().Add(StreamTimeout)) }
 
-// clearDeadline follows each write, because under HTTP/2 a deadline ends the request even while nothing is being written.
+// clearDeadline removes the write deadline after each write, because under HTTP/2 an expired deadline ends the request even while nothing is being written.
 func (w *streamWriter) clearDeadline() {
 	_ = w.setDeadline(time.Time{}) // the next write reports a connection that is gone
 }
 
-// setDeadline sets the write deadline, or that of the last write if the server is stopping.
+// setDeadline sets the write deadline. If the server is stopping, it uses the short deadline for a final write instead.
 func (w *streamWriter) setDeadline(at time.Time) error {
 	w.deadlineMu.Lock()
 	defer w.deadlineMu.Unlock()
@@ -175,7 +175,7 @@ func (w *streamWriter) FlushError() error {
 // Unwrap is for http.ResponseController.
 func (w *streamWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// upload lets a body take any time as long as bytes keep coming.
+// upload lets a request body take any amount of time, as long as bytes keep arriving.
 func upload(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body := &uploadBody{ReadCloser: r.Body, control: http.NewResponseController(w)}

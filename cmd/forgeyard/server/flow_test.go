@@ -1,4 +1,4 @@
-// Streams and uploads: their deadlines, and how they end with the server.
+// These tests cover the deadlines of streams and uploads, and how they end when the server stops.
 
 package server
 
@@ -30,7 +30,7 @@ func contextWith(t *testing.T, local net.Addr) context.Context {
 	return context.WithValue(t.Context(), http.LocalAddrContextKey, local)
 }
 
-// ticker streams a line whenever tick delivers, until its request ends.
+// ticker returns a handler that streams each line from the channel tick, until its request ends.
 func ticker(tick <-chan string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		control := http.NewResponseController(w)
@@ -217,7 +217,7 @@ func TestRequestsTimeOutButStreamsDoNot(t *testing.T) {
 		resp, err := openStream(l.client(), tick)
 		require.NoError(t, err)
 		lines := bufio.NewReader(resp.Body)
-		for range 30 { // half an hour
+		for range 30 { // Keep the stream open for half an hour.
 			line, err := lines.ReadString('\n')
 			require.NoError(t, err)
 			require.Equal(t, "tick\n", line)
@@ -228,7 +228,7 @@ func TestRequestsTimeOutButStreamsDoNot(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, resp.Body.Close())
 
-		status, err := slowly(l, "/up", 20, ReadTimeout-time.Second) // ten minutes
+		status, err := slowly(l, "/up", 20, ReadTimeout-time.Second) // This upload takes ten minutes.
 		require.NoError(t, err)
 		require.Equal(t, 200, status)
 		require.NoError(t, cut)
@@ -339,7 +339,7 @@ func TestLargeUploadGetsExtraTimeForItsResponse(t *testing.T) {
 	})
 }
 
-// Under HTTP/2 a write deadline ends the request even while nothing is being written.
+// A stream may stay silent for long under HTTP/2, where an expired write deadline would end the request even while nothing is being written.
 func TestStreamMayBeSilentUnderHTTP2(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := New(Config{Admin: &pipeListener{done: make(chan struct{})}})
@@ -363,7 +363,7 @@ func TestStreamMayBeSilentUnderHTTP2(t *testing.T) {
 		_, err = io.ReadFull(resp.Body, make([]byte, 2*len("tick\n")))
 		require.NoError(t, err)
 
-		tick <- strings.Repeat("x", 8<<20) // more than the client's window
+		tick <- strings.Repeat("x", 8<<20) // Send more than the client's flow-control window.
 		<-time.After(2 * StreamTimeout)
 		_, err = io.Copy(io.Discard, resp.Body)
 		require.Error(t, err, "a client that reads nothing is still cut off")

@@ -15,10 +15,10 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/visitor"
 )
 
-// PublicName is the name under which hosts forward requests to the API. The zero value admits none.
+// PublicName is the console's public host name, under which hosts forward requests to the API. The zero value accepts no forwarded requests.
 type PublicName struct {
 	Name      string
-	Key       string         // a proxy sends it in access.VisitorHeader
+	Key       string         // the secret that a host's proxy sends in access.VisitorHeader to authenticate itself
 	Addresses []netip.Prefix // the visitors who may use the name; everybody if it is empty
 }
 
@@ -37,11 +37,11 @@ var (
 	}
 )
 
-// isForwarded reports whether a request has come through the public name. Anybody can make a request look like that, which
-// only takes away the trust in loopback and in certificates.
+// isForwarded reports whether a request has come through the public name. Anybody can forge that, but gains nothing: such
+// a request merely loses the trust given to loopback and to client certificates.
 func isForwarded(r *http.Request) bool { return r.Header[access.VisitorHeader] != nil }
 
-// admit checks a forwarded request, and returns it with the visitor's address if the proxy has proved that.
+// admit checks a forwarded request. If the proxy has authenticated itself, it returns the request with the visitor's address added.
 func (p PublicName) admit(r *http.Request) (*http.Request, error) {
 	host, _, _ := strings.Cut(r.Host, ":")
 	if p.Name == "" || !strings.EqualFold(strings.TrimSuffix(host, "."), p.Name) {
@@ -77,6 +77,6 @@ func (s *Server) limitedCallerOf(w http.ResponseWriter, r *http.Request, route a
 		return access.Caller{}, errGuessing
 	}
 	caller, err := s.callerOf(r, route, web)
-	done(err == nil && caller.Means != access.BySession) // A session's cookie says nothing about the token beside it.
+	done(err == nil && caller.Means != access.BySession) // A valid session cookie does not prove that the token in the same request is valid.
 	return caller, err
 }

@@ -23,7 +23,7 @@ const publicName = "console.example.org"
 func servePublic(t *testing.T, c *servertest.Cluster, public PublicName) func(host, mark, token string) string {
 	whereFrom := route("GET", "/x", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, visitor.Of(r.Context())) })
 	whereFrom.Permission = access.RunRead
-	now := time.Now() // The clock stands still, so no guess is granted during a slow test.
+	now := time.Now() // The clock is frozen, so that the rate limit does not refill during a slow test.
 	_, base, _ := serve(t, Config{
 		Access: Access{Identity: c.Identity, Tokens: c.Tokens, Public: public}, Routes: []access.Route{whereFrom}, Now: func() time.Time { return now },
 	})

@@ -16,13 +16,13 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Access is how callers on the API's listener prove who they are. With no
-// identity, no verifier and no logins every local process is trusted with everything.
+// Access configures how callers on the API's listener authenticate. If it has no identity, no token verifier and no
+// logins, every local process is trusted with everything.
 type Access struct {
 	Identity      *pki.Identity   // Identity enables TLS and its cluster's admin certificates. Nil means plain HTTP.
 	Tokens        *token.Verifier // If Tokens is nil, no signed token is accepted.
 	Hosts         []string        // names of this machine besides its addresses
-	PublicMetrics bool            // /metrics needs no permission
+	PublicMetrics bool            // serve /metrics without authentication
 	Public        PublicName
 
 	ServiceTokens Bearer // If ServiceTokens is nil, no service token is accepted.
@@ -53,7 +53,7 @@ func (a Access) identify(r *http.Request, now time.Time) (access.Caller, error) 
 	header := r.Header["Authorization"]
 	scheme, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	switch bearer := len(header) == 1 && strings.EqualFold(scheme, "Bearer"); {
-	// An open listener verifies them too, so that they can be tested.
+	// A listener that needs no authentication verifies tokens too, so that users can test them.
 	case bearer && a.ServiceTokens != nil && strings.HasPrefix(text, token.ServicePrefix):
 		return a.ServiceTokens(r.Context(), text)
 	case bearer && a.Logins != nil && strings.HasPrefix(text, token.LoginPrefix):

@@ -8,11 +8,11 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// ServeInternal serves a route of the API's listener to the caller that the request's context already names.
-// Permissions, step-up, maintenance and audit apply as they do to a request from outside.
+// ServeInternal serves a route of the API's listener to the caller that the request's context already names. Permissions, the
+// requirement for admin credentials, maintenance and audit apply as they do to a request from outside.
 func (s *Server) ServeInternal(w http.ResponseWriter, r *http.Request) { s.internal.ServeHTTP(w, r) }
 
-// mountInternal comes after mount, which has checked the routes.
+// mountInternal builds the handler for ServeInternal. It must be called after mount, which validates the routes.
 func (s *Server) mountInternal(routes []access.Route) http.Handler {
 	mux := http.NewServeMux()
 	for _, r := range routes {

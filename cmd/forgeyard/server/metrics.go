@@ -118,7 +118,7 @@ func (w *statusWriter) Write(b []byte) (int, error) {
 // Unwrap is for http.ResponseController.
 func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// settle waits for collectors that a scrape left behind, until ctx ends.
+// settle waits until collectors that outlasted their scrape have returned, or until ctx is done.
 func (m *Metrics) settle(ctx context.Context) error {
 	for _, b := range m.bounded {
 		if run := b.running(); run != nil {

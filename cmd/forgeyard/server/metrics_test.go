@@ -53,7 +53,7 @@ func TestMetricsEndpointServesCollectors(t *testing.T) {
 	require.ErrorContains(t, err, "metrics: ")
 }
 
-// slow answers when it is released.
+// slow is a collector that blocks until the test releases it.
 type slow struct {
 	desc    *prometheus.Desc
 	release chan struct{}
@@ -68,7 +68,7 @@ func (s *slow) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(s.desc, prometheus.GaugeValue, 7)
 }
 
-// broken panics.
+// broken is a collector that panics.
 type broken struct{ slow }
 
 func (b *broken) Collect(chan<- prometheus.Metric) { panic("no database") }
@@ -112,7 +112,7 @@ func TestScrapeIsBounded(t *testing.T) {
 	})
 }
 
-// Metrics are read on a goroutine of their own, where a panic would end the daemon.
+// A nil metric must be an error and not a panic, because metrics are read in a separate goroutine, where a panic would end the daemon.
 func TestNilMetricIsAnError(t *testing.T) {
 	metrics, err := gather(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) { ch <- nil }))
 	require.NoError(t, err)

@@ -47,8 +47,7 @@ func (s *Server) mount(routes []access.Route, web bool) (mux *http.ServeMux, err
 	return mux, nil
 }
 
-// mountable refuses a route that would be open by accident: what is public is
-// listed here and nowhere else.
+// mountable returns an error for a route that would be public by accident. All routes that may be public are listed here.
 func (s *Server) mountable(r access.Route) error {
 	switch {
 	case r.Method == "" || r.Handler == nil:
@@ -64,14 +63,14 @@ func (s *Server) mountable(r access.Route) error {
 	case slices.Contains([]string{
 		"GET /console/signin/start", "GET /console/signin/callback", "GET /v1/login", "POST /v1/login", "POST /v1/logout",
 	}, r.Method+" "+r.Pattern):
-		return nil // the sign-in at the provider; each step checks the proof of the step before
+		return nil // These routes implement the sign-in at the identity provider, in which each step verifies the result of the previous one.
 	case r.Method == http.MethodGet && r.Pattern == "/metrics" && s.cfg.Access.PublicMetrics:
 		return nil
 	}
 	return errors.New("a route without a permission that is not in the list of public ones")
 }
 
-// guard lets a request pass whose caller holds the route's permission.
+// guard authenticates a request, and passes it on only if the caller has the route's permission.
 func (s *Server) guard(route access.Route, web bool, next http.Handler) http.Handler {
 	if route.Permission == access.Public {
 		return next
@@ -87,7 +86,7 @@ func (s *Server) guard(route access.Route, web bool, next http.Handler) http.Han
 	})
 }
 
-// authorize lets the caller of the request's context pass if it may use the route now.
+// authorize passes a request on if the caller in its context may use the route now.
 func (s *Server) authorize(route access.Route, next http.Handler) http.Handler {
 	allowed := s.audited(route.Audit, next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -104,7 +103,7 @@ type refuser interface {
 	Refuse(w http.ResponseWriter, r *http.Request, err error)
 }
 
-// callerOf asks the route's own authenticator first, if it has one.
+// callerOf identifies a request's caller. It asks the route's own authenticator first, if there is one.
 func (s *Server) callerOf(r *http.Request, route access.Route, web bool) (access.Caller, error) {
 	if own, ok := route.Handler.(access.Authenticator); ok {
 		if caller, presented, err := own.Authenticate(r); presented {

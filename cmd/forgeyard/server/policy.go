@@ -1,4 +1,4 @@
-// Route attributes that the server applies for every handler: scope, step-up, maintenance and audit.
+// This file enforces the attributes of a route for every handler: permission scopes, the need for admin credentials (step-up), maintenance and auditing.
 
 package server
 
@@ -20,7 +20,7 @@ var errStepUp = &access.Fault{
 	Hint: "on a daemon's host add --endpoint unix://PATH (the setting admin.socket); elsewhere add --cert and --cert-key",
 }
 
-// refusal says why a known caller may not use the route now; nil when it may.
+// refusal returns why an authenticated caller may not use the route now, or nil if it may.
 func (s *Server) refusal(w http.ResponseWriter, r *http.Request, route access.Route) error {
 	caller := access.CallerOf(r.Context())
 	var denied *access.Fault
@@ -68,8 +68,8 @@ func refusedAction(route access.Route) string {
 	return strings.NewReplacer("/v1/", "", "/{id}", "", "/", ".").Replace(route.Pattern)
 }
 
-// audited records the outcome of a known caller's request, refusals too. Unknown callers are only logged, or anybody
-// could fill the audit table.
+// audited writes an audit record for each request of an authenticated caller, including refused ones. Unauthenticated
+// callers are only logged, because otherwise anybody could fill the audit table.
 func (s *Server) audited(action string, next http.Handler) http.Handler {
 	if action == "" || s.cfg.Audit == nil {
 		return next
@@ -87,7 +87,7 @@ func (s *Server) audited(action string, next http.Handler) http.Handler {
 		}
 		if out.status >= http.StatusBadRequest {
 			var doc access.Document
-			_ = json.Unmarshal(out.body, &doc) // without a document the record has the outcome alone
+			_ = json.Unmarshal(out.body, &doc) // If the body is not an error document, the audit record has only the outcome.
 			record.Outcome = "refused"
 			if doc.Error.OutcomeUnknown {
 				record.Outcome = "unknown"

@@ -1,4 +1,4 @@
-// Step-up, maintenance and audit as attributes of a route.
+// This file tests the route attributes for admin credentials (step-up), maintenance and auditing.
 
 package server_test
 

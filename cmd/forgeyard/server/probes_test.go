@@ -1,4 +1,4 @@
-// Probes, readiness checks and the administration socket.
+// These tests cover the health probes, readiness checks and the administration socket.
 
 package server
 

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// releasedClient is how the User-Agent of those clients begins. They leave it at Go's default; later ones set their own.
+// releasedClient is the prefix of those old clients' User-Agent. They use Go's default, whereas later clients set their own.
 const releasedClient = "Go-http-client/"
 
 // hideNewRoles leaves the roles of feature version 3 and later out of the lists in an answer to such a client.
@@ -30,7 +30,7 @@ func hideNewRoles(route access.Route, next http.Handler) http.Handler {
 	})
 }
 
-// roleFilter relies on access.WriteJSON, which writes a document in one call.
+// roleFilter is a ResponseWriter that removes new roles from a JSON response. It relies on access.WriteJSON writing a document in one call.
 type roleFilter struct{ http.ResponseWriter }
 
 func (f roleFilter) Unwrap() http.ResponseWriter { return f.ResponseWriter }

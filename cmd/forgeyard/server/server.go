@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Bounds of the server.
+// These are the server's timeouts and limits.
 const (
 	HeaderTimeout = 5 * time.Second        // to receive a request's header
 	ReadTimeout   = 30 * time.Second       // to receive a whole request, or between two reads of an upload
@@ -34,10 +34,10 @@ const (
 	MaxUploads    = 16                     // concurrent uploads; verifying one may need 100 MiB
 	MaxStreams    = 2048                   // concurrent streams of events, logs and outputs
 	StopTimeout   = 5 * time.Second        // for running requests once stopping began
-	LastBytes     = 200 * time.Millisecond // for clients to take the last answers
+	LastBytes     = 200 * time.Millisecond // for clients to receive the last responses when the server stops
 )
 
-// An unparsed upload below smallUpload bytes counts against maxSmallUploads instead of MaxUploads.
+// An upload that is not parsed and is smaller than smallUpload bytes counts against maxSmallUploads instead of MaxUploads.
 const (
 	smallUpload     = 1 << 20
 	maxSmallUploads = 128
@@ -64,12 +64,12 @@ type Config struct {
 	Logger     *slog.Logger
 	Now        func() time.Time
 
-	Sickness    func() string          // why clients should prefer another daemon, or ""; may be nil
-	Maintenance func() fsm.Maintenance // the cluster's state, for Route.Activity; nil forbids nothing
+	Sickness    func() string          // returns why clients should prefer another daemon, or "" if this one is healthy; may be nil
+	Maintenance func() fsm.Maintenance // returns the cluster's maintenance state, which is checked against Route.Activity; nil forbids nothing
 	Audit       cluster.Audit          // takes the records of Route.Audit, without node and epoch; nil keeps none
 
-	// Confirmation is called before a request that changes the database, and the function that it returns is called before that
-	// request is answered with a success. Its error replaces the answer. Confirmation may be nil.
+	// Confirmation, if set, is called before a request that changes the database. The function that it returns is called
+	// before the success response is sent, and an error from it replaces that response.
 	Confirmation func() func(context.Context) error
 }
 
@@ -86,7 +86,7 @@ type Server struct {
 	wait     sync.WaitGroup
 	failed   chan error
 	uploads  chan struct{} // a semaphore for uploads
-	small    chan struct{} // the same limit for small uploads
+	small    chan struct{} // a semaphore for small uploads
 	streams  chan struct{} // a semaphore for streams
 
 	stopping context.Context // canceled when Close begins, which stops the streams
@@ -161,7 +161,8 @@ func (s *Server) Failed() <-chan error { return s.failed }
 func (s *Server) serve(l net.Listener, h http.Handler, web bool) {
 	srv := &http.Server{
 		Handler: h, ReadHeaderTimeout: HeaderTimeout, ReadTimeout: ReadTimeout, WriteTimeout: WriteTimeout,
-		IdleTimeout: IdleTimeout, MaxHeaderBytes: 2 * MaxHeader, // wrap's lower limit applies first, because net/http sends no error document
+		// Twice the limit, so that wrap's own check applies first; net/http would send no error document.
+		IdleTimeout: IdleTimeout, MaxHeaderBytes: 2 * MaxHeader,
 		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
 	}
 	run := srv.Serve

@@ -1,4 +1,4 @@
-// This file tests what a request passes before its handler, what errors become, and how serving ends.
+// This file tests the checks that a request passes before its handler, how errors map to responses, and how the server stops.
 
 package server
 
@@ -113,7 +113,7 @@ func TestErrorsMapToHTTPStatuses(t *testing.T) {
 	}
 }
 
-// A NoQuorum answer is a safe degraded response.
+// The response to a lost quorum tells the client to retry, and that running jobs continue.
 func TestLostQuorumIsAnsweredWith503AndRetryAfter(t *testing.T) {
 	err := cluster.ErrNoQuorum.Wrap(errors.New("dial 10.0.0.12:7443"), "")
 	_, base, _ := serve(t, Config{Routes: []access.Route{route("POST", "/x", fail(err))}})

@@ -37,8 +37,8 @@ var (
 	}
 )
 
-// wrap puts the checks around the mux. web turns on those that only matter
-// where a browser can reach the listener, which it cannot over a unix socket.
+// wrap adds the checks that apply to every request. If web is true, it includes those that matter only where a browser can
+// reach the listener, which it cannot over a Unix socket.
 func (s *Server) wrap(next http.Handler, web bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.active.begin()
@@ -57,14 +57,14 @@ func (s *Server) wrap(next http.Handler, web bool) http.Handler {
 			return
 		}
 		if s.declines(r) {
-			access.WriteError(w, access.ErrSick) // without the cause, because the caller is not known yet
+			access.WriteError(w, access.ErrSick) // Omit the cause, because the caller is not authenticated yet.
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// declines reports whether this daemon is sick and the client has another one to try.
+// declines reports whether to turn a request away because this daemon is slow or faulty (sick) and the client has another daemon to try.
 func (s *Server) declines(r *http.Request) bool {
 	return r.Header.Get(access.AlternativeHeader) == "true" && s.cfg.Sickness != nil && s.cfg.Sickness() != ""
 }
@@ -113,7 +113,7 @@ func (s *Server) logFailures(next http.Handler) http.Handler {
 	})
 }
 
-// failureWriter is told by access.WriteError why a request failed.
+// failureWriter is a ResponseWriter to which access.WriteError passes the cause of a failure, so that it can be logged.
 type failureWriter struct {
 	http.ResponseWriter
 	log func(error)

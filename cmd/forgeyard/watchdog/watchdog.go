@@ -29,8 +29,8 @@ type Watchdog struct {
 	disarm func()
 }
 
-// Arm starts a watchdog. If the process is still running bound after the context told is done, it calls exit with
-// ExitStuck and a reason that names the part last passed to Enter. Call Disarm when everything has stopped.
+// Arm starts a watchdog. Once the context in the parameter told is done, the process has the duration bound to stop. After that, the watchdog
+// calls exit with ExitStuck and a reason that names the part last passed to Enter. Call Disarm when everything has stopped.
 func Arm(told context.Context, bound time.Duration, exit func(code int, reason string)) *Watchdog {
 	w := &Watchdog{}
 	armed, cancel := context.WithCancel(context.WithoutCancel(told))
@@ -58,8 +58,8 @@ func (w *Watchdog) reason() string {
 	return ErrStuck.Error()
 }
 
-// Exit returns a function that calls say, waits at most two seconds for it, and exits the process. It is for a process
-// that cannot stop its work safely, so that another can take over.
+// Exit returns a function that calls the function say, waits at most two seconds for it, and exits the process. It is for
+// a process that cannot stop its work safely, so that another can take over.
 func Exit(say func(code int, reason string)) func(code int, reason string) {
 	return func(code int, reason string) {
 		said := make(chan struct{})

@@ -1,4 +1,4 @@
-// Package client has the earlier names of [client.Client] and what belongs to it.
+// Package client keeps the old import path of [client.Client] and its related names.
 //
 // Deprecated: use github.com/forgeyard/forgeyard/roles/client.
 package client

@@ -49,7 +49,7 @@ func counterModule(h daemon.Host) (daemon.Module, error) {
 
 const totalSQL = `SELECT coalesce(sum(count), 0) FROM counter.ticks`
 
-// reconcile reads what earlier owners left. The fence is raised by now, so they can write no more.
+// reconcile runs when this daemon takes over the role, and reads the state that earlier owners left. They are fenced off by now, and can no longer write.
 func (c counter) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	var total int64
 	err := c.Store.Fenced(ctx, g, func(b *pgx.Batch) {
@@ -58,7 +58,7 @@ func (c counter) reconcile(ctx context.Context, g cluster.RoleGuard) (string, er
 	return fmt.Sprintf("continuing from %d", total), err
 }
 
-// count is one step on the role's owner. It returns when the next one is due.
+// count performs one step on the daemon that runs the role, and returns the delay until the next step.
 func (c counter) count(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	return 200 * time.Millisecond, c.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`INSERT INTO counter.ticks AS t (node) VALUES ($1) ON CONFLICT (epoch) DO UPDATE SET count = t.count + 1`, g.Owner().String())
@@ -69,7 +69,7 @@ func (c counter) count(ctx context.Context, g cluster.RoleGuard) (time.Duration,
 func (c counter) findings(ctx context.Context) []health.Finding {
 	var owners int
 	if err := c.Store.QueryRow(ctx, `SELECT count(DISTINCT node) FROM counter.ticks`).Scan(&owners); err != nil || owners < 2 {
-		return nil // doctor reports a database that is away by itself
+		return nil // Doctor has its own check for an unreachable database.
 	}
 	return []health.Finding{{Code: "COUNTER-001", Severity: health.SeverityNote, Summary: fmt.Sprintf("%d daemons have counted", owners)}}
 }

@@ -1,4 +1,4 @@
-// The example's own test, which its build runs.
+// This is the example application's own test, which its build runs.
 
 package main
 

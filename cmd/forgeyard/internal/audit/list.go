@@ -1,4 +1,4 @@
-// Reading the audit log, and its route.
+// This file queries the audit log, and serves it over HTTP.
 
 package audit
 
@@ -19,7 +19,7 @@ import (
 type Query struct {
 	Actor, Action, Target string // These match substrings.
 	Since                 time.Time
-	Before                int64 // Before is an entry's Seq.
+	Before                int64 // If set, only entries with a Seq below Before match.
 	Limit                 int
 }
 
@@ -27,8 +27,8 @@ const matchingSQL = `
 SELECT seq, at, actor, action, target, outcome, detail, node, epoch FROM coordination.audit
  WHERE seq < $1 AND at >= $2 AND strpos(actor, $3) > 0 AND strpos(action, $4) > 0 AND strpos(target, $5) > 0`
 
-// byColumnSQL matches a part of a column that has few distinct values. It skips through the column's index from value to value,
-// and reads only the newest records of the values that match. BETWEEN keeps the planner from walking the primary key instead.
+// byColumnSQL finds the records that contain a substring in a column that has few distinct values. It skips through the column's index from value to
+// value, and reads only the newest records of the values that match. BETWEEN keeps the planner from walking the primary key instead.
 const byColumnSQL = `
 WITH RECURSIVE known (value) AS (
   SELECT min(%[1]s) FROM coordination.audit
@@ -50,7 +50,7 @@ func (q Query) sql() string {
 	return sql + ` ORDER BY seq DESC LIMIT $6`
 }
 
-// recent is the span whose records are few enough to read them all by their time, whatever the other filters are.
+// recent is a time span short enough that all of its records can be read through the index on time, regardless of the other filters.
 const recent = 32 * 24 * time.Hour
 
 // List returns the stored entries; the first page begins with those still pending in this node's local file.
@@ -58,7 +58,7 @@ func (l *Log) List(ctx context.Context, q Query) model.AuditList {
 	list := model.AuditList{APIVersion: "forgeyard.dev/v1", Kind: "AuditList", Entries: []model.AuditEntry{}}
 	if q.Before == 0 {
 		q.Before = math.MaxInt64
-		waiting, _, _ := l.pending() // Run reports a file that cannot be read
+		waiting, _, _ := l.pending() // The error is ignored, because Run reports an unreadable file.
 		for _, e := range slices.Backward(waiting) {
 			if len(list.Entries) < q.Limit && q.matches(e) {
 				list.Entries = append(list.Entries, e)

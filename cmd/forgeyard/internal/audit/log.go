@@ -33,7 +33,7 @@ const (
 
 // Config configures a Log.
 type Config struct {
-	Store  *store.Store                   // nil in an offline command, whose records wait for the daemon's next start
+	Store  *store.Store                   // nil in an offline command, whose records stay in the local file until the daemon next starts
 	Dir    string                         // Dir is the directory of the local file.
 	Signer func() (fsm.NodeID, fsm.Epoch) // Signer supplies the node and epoch for records that name no node.
 	Now    func() time.Time
@@ -45,7 +45,7 @@ type Log struct {
 	cfg     Config
 	file    string
 	mu      sync.Mutex    // guards the file
-	waiting chan struct{} // the file has grown
+	waiting chan struct{} // signalled when a record is added to the local file
 }
 
 // New makes a Log.
@@ -102,8 +102,8 @@ const insertSQL = `
 INSERT INTO coordination.audit (at, actor, action, target, outcome, detail, node, epoch)
 SELECT $1::timestamptz, $2::text, $3::text, $4::text, $5::text, $6::text, $7::text, $8::bigint`
 
-// A waiting record may be there already: its first write timed out after the commit, or the node died before it had
-// emptied the file.
+// insertOnceSQL inserts a record from the local file unless it is already stored. That can happen if its first write timed
+// out after committing, or if the node died before it emptied the file.
 const insertOnceSQL = insertSQL + `
  WHERE NOT EXISTS (SELECT FROM coordination.audit WHERE (at, actor, action, target, outcome, detail, node) = ($1, $2, $3, $4, $5, $6, $7))`
 
@@ -126,7 +126,7 @@ func (l *Log) spool(e model.AuditEntry) error {
 	if err != nil {
 		return err
 	}
-	// The first newline ends a line that a crash has cut short.
+	// The leading newline terminates any partial line that a crash has left.
 	_, err = fmt.Fprintf(f, "\n%s\n", line)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
@@ -148,14 +148,14 @@ func (l *Log) pending() (entries []model.AuditEntry, size int, err error) {
 	}
 	for line := range bytes.Lines(text) {
 		var e model.AuditEntry
-		if json.Unmarshal(line, &e) == nil { // a line that was cut short was never acknowledged
+		if json.Unmarshal(line, &e) == nil { // Skip a truncated line. Its record was never acknowledged.
 			entries = append(entries, e)
 		}
 	}
 	return entries, len(text), err
 }
 
-// Run moves waiting records to PostgreSQL until ctx ends. While none wait it sleeps.
+// Run moves the records from the local file to PostgreSQL until ctx is done. It sleeps while the file is empty.
 func (l *Log) Run(ctx context.Context) error {
 	for {
 		var retry <-chan time.Time

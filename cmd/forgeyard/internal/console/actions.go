@@ -38,7 +38,7 @@ type question struct {
 	Warning []string
 	Fields  url.Values // Fields are sent again with the confirmation.
 	Back    string
-	Next    string   // where a confirmed action leads, if not back
+	Next    string   // the page to show after the action is confirmed; if empty, the previous page
 	List    []string // List describes what will change.
 	Changes *changes
 	Reason  bool // Reason is set if the user may enter a reason.
@@ -49,7 +49,7 @@ type question struct {
 	AskAgain bool
 	// Result is shown after a confirmed action, together with Warning, before the user continues.
 	Result string
-	// Once is set by an action on an environment that the API does not always recognize when it is repeated.
+	// Once makes the console itself ignore a repeated submission. It is set for actions on an environment that the API does not always recognize as repeats.
 	Once bool
 }
 
@@ -59,7 +59,7 @@ type choice struct {
 	Required, Checked bool
 }
 
-// actedKeys remembers the keys of the last confirmations that have succeeded on this daemon.
+// actedKeys remembers the idempotency keys of the most recent actions that succeeded on this daemon.
 type actedKeys struct {
 	mu      sync.Mutex
 	digests [][sha256.Size]byte // oldest first
@@ -81,7 +81,7 @@ func (a *actedKeys) add(key string) {
 // key returns the idempotency key, so that a form submitted twice acts once.
 func (q *question) key() string { return q.Fields.Get("key") }
 
-// expect stores basis, the state that the user is shown, in the form. It rejects a confirmation if that state has changed since.
+// expect stores the parameter basis, which describes the state that the user is shown, in the form. It rejects a confirmation if that state has changed since.
 func (q *question) expect(confirmed bool, basis string) *access.Problem {
 	if confirmed && q.Fields.Get("expect") != basis {
 		return problemOf(errMoved)
@@ -90,7 +90,7 @@ func (q *question) expect(confirmed bool, basis string) *access.Problem {
 	return nil
 }
 
-// An action either asks its question or, once confirmed, acts.
+// action is the handler of a console action. It first returns a confirmation page, and performs the action once the user has confirmed.
 type action func(v *visit, q *question, confirmed bool) *access.Problem
 
 func (c *Console) act(w http.ResponseWriter, r *http.Request) {

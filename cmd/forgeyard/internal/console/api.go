@@ -1,4 +1,4 @@
-// This file contains the console's calls of its own daemon's API, made as the visitor.
+// This file calls the daemon's own API on behalf of the console's signed-in user.
 
 package console
 
@@ -23,7 +23,7 @@ func problemOf(err error) *access.Problem {
 	case err == nil:
 		return nil
 	case !errors.As(err, &failed):
-	case failed.Problem.Code == client.CodeAnswer: // no route has the path
+	case failed.Problem.Code == client.CodeAnswer: // The API has no route for this path.
 		err = access.ErrNotFound
 	default:
 		return &failed.Problem
@@ -41,7 +41,7 @@ func statusOf(err error) int {
 	return status
 }
 
-// note keeps a failure for the page, once for each cause.
+// note records an error to show on the page. Each cause is recorded only once.
 func (v *visit) note(err error) {
 	problem := problemOf(err)
 	if problem != nil && !slices.ContainsFunc(v.problems, func(p access.Problem) bool { return p.Code == problem.Code }) {
@@ -59,7 +59,7 @@ func read[T any](v *visit, method func(context.Context) (T, error)) T {
 	return doc
 }
 
-// readAllowed is read for a part that a page leaves out if the visitor may not see it, or this daemon does not have it.
+// readAllowed is like read, for an optional part of a page. It records no error if the user may not see that part, or this daemon does not support it.
 func readAllowed[T any](v *visit, method func(context.Context) (T, error)) T {
 	return read(v, func(ctx context.Context) (T, error) {
 		doc, err := method(ctx)
@@ -70,7 +70,7 @@ func readAllowed[T any](v *visit, method func(context.Context) (T, error)) T {
 	})
 }
 
-// with binds a method's one argument.
+// with returns a function that calls a one-argument method with the given argument.
 func with[A, T any](method func(context.Context, A) (T, error), arg A) func(context.Context) (T, error) {
 	return func(ctx context.Context) (T, error) { return method(ctx, arg) }
 }

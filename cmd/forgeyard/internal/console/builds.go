@@ -25,7 +25,7 @@ type homePage struct {
 	Runs         []runner.Run          // unfinished runs
 }
 
-// home loads the start page. It leaves out what the visitor may not read, and what waits for somebody else.
+// home loads the start page. It omits what the user may not read, and items that wait for another user's action.
 func (v *visit) home() any {
 	const few = 10
 	var page homePage
@@ -34,7 +34,7 @@ func (v *visit) home() any {
 	}
 	api, me := v.console.api, access.CallerOf(v.request.Context())
 	page.Builds = readAllowed(v, with(api.Builds, client.BuildFilter{Page: client.Page{Limit: few}})).Builds
-	if len(v.problems) > 0 { // each further read would wait for the database too
+	if len(v.problems) > 0 { // Stop after a failure, because each further read would also wait for the database.
 		return page
 	}
 	page.Environments = readAllowed(v, api.Environments).Environments
@@ -79,7 +79,7 @@ func (v *visit) builds() any {
 	}{readWith(v, v.console.api.Builds, filter), read(v, v.console.api.Repositories).Repositories, model.States()}
 }
 
-// delivery is how far a build's release has come.
+// delivery describes the progress of a build's release towards an environment.
 type delivery struct {
 	model.Release
 	Request      release.Promotion // Request is zero if no promotion was requested.
@@ -106,8 +106,8 @@ func (v *visit) build() any {
 	return page
 }
 
-// deliveries lists each environment with the channel that it follows. One that got the release in another way has a row
-// without a channel.
+// deliveries returns a row for each environment that the releases go to, with the channel that it follows. An environment
+// that got the release in another way has no channel in its row.
 func (v *visit) deliveries(releases []model.Release) (all []delivery) {
 	explained := map[string]bool{} // by project
 	for _, r := range releases {
@@ -137,7 +137,7 @@ func (v *visit) deliveries(releases []model.Release) (all []delivery) {
 	return all
 }
 
-// buildOf returns the build that has a run, or nil if none does, or the visitor may not read it.
+// buildOf returns the build that the run belongs to, or nil if there is none or the user may not read it.
 func (v *visit) buildOf(run string) *model.Build {
 	if run == "" {
 		return nil

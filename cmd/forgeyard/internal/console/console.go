@@ -118,7 +118,7 @@ func (c *Console) Routes() []access.Route {
 		get("/console/deployments/{id}", c.page(section{
 			Title: "Deployment of policy modules", Path: "/console/deployments", template: "deployment", load: (*visit).deployment,
 		})),
-		// The API behind each action demands that action's own permission.
+		// The API call behind each action checks that action's own permission.
 		{Method: http.MethodPost, Pattern: "/console/act/{action}", Permission: access.ClusterRead, Form: true, Handler: c.sessions.Accept(c.act)},
 		public("/console/assets/{file}", http.HandlerFunc(asset)),
 		public("/{$}", http.RedirectHandler("/console/", http.StatusSeeOther)),
@@ -133,7 +133,7 @@ func (c *Console) Routes() []access.Route {
 	return append(routes, c.sessions.Routes()...)
 }
 
-// assetVersion changes with any asset. Pages put it into the assets' addresses, so that browsers may keep them.
+// assetVersion is a hash of all static assets. Pages put it into the assets' URLs, so that browsers can cache them.
 var assetVersion = sync.OnceValue(func() string {
 	sum := sha256.New()
 	names, _ := fs.Glob(files, "assets/*")
@@ -153,7 +153,7 @@ func asset(w http.ResponseWriter, r *http.Request) {
 	http.ServeFileFS(w, r, files, path.Join("assets", path.Base(r.PathValue("file"))))
 }
 
-// view is what every template gets.
+// view is the data that every page template receives.
 type view struct {
 	Section  section
 	Nav      []navEntry
@@ -209,17 +209,17 @@ func parseTemplates() map[string]*template.Template {
 	return pages
 }
 
-// tickEvery is how often an open page is refreshed when the committed view does not change.
+// tickEvery is how often an open page is refreshed if the cluster's state does not change.
 const tickEvery = time.Second
 
-// live tells an open page when to refresh itself. Its ticks also prove that the stream is alive.
+// live streams events that tell an open page to refresh itself. The periodic events also show the page that the stream is still alive.
 func (c *Console) live(w http.ResponseWriter, r *http.Request) {
 	changed, stop := c.cfg.Backend.Changes()
 	defer stop()
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Accel-Buffering", "no")
-	// The browser reconnects, which checks its session again.
+	// End the stream periodically. The browser then reconnects, and its session is checked again.
 	ctx, cancel := context.WithTimeout(r.Context(), 5*time.Minute)
 	defer cancel()
 	tick := time.NewTicker(tickEvery)

@@ -35,8 +35,7 @@ type deploymentPage struct {
 	Rows   []phaseRow
 }
 
-// deployment lays a deployment out as nodes by phases. Phases are stored for the whole fleet; a node's own outcome is its
-// outcome in the receipt.
+// deployment loads a deployment as a grid of nodes and phases. Phases are stored only for the whole fleet, so each node's own result comes from the receipt.
 func (v *visit) deployment() any {
 	page := deploymentPage{Target: readWith(v, v.console.api.Deployment, v.request.PathValue("id")).Target}
 	d := page.Deployment

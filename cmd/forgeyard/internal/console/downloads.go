@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/localapi"
 )
 
-// attachment sets its headers with the first byte, so that an error before that can still be a page.
+// attachment is a download's response writer. It sets its headers only at the first byte, so that an earlier error can still be shown as a page.
 type attachment struct {
 	w     http.ResponseWriter
 	name  string
@@ -31,7 +31,7 @@ func (a *attachment) Write(p []byte) (int, error) {
 		a.begun = true
 		h.Set("Content-Type", "application/octet-stream")
 		h.Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": a.name}))
-		h.Set("Content-Security-Policy", "sandbox; default-src 'none'") // This protects a browser that displays it anyway.
+		h.Set("Content-Security-Policy", "sandbox; default-src 'none'") // This limits the damage if a browser displays the file instead of saving it.
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
 	}
@@ -42,7 +42,7 @@ func (c *Console) send(w http.ResponseWriter, r *http.Request, name string, writ
 	file := &attachment{w: w, name: name}
 	switch err := write(file); {
 	case err == nil:
-		_, _ = file.Write(nil) // an empty file has headers too
+		_, _ = file.Write(nil) // Write once, so that even an empty file gets its headers.
 	case file.begun:
 		panic(http.ErrAbortHandler) // The browser must not mistake a partial download for a complete one.
 	default:

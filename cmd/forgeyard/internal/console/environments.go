@@ -72,7 +72,7 @@ func hostState(h model.HostStatus) string {
 
 type environmentPage struct {
 	model.Environment
-	Rollout     *model.Rollout // the one that was asked for, else the latest
+	Rollout     *model.Rollout // the rollout that the URL selects, or else the latest one
 	Steps       []model.Step
 	Rows        []hostRow
 	History     model.RolloutList
@@ -85,7 +85,7 @@ type environmentPage struct {
 	variablesPart
 }
 
-// StateOf is a rollout's state. The stored one stays "live" after a later rollout has taken its place.
+// StateOf returns a rollout's state for display. It differs from the stored state, which stays "live" even after a later rollout has replaced this one.
 func (p environmentPage) StateOf(r model.Rollout) string {
 	switch {
 	case r.Undone:
@@ -103,7 +103,7 @@ func (p environmentPage) Serves() bool { return serves(p.Environment) }
 
 func serves(e model.Environment) bool { return e.Live != nil && e.Live.Action != model.Stop }
 
-// afterwards is the last column of a rollout that has failed its watch or was rolled back.
+// afterwards is an extra last column for a rollout that failed after going live, or was rolled back.
 const afterwards model.Step = "afterwards"
 
 type hostRow struct {
@@ -168,7 +168,7 @@ func (p *environmentPage) markUndone(r model.Rollout) {
 // versionChoice is a release that can be deployed.
 type versionChoice struct{ Version, Trouble string }
 
-// judgedReleases bounds the releases whose outcomes one page reads.
+// judgedReleases is the maximum number of releases for which one page looks up whether they have failed.
 const judgedReleases = 5
 
 // versionChoices preselects the newest release that has failed in no environment of the project.
@@ -190,7 +190,7 @@ func (v *visit) versionChoices(project string) (choices []versionChoice, presele
 	return choices, preselected
 }
 
-// failuresOf returns the environments in which a version has failed by its own fault.
+// failuresOf returns the environments in which a version has failed because of the version itself.
 func (v *visit) failuresOf(project, version string) (failures []model.Outcome, known bool) {
 	r := readAllowed(v, func(ctx context.Context) (release.Release, error) {
 		return v.console.api.Release(ctx, project, version)
@@ -198,7 +198,7 @@ func (v *visit) failuresOf(project, version string) (failures []model.Outcome, k
 	return slices.DeleteFunc(r.Outcomes, func(o model.Outcome) bool { return !o.Fate.Bad() || o.Retried }), r.Version != ""
 }
 
-// hostRows lays a rollout out as hosts by steps. Hosts report only about the latest rollout; of an older one the receipt remains.
+// hostRows returns a rollout's grid of hosts and steps. Hosts report only on the latest rollout, so an older one is shown from its receipt.
 func hostRows(r model.Rollout, steps []model.Step) (rows []hostRow) {
 	hosts, outcomes := slices.Clone(r.Hosts), map[string]model.HostOutcome{}
 	for _, o := range cmp.Or(r.Receipt, &model.Receipt{}).Hosts {

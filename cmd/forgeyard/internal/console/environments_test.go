@@ -1,4 +1,4 @@
-// This file tests what the pages of a rollout and of a build put first.
+// This file tests which information the pages of a rollout and of a build show first.
 
 package console
 

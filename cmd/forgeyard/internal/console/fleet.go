@@ -62,7 +62,8 @@ func (v *visit) memberCards() (cards []memberCard) {
 	report, view := v.report(), v.console.cfg.Backend.View().View
 	for _, m := range v.status.Members {
 		card := memberCard{MemberRow: m, Facts: factsOf(v.status, report, m)}
-		card.CanStop, _ = doctor.Lose(v.status, view, []string{m.Node.String()}) // If the member was just removed, the zero value forbids the stop.
+		// If the member was just removed, the result is the zero value, which says that it cannot be stopped.
+		card.CanStop, _ = doctor.Lose(v.status, view, []string{m.Node.String()})
 		cards = append(cards, card)
 	}
 	return cards
@@ -145,7 +146,7 @@ func (v *visit) lag() any {
 // actorNode is an actor with its children.
 type actorNode struct {
 	actors.ActorInfo
-	Name     string // its path below its parent's
+	Name     string // the actor's path, relative to its parent
 	Children []*actorNode
 }
 

@@ -1,4 +1,4 @@
-// Sign-in with GitHub, against a mock that follows GitHub's manual.
+// This file tests sign-in with GitHub, against a mock that follows GitHub's documentation.
 
 package console
 
@@ -26,7 +26,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server/servertest"
 )
 
-// gitHubAccount is what the mock says of whoever signs in. Its teams are on the second page.
+// gitHubAccount is the account that the mock returns for any user who signs in. Its teams are on the second page of the list.
 type gitHubAccount struct{ memberships, teams, refusal string }
 
 func mockGitHub(t *testing.T, account *atomic.Pointer[gitHubAccount]) string {

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// MayOn is May for a repository, a channel or an environment. It decides what a page offers; the API decides what is done.
+// MayOn is like May, for a permission on one repository, channel or environment. It only decides what a page offers; the API enforces the permission.
 func (v view) MayOn(p access.Permission, name string) bool { return v.Caller.MayOn(p, name) }
 
 // button is a form that posts to an action.
@@ -42,7 +42,7 @@ func (v view) Rerun(run runPage, label string, fields ...string) *button {
 	return nil
 }
 
-// With returns this page's address with other parameters, given as names and values in turn. "" removes one.
+// With returns this page's URL with query parameters changed. pairs holds alternating names and values, and an empty value removes the parameter.
 func (v view) With(pairs ...string) string {
 	q := url.Values{}
 	maps.Copy(q, v.Query)
@@ -55,12 +55,12 @@ func (v view) With(pairs ...string) string {
 	return "?" + q.Encode()
 }
 
-// JobLink selects a job, and keeps the filter of the table of jobs.
+// JobLink returns a link that selects a job, and keeps the current filter of the job table.
 func (v view) JobLink(name string) string {
 	return v.With("job", name, "attempt", "", "line", "", "from", "", "find", "", "skip", "") + "#job"
 }
 
-// Over returns the view with other data, for a part of a page that also needs the visitor.
+// Over returns a copy of the view with different data, for a nested template that also needs the signed-in user.
 func (v view) Over(data any) view {
 	v.Data = data
 	return v
@@ -78,7 +78,7 @@ func number(text string) int {
 // moment is a time as a page shows it.
 type moment struct{ Ago, Exact string }
 
-// Ago says how long before the page's own time something was.
+// Ago returns a time for display, relative to the time at which the page is rendered.
 func (v view) Ago(t time.Time) moment {
 	m := moment{Exact: t.UTC().Format(time.RFC3339)}
 	switch d := v.Now.Sub(t); {
@@ -94,7 +94,7 @@ func (v view) Ago(t time.Time) moment {
 	return m
 }
 
-// Took is the time from a start to an end, or to now while there is none.
+// Took formats the duration from start to end, or to now if end is nil.
 func (v view) Took(start time.Time, end *time.Time) string {
 	if end == nil {
 		end = &v.Now

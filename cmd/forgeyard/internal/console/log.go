@@ -17,16 +17,16 @@ import (
 const (
 	logWindow   = 500  // lines on a page
 	errorWindow = 1000 // last lines in which an error is looked for
-	logLead     = 100  // lines of a page before the line that is looked for
+	logLead     = 100  // how many lines are shown before the line that the page jumps to
 	hitsListed  = 100
 	maxIndexes  = 64
 
-	// haveLogHeader carries the Key of the lines that an open page has, so that a refresh need not send them again.
+	// haveLogHeader carries the Key of the log lines that an open page already shows, so that a refresh need not send them again.
 	haveLogHeader = "Forgeyard-Have-Log"
 )
 
-// logIndexes keeps the indexes of the logs that were looked at last, by lease. A visitor reaches one only through a run
-// that the API has given them.
+// logIndexes caches the indexes of the most recently viewed logs, by lease ID. That bypasses no permission, because a user
+// can reach an index only through a run that the API has let them read.
 type logIndexes struct {
 	mu     sync.Mutex
 	recent []leaseIndex // ordered from least to most recently used
@@ -55,7 +55,7 @@ func (c *logIndexes) of(job *runner.Job, lease string) *joblog.Index {
 	return found.index
 }
 
-// logView is a window of a log.
+// logView is the range of a log's lines that one page shows.
 type logView struct {
 	joblog.Outline
 	First, Last      int
@@ -64,10 +64,10 @@ type logView struct {
 	Parts            []logPart
 	Key              string
 	Unchanged        bool   // the page has these lines already
-	Tail             string // what the agent reported, where no log is stored
+	Tail             string // the output tail that the agent reported; used if no log is stored
 	Query            string
 	Hits             joblog.Hits
-	Skipped          int // hits before those listed
+	Skipped          int // the number of search matches before those on this page
 }
 
 // logPart is a step, or the lines before the first. A step outside the window has no lines.
@@ -95,7 +95,7 @@ func (v *visit) log(run string, job *runner.Job, attempt *runner.Lease) (l logVi
 	l.PickFrom = min(number(from), l.Lines)
 	l.PickTo = max(l.PickFrom, number(to))
 	if l.Query = v.query("find"); l.Query != "" {
-		l.Skipped, v.still = number(v.query("skip")), true // a refresh would read the whole log again
+		l.Skipped, v.still = number(v.query("skip")), true // Do not auto-refresh search results, because each refresh would read the whole log again.
 		l.Hits, err = joblog.Search(read, l.Query, l.Skipped, hitsListed)
 		v.note(err)
 		if l.PickFrom == 0 && len(l.Hits.List) > 0 {
@@ -106,7 +106,7 @@ func (v *visit) log(run string, job *runner.Job, attempt *runner.Lease) (l logVi
 	if attempt.Outcome != runner.Failed {
 		l.Failure = 0
 	} else if l.Failure == 0 {
-		last, _ := l.Read(read, max(1, l.Lines-errorWindow+1), l.Lines) // reading the window reports an error
+		last, _ := l.Read(read, max(1, l.Lines-errorWindow+1), l.Lines) // The error is ignored, because reading the page's lines reports it.
 		l.Failure = l.FirstError(last)
 	}
 	l.Focus, l.First = cmp.Or(l.PickFrom, l.Failure), end
@@ -136,7 +136,7 @@ func (v *visit) log(run string, job *runner.Job, attempt *runner.Lease) (l logVi
 	return l
 }
 
-// divide puts the lines into their steps. Only the last step and the one that is looked at are unfolded.
+// divide groups the lines by step. Only the last step and the selected one are expanded.
 func (l *logView) divide(lines []joblog.Line) {
 	opening := joblog.Step{First: 1, Last: l.Lines}
 	if len(l.Steps) > 0 {

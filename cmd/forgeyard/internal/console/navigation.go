@@ -1,4 +1,4 @@
-// This file lists the console's sections, and folds those that a team rarely needs into one entry of the navigation.
+// This file lists the console's sections, and collapses the rarely needed ones into a single navigation entry.
 
 package console
 
@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// group names some sections. A folded group appears as one entry with this name, which leads to its first section.
+// group is the name of a set of navigation sections. A collapsed group appears as one link with this name, which leads to its first section.
 type group string
 
 const (
@@ -55,8 +55,8 @@ type navEntry struct {
 	Hidden           bool // A hidden entry is kept for its keyboard shortcut.
 }
 
-// navigation returns the entries for the page at path. A group is unfolded on its own pages, and the builds' group also
-// whenever the fleet uses it.
+// navigation returns the navigation entries for the page at path. A group is expanded on its own pages. The group for
+// builds is also expanded whenever the fleet uses builds.
 func navigation(path string, usesBuilds bool) (entries []navEntry) {
 	all := sections()
 	unfolded := map[group]bool{"": true, groupBuilds: usesBuilds}
@@ -78,8 +78,7 @@ func navigation(path string, usesBuilds bool) (entries []navEntry) {
 	return entries
 }
 
-// usesBuilds reports whether the visitor can see a repository or an agent. A failed read counts as none, because it only
-// folds some links.
+// usesBuilds reports whether the visitor can see a repository or an agent. It returns false if a read fails, since that only collapses some links.
 func (v *visit) usesBuilds() bool {
 	refreshing := v.request.Header.Get(refreshHeader) != "" // A refresh does not replace the navigation.
 	if refreshing || len(v.status.PostgreSQL.Writable) == 0 {

@@ -1,4 +1,4 @@
-// This file tests what the navigation and the start page put first.
+// This file tests which entries the navigation and the start page show first.
 
 package console
 

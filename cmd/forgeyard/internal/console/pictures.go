@@ -23,7 +23,7 @@ type box struct {
 	Link              string
 }
 
-// topology shows the members in a row, with an arrow from each to the node that it takes for the leader.
+// topology shows the members in a row, with an arrow from each to the node that it believes to be the leader.
 type topology struct {
 	Width  int
 	Boxes  []box
@@ -107,10 +107,10 @@ func drawTimeline(s health.ClusterStatus, newestFirst []diagnosis.Change) timeli
 	return t
 }
 
-// lagSamples is how many seconds of history the sparklines have.
+// lagSamples is the number of seconds of history that the replication lag sparklines show.
 const lagSamples = 900
 
-// lagHistory is sampled by page views, so a console that nobody looks at costs nothing.
+// lagHistory records the members' replication lag. It is sampled only when a page is viewed, so an unused console costs nothing.
 type lagHistory struct {
 	mu      sync.Mutex
 	last    time.Time
@@ -122,7 +122,7 @@ func (h *lagHistory) add(s health.ClusterStatus) {
 	defer h.mu.Unlock()
 	gap := s.ObservedAt.Sub(h.last)
 	if gap > time.Minute {
-		h.samples = nil // A line across the gap would show data that was never sampled.
+		h.samples = nil // Start over after a gap, because a line across it would show data that was never sampled.
 	}
 	if gap >= tickEvery*9/10 {
 		h.last, h.samples = s.ObservedAt, append(h.samples[max(0, len(h.samples)-lagSamples+1):], s.Members)
@@ -147,7 +147,7 @@ func (h *lagHistory) lines(node fsm.NodeID) (lag, contact sparkline) {
 	return drawSparkline(lags, 10), drawSparkline(contacts, 500)
 }
 
-// drawSparkline scales the line to its peak, or to least if that is higher, so that noise does not look like a spike.
+// drawSparkline scales the line to its highest value, but at least to the parameter least, so that noise does not look like a spike.
 func drawSparkline(values []int64, least int64) (s sparkline) {
 	s.Peak = slices.Max(append([]int64{0}, values...))
 	var path strings.Builder

@@ -67,7 +67,7 @@ func (v *visit) release() any {
 	return page
 }
 
-// promotion is the approver's page.
+// promotion loads the page on which a user reviews and approves a promotion.
 func (v *visit) promotion() any {
 	var page struct {
 		Promotion    model.Promotion
@@ -80,7 +80,7 @@ func (v *visit) promotion() any {
 		return page
 	}
 	v.title, page.Environments = p.Project+" "+p.Version+" to the channel "+p.Channel, v.followers(p.Project, p.Channel)
-	if v.request.Header.Get(refreshHeader) == "" { // releases never change, and comparing them runs git
+	if v.request.Header.Get(refreshHeader) == "" { // Skip the comparison on a refresh: releases never change, and comparing them runs git.
 		page.Changes = v.changes(p.Project, p.Previous, p.Version)
 	}
 	return page

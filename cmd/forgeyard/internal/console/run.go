@@ -62,7 +62,7 @@ type jobRow struct {
 	Bars []bar
 }
 
-// bar is an attempt on the run's timeline, in percent.
+// bar is one attempt on the run's timeline. Its position and width are percentages.
 type bar struct{ X, Width, Class string }
 
 func (v *visit) run() any {
@@ -71,7 +71,7 @@ func (v *visit) run() any {
 	return struct{ Run runPage }{page}
 }
 
-// attention orders job states by how soon a developer wants to see them.
+// attention returns the job states in the order in which a developer wants to see them, most urgent first.
 func attention() []runner.JobState {
 	return []runner.JobState{
 		runner.JobFailed, runner.JobLeased, runner.JobBackoff, runner.JobQueued, runner.JobCancelled, runner.JobBlocked, runner.JobSkipped, runner.JobSucceeded,
@@ -131,7 +131,7 @@ func (v *visit) runOf(id string) runPage {
 	return page
 }
 
-// choose selects the job and attempt that were asked for; else the newest attempt of the job that needs attention most.
+// choose selects the job and attempt that the URL names. By default it selects the newest attempt of the most urgent job.
 func (p *runPage) choose(v *visit, sorted []*runner.Job) {
 	asked := v.query("job")
 	i := slices.IndexFunc(sorted, func(j *runner.Job) bool { return j.Name == asked })
@@ -172,7 +172,7 @@ func (p *runPage) list(sorted []*runner.Job, name, state string, page int, now t
 }
 
 func (p *runPage) row(j *runner.Job, now time.Time) jobRow {
-	const narrowest = 0.8 // percent
+	const narrowest = 0.8 // the minimum width of a bar, in percent
 	share := func(d time.Duration) float64 { return 100 * max(0, d.Seconds()) / max(p.Took.Seconds(), 0.001) }
 	row := jobRow{Job: j}
 	if j.ReusedFrom != "" { // The job's attempt belongs to an earlier run.
@@ -192,7 +192,7 @@ type jobBox struct {
 	Jobs []*runner.Job
 }
 
-// label gives a group the colour of its worst job.
+// label returns a graph box with its labels. A box with several jobs gets the colour of the worst one.
 func label(place jobgraph.Box, selected *runner.Job, now time.Time) jobBox {
 	b := jobBox{box{X: place.X, Y: place.Y, Width: place.Width}, place.Jobs}
 	worst := slices.MinFunc(b.Jobs, byAttention)

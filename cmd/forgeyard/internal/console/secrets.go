@@ -1,4 +1,4 @@
-// Listing and setting stored secrets, on their own page and on that of an environment.
+// This file lists and sets stored secrets, on the secrets page and on an environment's page.
 
 package console
 
@@ -19,16 +19,17 @@ func (v *visit) secrets() any {
 	}{readWith(v, v.console.api.Secrets, model.Scope{}).Secrets, access.CallerOf(v.request.Context()).MaySomewhere(access.SecretManage)}
 }
 
-// secretRow is the name of one of an environment's secrets, and whether its service or its backup has it.
+// secretRow describes one of an environment's secrets by its name, and whether its service or its backup uses it.
 type secretRow struct{ Name, State string }
 
-// secretRows joins the secrets that the live revision names with the stored ones, of which a visitor may see none.
+// secretRows merges the secrets that the live revision refers to with the stored ones. The list of stored secrets may be
+// empty because the user is not allowed to read it.
 func secretRows(e service.Environment, stored []model.Secret) (rows []secretRow) {
 	states := map[string]string{}
 	for _, s := range stored {
 		states[s.Name] = "unused"
 		if len(s.UsedBy) > 0 {
-			states[s.Name] = "used" // perhaps only by the backup
+			states[s.Name] = "used" // It may be used only by the backup.
 		}
 	}
 	for _, name := range e.Secrets {

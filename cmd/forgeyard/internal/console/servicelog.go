@@ -30,8 +30,8 @@ type serviceLogPage struct {
 	Hosts       []model.HostStatus
 	Troubles    []model.HostLog // notices about absent hosts and about lines that are no longer kept
 	Lines       []serviceLine
-	Older       string // the end time of the next older page, or "" if there is none
-	Key         string // changes with the lines
+	Older       string // the end time for the link to the page with older lines, or "" if there are none
+	Key         string // a key that changes whenever the shown lines change
 	Still       bool
 	Unknown     error // set if the environment does not have the requested process
 }
@@ -50,7 +50,7 @@ func (v *visit) serviceLog() any {
 		v.note(err)
 		return page
 	}
-	// A search may read every log to its beginning, which must not be repeated each second.
+	// Do not auto-refresh a search, because it may read every log back to its beginning.
 	v.still = q != model.LogQuery{Requests: q.Requests}
 	page.Still = v.still
 	ctx, cancel := context.WithTimeout(v.request.Context(), searchTimeout)
@@ -101,7 +101,7 @@ func showServiceLine(l model.LogLine) serviceLine {
 	return serviceLine{Time: l.Time, Source: joblog.Plain(l.Host + " " + l.Version + " " + l.Process), Text: clip(joblog.Plain(text), serviceLineSize)}
 }
 
-// redirectOutput keeps the links of releases before 0.5.0 working, in which an environment's page had one host's output.
+// redirectOutput redirects the URLs of releases before 0.5.0, in which an environment's page showed one host's output, so that old links keep working.
 func redirectOutput(page http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if host := r.URL.Query().Get("output"); host != "" {

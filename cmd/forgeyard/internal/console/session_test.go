@@ -1,4 +1,4 @@
-// Sign-in on a daemon that demands credentials: who gets a session, what it may do, and for how long.
+// These tests cover sign-in on a daemon that requires credentials: who gets a session, what it may do, and how long it lasts.
 
 package console
 

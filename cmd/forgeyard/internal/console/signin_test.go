@@ -1,4 +1,4 @@
-// Sign-ins that must be refused. The provider is a mock, because a real one does not forge its tokens.
+// These tests cover sign-ins that must be refused. They use a mock identity provider, because a real one would not issue forged tokens.
 
 package console
 

@@ -13,8 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// canEndMaintenance reports whether the environment is in maintenance, or a host has kept a newer state of it through a
-// restore of the database.
+// canEndMaintenance reports whether the environment is in maintenance, or whether a host still has a newer maintenance state than the restored database.
 func canEndMaintenance(e model.Environment) bool {
 	return e.Maintenance != nil || slices.ContainsFunc(e.KeptRules, func(k model.KeptRule) bool { return k.Rule == model.MaintenanceRule })
 }
@@ -62,7 +61,7 @@ func beginSiteMaintenance(v *visit, q *question, confirmed bool) *access.Problem
 	return problemOf(err)
 }
 
-// endSiteMaintenance ends only the maintenance that its question has shown.
+// endSiteMaintenance ends an environment's maintenance, but only if it is still the one that the confirmation page showed.
 func endSiteMaintenance(v *visit, q *question, confirmed bool) *access.Problem {
 	e, err := q.askSite(v)
 	switch {

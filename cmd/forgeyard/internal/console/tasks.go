@@ -13,10 +13,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// commandsPart is what an environment's page shows of the commands that run once.
+// commandsPart is the part of an environment's page that shows one-off commands, such as task runs.
 type commandsPart struct {
-	Commands []model.Command // the newest
-	Command  *model.Command  // the one that was asked for
+	Commands []model.Command // the most recent commands
+	Command  *model.Command  // the command that the URL selects
 }
 
 func (v *visit) commands(environment string) (part commandsPart) {

@@ -23,7 +23,7 @@ type trafficChart struct {
 
 type trafficBar struct {
 	X                float64
-	Requests, Errors int // heights
+	Requests, Errors int // the heights of the two bars, in pixels
 	Title            string
 }
 
@@ -46,7 +46,7 @@ func newTrafficChart(t *model.Traffic, rollouts []model.Rollout) *trafficChart {
 		if n == 0 {
 			return 0
 		}
-		return max(2, int(n)*chartHeight/c.Peak) // a single error stays visible
+		return max(2, int(n)*chartHeight/c.Peak) // Use at least two pixels, so that a single error stays visible.
 	}
 	for _, m := range t.Minutes {
 		title := fmt.Sprintf("%s UTC: %s, %s", m.Start.UTC().Format("15:04"), count(int(m.Requests), "request"), count(int(m.Errors), "error"))
@@ -63,7 +63,7 @@ func newTrafficChart(t *model.Traffic, rollouts []model.Rollout) *trafficChart {
 		}
 		title := fmt.Sprintf("%s UTC: %s, %s", r.FinishedAt.UTC().Format("15:04"), strings.TrimSpace(string(r.Action)+" "+r.Version), state)
 		mark := rolloutMark{X: min(100, position(*r.FinishedAt)), Rollout: r.ID, Tone: tone(state), Title: title}
-		if state == string(model.Live) { // drawn first, so that a rollback does not cover the failure that it follows
+		if state == string(model.Live) { // Draw live rollouts first, so that a rollback's mark does not cover that of the failure before it.
 			c.Marks = slices.Insert(c.Marks, 0, mark)
 		} else {
 			c.Marks = append(c.Marks, mark)

@@ -26,7 +26,7 @@ type variableRow struct {
 	State, From string
 }
 
-// Own reports whether the variable can be removed without changing a file.
+// Own reports whether the variable was set by a command, so that it can be removed without editing a file.
 func (r variableRow) Own() bool { return r.Source == model.FromCommand && !r.Removed }
 
 func (v *visit) variables(e model.Environment) (part variablesPart) {
@@ -60,7 +60,7 @@ func hostsBehind(e model.Environment) (names []string) {
 	return names
 }
 
-// unkeptLoss describes the files that new containers would delete, or returns "" if the hosts report none.
+// unkeptLoss describes the files outside persistent volumes that would be lost if the containers were replaced. It returns "" if the hosts report none.
 func unkeptLoss(e model.Environment) string {
 	if i := slices.IndexFunc(e.Hosts, func(h model.HostStatus) bool { return h.Unkept != "" }); i >= 0 {
 		return model.UnkeptLoss(e.Name, e.Hosts[i].Unkept)
@@ -79,7 +79,7 @@ type variableForm struct {
 	*question
 	environment model.Environment
 	present     model.Variable // present is zero if no variable has the name.
-	typed       variableInput  // typed also has a secret's value, so it is never shown.
+	typed       variableInput  // what the user typed; it may contain a secret's value, so it is never shown
 	remove      bool
 	discard     bool
 	endWatch    bool
@@ -187,7 +187,7 @@ func (f variableForm) ask(refusal *access.Problem) {
 // API's last refusal, because the hosts do not report every risk.
 func (f variableForm) offerChoices(refused string) {
 	e := f.environment
-	if refused != model.ErrUnkept.Code { // That refusal has the same text.
+	if refused != model.ErrUnkept.Code { // Omit the warning after that refusal, whose message has the same text.
 		f.warnOfUnkept(e)
 	}
 	if unkeptLoss(e) != "" || refused == model.ErrUnkept.Code || f.discard {
@@ -209,8 +209,7 @@ func (f variableForm) offerChoices(refused string) {
 	}
 }
 
-// report leads to the change's rollout, whose page shows the verdict. A warning, or a change without a rollout, gets a page
-// of its own.
+// report redirects to the page of the change's rollout, which shows the result. If there is a warning or no rollout, it shows a result page instead.
 func (f variableForm) report(change model.VariableChange) {
 	f.Warning = change.Warnings
 	switch change.Outcome {

@@ -55,8 +55,8 @@ func (v *visit) page() client.Page { return client.Page{Limit: 30, After: v.quer
 // reportAge is how old doctor's report may be before a visit asks for a new one.
 const reportAge = 2 * time.Second
 
-// reportCache shares doctor's report among visitors, who all hold cluster.read. A report takes a second when a node
-// is dead, so a page shows the last one while the next is made.
+// reportCache shares doctor's report among the console's users, who all have the permission cluster.read. A report takes a
+// second if a node is dead, so pages show the previous one while the next is generated.
 type reportCache struct {
 	mu      sync.Mutex
 	report  diagnosis.Report
@@ -79,12 +79,12 @@ func (v *visit) report() diagnosis.Report {
 				cache.report, cache.made, cache.running = report, c.cfg.Now(), nil
 				close(done)
 			}()
-			report, _ = c.api.Doctor(ctx) // without it the page has the findings of the status
+			report, _ = c.api.Doctor(ctx) // If this fails, the page shows only the findings from the cluster status.
 		})
 	}
 	running := cache.running
 	cache.mu.Unlock()
-	if age > 5*reportAge && running != nil { // too old to show
+	if age > 5*reportAge && running != nil { // The cached report is too old to show, so wait for the new one.
 		select {
 		case <-running:
 		case <-v.request.Context().Done():
@@ -95,7 +95,7 @@ func (v *visit) report() diagnosis.Report {
 	return cache.report
 }
 
-// findings returns doctor's findings, but takes those that the status also reports from the fresher status.
+// findings returns the findings of doctor's report. For those that the cluster status also has, it uses the status's version, which is more recent.
 func (v *visit) findings(report diagnosis.Report) []health.Finding {
 	found := slices.Clone(v.status.Findings)
 	for _, f := range report.Findings() {

@@ -94,15 +94,15 @@ func verdict(s health.ClusterStatus) string {
 	return fmt.Sprintf("The fleet works, and can lose %d of its %d voters.", s.Quorum.CanLose, s.Quorum.VotersTotal)
 }
 
-// findingsOf returns the status's warnings and failures about a member that answers and keeps up, such as one that is slow.
+// findingsOf returns the warnings and failures about a member that is reachable and up to date, for example that it is slow.
 func findingsOf(s health.ClusterStatus, m health.MemberRow) []health.Finding {
-	if m.Health != health.MemberHealthy || m.State != fsm.Active { // its row says so already
+	if m.Health != health.MemberHealthy || m.State != fsm.Active { // The member's row already shows its problem.
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(s.Findings), func(f health.Finding) bool { return f.Subject != m.Name || f.Severity == health.SeverityNote })
 }
 
-// memberState does not call a member healthy while a finding names it.
+// memberState returns a member's state for display. It is never "healthy" while a finding names the member.
 func memberState(s health.ClusterStatus, m health.MemberRow) string {
 	if len(findingsOf(s, m)) > 0 {
 		return "impaired"
@@ -131,7 +131,7 @@ func quorumTrouble(s health.ClusterStatus) string {
 	return strings.Join(sentences, " ")
 }
 
-// keptRule says what a host enforces in place of a restored rule, and what to do about it.
+// keptRule describes the newer access rule that a host still enforces after a database restore, and says what to do about it.
 func keptRule(k service.KeptRule, environment string) string {
 	state, fix := k.Explain(environment)
 	return state + "; " + fix
@@ -139,7 +139,7 @@ func keptRule(k service.KeptRule, environment string) string {
 
 func duration(d time.Duration) string { return units.Span(max(0, d.Milliseconds())) }
 
-// count writes "1 host" and "20,000 lines".
+// count formats a number with its noun, such as "1 host" or "20,000 lines".
 func count(n int, noun string) string {
 	digits := fmt.Sprint(n)
 	for i := len(digits) - 3; i > 0; i -= 3 {

@@ -1,5 +1,4 @@
-// Actions on runs, builds, agents, releases and environments. Each confirmation page shows what the API says would
-// happen.
+// This file defines the console's actions on runs, builds, agents, releases and environments. Each confirmation page shows what the API says would happen.
 
 package console
 
@@ -242,8 +241,8 @@ func rollBackChannel(v *visit, q *question, confirmed bool) *access.Problem {
 	return q.askChannel(v, h.Channel, h.RollbackTo)
 }
 
-// rollOut asks for confirmation of the plan, as `forgeyard env plan` shows it, and acts only if the plan is still the
-// same.
+// rollOut returns an action that shows the rollout's plan, as `forgeyard env plan` does, and asks for confirmation. It
+// deploys only if the plan is still the same then.
 func rollOut(what service.Action) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		ctx, api, name := v.request.Context(), v.console.api, q.Fields.Get("environment")

@@ -28,13 +28,13 @@ func NewCommitter(backend cluster.Backend, control membership.Control) *Committe
 	return c
 }
 
-// Commit commits a command and waits for this daemon's view to show it. The argument what names the operation in the
+// Commit commits a command and waits for this daemon to apply it. The parameter named what describes the operation in the
 // error returned if feature version 3 is not active.
 func (c *Committer) Commit(ctx context.Context, what string, command fsm.Command) error {
 	if err := cluster.RequireFeature(c.backend.View().View, fsm.Feature3, what); err != nil {
 		return err
 	}
-	proposal, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: command}) // the id makes a retry harmless
+	proposal, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: command}) // The request ID makes a retry harmless.
 	if err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func (c *Committer) serve(ctx context.Context, proposal []byte) (uint64, error) 
 	return 0, cluster.ErrMalformedCommand.Because("the proposal does not change credentials")
 }
 
-// await returns once the view has a property, or after applyWait.
+// await waits until the function has returns true for this daemon's view of the cluster, or until applyWait has passed.
 func await(ctx context.Context, backend cluster.Backend, has func(fsm.View) bool) {
 	ctx, cancel := context.WithTimeout(ctx, applyWait)
 	defer cancel()

@@ -33,7 +33,7 @@ func (t Tokens) Module() module.Module {
 			Method: http.MethodGet, Pattern: "/v1/tokens", Permission: access.ClusterRead, Handler: access.JSON(t.list),
 			Doc: &access.Doc{Summary: "List service tokens", Response: access.JSONOf[model.ServiceTokenList]()},
 		},
-		{ // This requires step-up. Otherwise a stolen token could create another with more permissions.
+		{ // This route requires the admin socket or an admin certificate. Otherwise a stolen token could create another with more permissions.
 			Method: http.MethodPost, Pattern: "/v1/tokens", Permission: access.ClusterManage, StepUp: true,
 			Audit: "token.create", Handler: access.JSON(t.create),
 			Doc: &access.Doc{Summary: "Create a service token", Request: access.JSONOf[model.ServiceTokenRequest](), Response: one},
@@ -95,14 +95,14 @@ func (t Tokens) create(w http.ResponseWriter, r *http.Request) (_ int, doc model
 	return http.StatusCreated, doc, t.Committer.Commit(ctx, "a service token", fsm.AddServiceToken{Token: stored})
 }
 
-// described puts a token into the request's audit record, and makes it a document of its own.
+// described adds a token's description to the request's audit record, and returns the token as a top-level document.
 func (t Tokens) described(r *http.Request, doc model.ServiceToken) model.ServiceToken {
 	access.Describe(r.Context(), "token/"+doc.Name, fmt.Sprintf("id %s, %s, until %s", doc.ID, join(doc.Permissions, ","), doc.ExpiresAt.Format(time.RFC3339)))
 	doc.APIVersion, doc.Kind = apiVersion, "ServiceToken"
 	return doc
 }
 
-// minPrefix keeps a mistyped name from being taken for the beginning of an id.
+// minPrefix is the minimum length of an abbreviated token ID, so that a mistyped name is not mistaken for one.
 const minPrefix = 8
 
 func (t Tokens) revoke(_ http.ResponseWriter, r *http.Request) (_ int, doc model.ServiceToken, err error) {
@@ -114,7 +114,7 @@ func (t Tokens) revoke(_ http.ResponseWriter, r *http.Request) (_ int, doc model
 		}
 	}
 	switch {
-	case len(ids) != 1 && t.Backend.View().Stale(t.Now()): // the client then asks the next daemon
+	case len(ids) != 1 && t.Backend.View().Stale(t.Now()): // This daemon's view may be outdated. The error makes the client try the next daemon.
 		return 0, doc, cluster.ErrNoQuorum.Because("this node is cut off from the quorum, so its list of tokens may be outdated")
 	case len(ids) == 0:
 		return 0, doc, access.ErrNotFound.Because("no service token has that name or id").Hinted("list them with: forgeyard token list")

@@ -44,7 +44,7 @@ func ID(text string) fsm.CredentialID {
 	return fsm.CredentialID(sum[:16])
 }
 
-// newSecret is the prefix, a ULID that has the time of creation, and 130 more random bits.
+// newSecret returns a new token, which consists of the prefix, a ULID with the creation time, and 130 more random bits.
 func newSecret(now time.Time) string {
 	return token.ServicePrefix + ulid.MustNew(ulid.Timestamp(now), rand.Reader).String() + rand.Text()
 }
@@ -91,10 +91,11 @@ const CodeExpires = "FY-AUTH-012"
 // warnBefore is how long before a token's expiry doctor warns, but at most for a quarter of the token's life.
 const warnBefore = 30 * 24 * time.Hour
 
-// shortLife is the longest life of a token that is meant to expire, such as one for a day of debugging. Doctor does not warn of it.
+// shortLife is the longest lifetime for which a token counts as deliberately temporary, such as one for a day of
+// debugging. Doctor does not warn when such a token expires.
 const shortLife = 24 * time.Hour
 
-// Findings warns of tokens near their expiry, before and after it, unless a later one has the same name.
+// Findings warns of tokens that are about to expire or have just expired, unless a newer token has the same name.
 func (t Tokens) Findings(context.Context) (found []health.Finding) {
 	all := t.all()
 	for _, doc := range all {
@@ -109,7 +110,8 @@ func (t Tokens) Findings(context.Context) (found []health.Finding) {
 			verb = "expired"
 		}
 		found = append(found, health.Finding{
-			Code: CodeExpires, Severity: health.SeverityWarning, Subject: "token/" + doc.Name, // doctor shows one finding for each subject
+			// Each token needs its own subject, because doctor shows one finding per subject.
+			Code: CodeExpires, Severity: health.SeverityWarning, Subject: "token/" + doc.Name,
 			Summary:  fmt.Sprintf("the service token %s %s at %s", doc.Name, verb, doc.ExpiresAt.Format(time.RFC3339)),
 			Evidence: fmt.Sprintf("id %s, created by %s", doc.ID, doc.CreatedBy),
 			Fix:      fmt.Sprintf("forgeyard token create %s --permission '%s'", doc.Name, join(doc.Permissions, ",")),

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// heldBack is a cluster that still has a daemon of the previous release.
+// heldBack simulates a cluster whose feature version is held back by a daemon of the previous release.
 type heldBack struct{ cluster.Backend }
 
 func (b heldBack) View() cluster.View {

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// The codes of other packages' findings that the rules below name.
+// These are the codes of findings from other packages that the rules below refer to.
 const (
 	codeFeatureInactive = "FY-SVC-027"
 	codeSecretKeys      = "FY-SECRET-021"
@@ -23,14 +23,14 @@ const (
 	codeBackupFork      = "FY-FLEET-013"
 )
 
-// comingFailures are the warnings, besides expiries, that lead to a failure if nobody acts. The other warnings are advice, or
-// describe planned work such as a drain or an upgrade.
+// comingFailures lists the warnings that lead to a failure if nobody acts, and so raise an alarm, as warnings about expiry
+// also do. Other warnings are only advice, or describe planned work such as a drain or an upgrade.
 var comingFailures = []string{
 	codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails, codeRevokedHost, codeUndelivered,
 	codeBackupFork, health.CodeSick, codeStandby,
 }
 
-// causes lists, by a finding's code, the failures that explain such a finding. Only the cause is reported.
+// causes maps a finding's code to the codes of the failures that can cause it. If such a cause is present, only the cause is reported.
 var causes = map[string][]string{
 	health.CodeRoleInactive: {health.CodePostgresMissing, health.CodeUnfit, codeSchema},
 	health.CodeUnfit:        {codeCertExpiry},
@@ -62,7 +62,7 @@ func (e *Examiner) Alarms(ctx context.Context) diagnosis.Alarms {
 }
 
 func alarmsOf(in Input) (a diagnosis.Alarms) {
-	if noQuorum(in) != "" { // checks were skipped, and Outage reports the cause
+	if noQuorum(in) != "" { // Without a quorum the checks were skipped, and the method Outage reports the cause.
 		return noVerdict()
 	}
 	all := Examine(in).Findings()
@@ -83,7 +83,8 @@ func alarmsOf(in Input) (a diagnosis.Alarms) {
 	return a
 }
 
-// examined reports whether the input has the facts about a finding's subject. Free space must also be well above its limit.
+// examined reports whether the input has enough facts about a finding's subject to clear its alarm. For disk space, the
+// free space must also be well above the limit.
 func (in Input) examined(f health.Finding) bool {
 	needsDatabase := !slices.Contains([]string{health.CodeUnreachable, codeCertExpiry, codeStoreSpace, codeDisk}, f.Code)
 	if needsDatabase && noDatabase(in) != "" {
@@ -104,7 +105,8 @@ func (in Input) examined(f health.Finding) bool {
 	node := f.Subject
 	if kind, name, ok := strings.Cut(f.Subject, "/"); ok && f.Code == codeCertExpiry {
 		if kind != apiSubject {
-			return !in.connected()[f.Subject].IsZero() // a machine also disconnects when its certificate expires
+			// A disconnected machine proves nothing, because a machine also disconnects when its certificate expires.
+			return !in.connected()[f.Subject].IsZero()
 		}
 		node = name
 	}
@@ -118,7 +120,7 @@ func (in Input) examined(f health.Finding) bool {
 
 // mayHaveMissed reports whether a module's finding could be absent only because the modules' checks timed out.
 func (in Input) mayHaveMissed(f health.Finding) bool {
-	if strings.HasPrefix(f.Code, "FY-CHECK-") { // These are doctor's own.
+	if strings.HasPrefix(f.Code, "FY-CHECK-") { // Findings with this prefix come from doctor itself, not from a module.
 		return false
 	}
 	anyComplete := false
@@ -152,7 +154,7 @@ func (e *Examiner) Outage(ctx context.Context) (alarms diagnosis.Alarms, ours bo
 	return alarms, leads || status.Read != health.ReadQuorum
 }
 
-// outageOf returns the finding that keeps the ReleaseCoordinator from sending notifications.
+// outageOf returns an alarm for the problem that prevents the ReleaseCoordinator, which normally sends notifications, from working.
 func outageOf(s health.ClusterStatus) diagnosis.Alarms {
 	find := func(code string, subjects ...string) []health.Finding {
 		return slices.DeleteFunc(slices.Clone(s.Findings), func(f health.Finding) bool {
@@ -162,12 +164,12 @@ func outageOf(s health.ClusterStatus) diagnosis.Alarms {
 	found := find(health.CodeNoQuorum)
 	inactive := find(health.CodeRoleInactive, fsm.ReleaseCoordinator.String())
 	if len(found) == 0 && (len(inactive) > 0 || len(s.PostgreSQL.Writable) == 0) {
-		if m := s.Maintenance.State; m == fsm.ReadOnly || m == fsm.FullMaintenance { // planned work on the database
+		if m := s.Maintenance.State; m == fsm.ReadOnly || m == fsm.FullMaintenance { // In these maintenance states, a database outage is planned.
 			return noVerdict()
 		}
 		found = slices.Concat(find(health.CodePostgresMissing), inactive)
 	}
-	// An election that happens to be running is the least likely cause of a long outage.
+	// Report a running election last, because it is the least likely cause of a long outage.
 	if found = append(found, find(health.CodeCannotTell)...); len(found) == 0 {
 		return diagnosis.Alarms{Ended: func(health.Finding) bool { return true }}
 	}

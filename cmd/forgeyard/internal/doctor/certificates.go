@@ -43,7 +43,7 @@ func certificates(in Input) (found []health.Finding) {
 	expiry("authority", "the authority of the cluster's certificates", authority, authorityWarning, extendAdvice)
 	expiry("api-authority", "the authority of the API's certificates", apiAuthority, authorityWarning, extendAdvice)
 	issued := func(subject, what string, at, issuerExpires time.Time) {
-		if !at.Equal(issuerExpires) { // Renewing is useless if the authority expires at the same time. It has its own finding.
+		if !at.Equal(issuerExpires) { // Do not advise a renewal if the CA expires at the same time. The CA has its own finding.
 			expiry(subject, what, at, certWarning, renewAdvice)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 )
 
-// The codes of the findings that need more than a status.
+// These are the codes of the findings that cannot be derived from the cluster status alone.
 const (
 	codeBrokenLink      = "FY-CHECK-020"
 	codeLeaderDisputed  = "FY-CHECK-021"
@@ -200,7 +200,7 @@ func leaderAgreed(in Input) []health.Finding {
 	}}
 }
 
-// answers finds members that are alive but gave no facts, so that their checks did not run.
+// answers reports the members that are alive but did not answer doctor's request, so that their checks could not run.
 func answers(in Input) (found []health.Finding) {
 	for _, name := range slices.Sorted(maps.Keys(in.Silent)) {
 		if in.alive(name) {
@@ -250,7 +250,7 @@ func moduleFindings(in Input) (found []health.Finding) {
 	return found
 }
 
-// postgresWritable adds each node's own error to the finding of the status.
+// postgresWritable reports the nodes that cannot write to PostgreSQL, each with its own error message.
 func postgresWritable(in Input) []health.Finding {
 	byError := map[string][]string{}
 	for _, n := range in.Nodes {

@@ -29,10 +29,10 @@ const (
 	onlyLocal = "only doctor --local finds it; the other daemons report the member as unreachable"
 )
 
-// otherFinding is the alert for every alarm about the fleet that has none of its own.
+// otherFinding is the catch-all Prometheus alert, for every fleet alarm that has no alert of its own.
 const otherFinding = "OtherFinding"
 
-// coverage has a row for each code. The tests of the service module show that the kinds about environments are sent.
+// coverage lists the notification and the alert for each finding code. The service module's tests check that the notifications about environments are sent.
 var coverage = map[string]struct {
 	severity health.Severity // the lowest severity that is announced, or else the code's highest
 	kind     model.News

@@ -1,4 +1,4 @@
-// This file reads the facts of PostgreSQL.
+// This file reads doctor's facts about PostgreSQL, such as its version and settings.
 
 package doctor
 
@@ -74,7 +74,8 @@ func missingModules(ctx context.Context, db *store.Store) (missing []string, err
 	return missing, nil
 }
 
-// Skew is the least difference between a remote clock and ours, given that it was read between sent and received.
+// Skew returns the smallest possible difference between a remote clock and the local one, given that the remote time was
+// read between the local times sent and received.
 func Skew(sent, remote, received time.Time) time.Duration {
 	switch {
 	case remote.Before(sent):

@@ -1,4 +1,4 @@
-// This file reads the facts of a real PostgreSQL.
+// This file tests reading doctor's facts from a real PostgreSQL.
 
 package doctor
 

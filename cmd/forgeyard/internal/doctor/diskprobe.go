@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 )
 
-// blocksPerFile bounds the size of a probe's file. A new file costs as much processor time as the write, so it serves many probes.
+// blocksPerFile is how many probes write to one file before it is replaced. Creating a file costs as much CPU time as the write, so each is reused.
 const blocksPerFile = 30
 
-// DiskProbe writes to a file without a name, so a killed process leaves nothing. Only one goroutine may call Run.
+// DiskProbe checks that a disk accepts writes. It uses an unlinked file, so a killed process leaves nothing behind. Only one goroutine may call Run.
 type DiskProbe struct {
 	Dir string
 
@@ -19,7 +19,7 @@ type DiskProbe struct {
 	blocks int
 }
 
-// Run writes and syncs a new block, so it fails on a full disk as a vote would.
+// Run writes and syncs a new block, so it fails on a full disk as storing a Raft vote would.
 func (p *DiskProbe) Run() error {
 	f := p.file.Load()
 	if f == nil || p.blocks >= blocksPerFile {

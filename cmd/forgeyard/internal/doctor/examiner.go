@@ -39,7 +39,7 @@ func (e *Examiner) Probe(ctx context.Context) membership.Reachable {
 	return membership.Probe(ctx, control, e.host.Coordination.View().View, e.host.Self.Node)
 }
 
-// History reads the history, or what the view shows of it while PostgreSQL is unavailable.
+// History returns the history of leaders and role owners. While PostgreSQL is unavailable, it has only what the Raft state shows.
 func (e *Examiner) History(ctx context.Context) diagnosis.History {
 	status, _ := e.Status(ctx)
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
@@ -85,7 +85,7 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 	})
 	wg.Wait()
 	in.HostDisks = e.hostDisks(ctx, in)
-	// The view is read after the database, or a fence that was raised meanwhile would seem to be ahead of it.
+	// Read the Raft view after the database. Otherwise a fence that was raised in between would seem to be ahead of the view.
 	observed := e.parts().Observer.Observe(ctx)
 	observed.Found, observed.LastBackup = found, e.parts().LastBackup()
 	in.Status, in.View = health.Build(observed), observed.View.View

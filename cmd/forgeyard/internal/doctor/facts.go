@@ -22,7 +22,7 @@ type Input struct {
 	Silent      map[string]string     // Silent holds the error of each node that did not answer, by name.
 	Database    DatabaseFacts
 	Replication store.Replication
-	Disputes    []reconcile.Finding // where the committed view and the database disagree
+	Disputes    []reconcile.Finding // the points on which the committed Raft state and the database disagree
 	Settings    Settings
 	Locations   Locations
 	HostDisks   []diagnosis.HostDisk // HostDisks is read only while a node or the artifact store is short of space.
@@ -38,7 +38,7 @@ type DatabaseFacts struct {
 	Address      string // Address is the address that the primary reports. It is empty over a Unix socket.
 	Fsync        bool
 	Connections  pgbudget.Budget // Connections does not have its Daemons field set.
-	MissingParts []string        // modules of which the database lacks a migration that this build has
+	MissingParts []string        // the modules for which this binary has a migration that the database lacks
 	StoredBytes  int64           // StoredBytes is the artifact store's size after the last garbage collection.
 	Epochs       map[fsm.Role]health.StoredEpochs
 }

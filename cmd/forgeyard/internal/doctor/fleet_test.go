@@ -1,4 +1,4 @@
-// Doctor, why, whatif, history and audit on a fleet with real Raft and PostgreSQL.
+// These tests run doctor, why, whatif, history and audit on a fleet with real Raft and PostgreSQL.
 
 package doctor_test
 
@@ -35,7 +35,7 @@ func get[T any](t *testing.T, n *bubble.Node, path string) (doc T) {
 	return doc
 }
 
-// troubled lists the checks that warn or fail. The disk is this machine's, which may well be slow.
+// troubled lists the checks that warn or fail. It ignores the disk check, because the test machine's real disk may be slow.
 func troubled(t *testing.T, n *bubble.Node) (ids []string) {
 	t.Helper()
 	for _, c := range get[diagnosis.Report](t, n, "/v1/cluster/doctor").Checks {

@@ -144,7 +144,7 @@ func (e event) change(node string) diagnosis.Change {
 	return c
 }
 
-// reasonAfter explains a change that carries no reason of its own.
+// reasonAfter infers the reason for a change of owner that has no recorded reason.
 func (e event) reasonAfter(before, now diagnosis.Change, leaderEpoch fsm.Epoch) string {
 	switch {
 	case e.kind == "member.changed" && before.To == now.To:

@@ -24,8 +24,7 @@ type inspection[T any] struct {
 	facts T
 }
 
-// await returns the result of the running inspection, which it starts if there is none. If ctx is done first, it
-// returns the value late.
+// await returns the result of the running inspection, and starts one if none is running. If ctx is done first, it returns the parameter late instead.
 func (s *inspector[T]) await(ctx context.Context, start func(func()), inspect func() T, late T) T {
 	s.mu.Lock()
 	if s.running == nil {
@@ -76,7 +75,8 @@ func (e *Examiner) inspectStore(ctx context.Context) storeFacts {
 		if err != nil {
 			facts.problem = err.Error()
 		}
-		if err == nil || errors.Is(err, artifact.ErrFull) { // a store that is not mounted would show another disk
+		// Measure the space only if the store is usable or full, because an unmounted store's directory would show the space of another disk.
+		if err == nil || errors.Is(err, artifact.ErrFull) {
 			facts.space = measureSpace(e.cfg.Settings.StoreDir)
 		}
 		return facts

@@ -15,7 +15,7 @@ const (
 	codeCutOff     = "FY-CHECK-038"
 )
 
-// LocalDaemon is what the administration socket of this machine's daemon said.
+// LocalDaemon holds the response from the admin socket of this machine's daemon.
 type LocalDaemon struct {
 	Status health.ClusterStatus
 	Error  string // Error explains why there is no status.
@@ -69,7 +69,7 @@ func (d LocalDaemon) cutOff(name string) []health.Finding {
 	}}
 }
 
-// own keeps the findings of the status that are about this node.
+// own returns those findings in the cluster status that concern this node.
 func (d LocalDaemon) own() []health.Finding {
 	s := d.Status
 	return slices.DeleteFunc(slices.Clone(s.Findings), func(f health.Finding) bool {

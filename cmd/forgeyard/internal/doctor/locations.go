@@ -16,12 +16,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Locations has host names or IP addresses. An empty one is unknown.
+// Locations says on which machines PostgreSQL and the artifact store run, as host names or IP addresses. An empty value is unknown.
 type Locations struct {
 	PostgresHosts []string // PostgresHosts lists the hosts to which the daemons connect.
 	Primary       string
 	Standbys      Standbys
-	Store         string // the server of the share or of the bucket
+	Store         string // the server of the artifact store's network share or bucket
 }
 
 // Standbys says where PostgreSQL's standbys are.
@@ -32,7 +32,7 @@ type Standbys struct {
 	Missing   []string // Missing lists the named standbys that do not.
 }
 
-// setReplication fills in the standbys, and the primary unless it is known. machine translates a host of the connection string.
+// setReplication fills in the standbys, and also the primary if it is still unknown. The function machine maps a host of the connection string to a machine.
 func (l *Locations) setReplication(r store.Replication, machine func(host string) string) {
 	l.Standbys = Standbys{Count: streamingStandbys(r), Required: r.Required}
 	for _, s := range r.Servers {
@@ -75,7 +75,7 @@ func (e *Examiner) locate(db DatabaseFacts, replication store.Replication) Locat
 		case alone:
 			return membership.Name(self)
 		}
-		return "" // each daemon has a proxy of its own, or they all share a machine
+		return "" // The location is unknown: either each daemon has its own local proxy, or they all share a machine.
 	}
 	var l Locations
 	for _, host := range e.host.Store.Hosts() {
@@ -109,7 +109,8 @@ func bucketServer(storeURL string) string {
 	return cmp.Or(endpoint.Hostname(), amazonS3)
 }
 
-// fileServer finds a directory in a table of mounts. A file system that is neither local nor NFS nor SMB has no known server.
+// fileServer looks up a directory in the mount table, and returns the NFS or SMB server that it is on, or reports that it
+// is local. For other file systems the server is unknown.
 func fileServer(mounts, dir string) (server string, local bool) {
 	var source, point, kind string
 	for line := range strings.Lines(mounts) {
@@ -145,7 +146,7 @@ func (l Locations) postgresWithout(isLost func(address string) bool) diagnosis.E
 	losesHost := len(remaining) < len(l.PostgresHosts)
 	lostStandbys := len(l.Standbys.Streaming) - len(slices.DeleteFunc(slices.Clone(l.Standbys.Streaming), isLost))
 	standbys := l.Standbys.Count - lostStandbys
-	// A pair of servers is expected to continue without a standby after a failover. A larger group may insist on one.
+	// Two servers are normally configured to continue without a standby after a failover, but a larger group may block commits until it has one.
 	promotionBlocks := len(l.Standbys.Missing)+lostStandbys > 0 && standbys-1 < l.Standbys.Required
 	var missing string
 	for _, host := range l.Standbys.Missing {

@@ -1,4 +1,4 @@
-// Facts of the machine that a node runs on: certificates, disk, snapshots and socket buffers. None needs a running daemon.
+// This file gathers facts about a node's machine: certificates, disk, snapshots and socket buffers. It needs no running daemon.
 
 package doctor
 

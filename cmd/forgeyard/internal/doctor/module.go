@@ -35,7 +35,7 @@ type Config struct {
 	Go      func(func())    // runs work that the daemon waits for when it stops
 }
 
-// Parts are the parts of a daemon that are made after its modules.
+// Parts holds the components that doctor needs, but that the daemon creates after its modules.
 type Parts struct {
 	Observer       *health.Observer
 	Actors         *actors.System

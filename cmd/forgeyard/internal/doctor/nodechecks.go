@@ -1,4 +1,4 @@
-// Checks that look at one node at a time.
+// This file has the checks that examine one node at a time.
 
 package doctor
 
@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
-// Thresholds. docs/reference/doctor.md lists them.
+// These are the thresholds of the checks, which docs/reference/doctor.md lists.
 const (
 	maxSkew          = 2 * time.Second
 	certWarning      = 30 * 24 * time.Hour
@@ -20,10 +20,10 @@ const (
 	diskFailure      = 16 << 20
 	slowFsync        = 250 * time.Millisecond
 	slowStore        = 200 * time.Millisecond
-	wantedUDPBuffer  = 7 << 20 // what quic-go asks for
+	wantedUDPBuffer  = 7 << 20 // the UDP buffer size that quic-go requests
 	manyRestarts     = 3
 
-	// StuckActor is the age of a message from which its actor counts as stuck.
+	// StuckActor is how long a message may wait before its actor counts as stuck.
 	StuckActor = 5 * time.Second
 )
 
@@ -40,7 +40,7 @@ func eachNode(find func(diagnosis.NodeFacts, time.Time) []health.Finding) func(I
 	}
 }
 
-// Symptoms are the findings of a node's readiness and artifact store, which a status shows too.
+// Symptoms returns the findings about a node's readiness and its access to the artifact store. The cluster status shows these too.
 func Symptoms(n diagnosis.NodeFacts) []health.Finding {
 	in := Input{Nodes: []diagnosis.NodeFacts{n}}
 	return append(eachNode(artifactStore)(in), eachNode(readiness)(in)...)
@@ -56,7 +56,7 @@ func clockSkew(n diagnosis.NodeFacts, _ time.Time) []health.Finding {
 	}}
 }
 
-// udpBuffer gives one note for all nodes: most hosts have the same default.
+// udpBuffer reports small UDP buffers in a single note for all nodes, because most machines have the same default.
 func udpBuffer(in Input) []health.Finding {
 	var small []string
 	for _, n := range in.Nodes {
@@ -150,7 +150,7 @@ func troubledActors(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding)
 			f.Severity, f.Summary = failure, fmt.Sprintf("the actor %s has been busy with one message for %s", a.Path, a.Waiting.Round(time.Second))
 		case a.StalledFor > 0:
 			f.Summary = fmt.Sprintf("%s has made no progress for %s", a.Path, a.StalledFor.Round(time.Second))
-		case a.Failures > 0 && n.PostgresError == "": // without PostgreSQL most work fails, and that has a finding of its own
+		case a.Failures > 0 && n.PostgresError == "": // Skip this without PostgreSQL: most work fails then, and the outage has its own finding.
 			f.Summary = fmt.Sprintf("%s keeps failing: %d times in a row", a.Path, a.Failures)
 		case a.Restarts >= manyRestarts:
 			f.Severity, f.Summary = note, fmt.Sprintf("the actor %s was restarted %d times", a.Path, a.Restarts)
@@ -165,7 +165,7 @@ func troubledActors(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding)
 func readiness(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding) {
 	for _, u := range n.Unready {
 		if u.Check == "postgresql" && n.PostgresError != "" {
-			continue // it has a finding of its own
+			continue // Another check reports this.
 		}
 		found = append(found, health.Finding{Code: CodeUnready, Severity: warning, Summary: "not ready: the check " +
 			u.Check + " fails", Evidence: u.Reason, Fix: "forgeyard explain " + CodeUnready})

@@ -18,7 +18,7 @@ func (e *Examiner) hostDisks(ctx context.Context, in Input) []diagnosis.HostDisk
 	}
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
-	placement, _ := e.Services(ctx) // Without the list, the daemons' own findings are announced.
+	placement, _ := e.Services(ctx) // If the list of hosts cannot be read, the daemons' own disk findings raise the alarm.
 	return placement.Disks
 }
 
@@ -33,7 +33,8 @@ func (in Input) hostDisk(node string, s diagnosis.Space) (_ diagnosis.HostDisk, 
 	within := func(a, b, margin uint64) bool { return max(a, b)-min(a, b) <= margin }
 	for _, d := range in.HostDisks {
 		same := d.ID == s.ID
-		if d.ID == "" || s.ID == "" { // A host's size leaves out the blocks that are reserved for root, and its report is a few seconds old.
+		// Without disk IDs, compare approximately: a host's size excludes the blocks reserved for root, and its report is a few seconds old.
+		if d.ID == "" || s.ID == "" {
 			same = d.Host == node && within(d.Size, s.Size, s.Size/10) && within(d.Free, s.Free, s.Size/50)
 		}
 		if same && s.Size > 0 {
@@ -60,8 +61,8 @@ func dataDisks(in Input) []health.Finding {
 	return found
 }
 
-// hasOtherAlarm reports whether a finding is about the space of a disk for which another alarm stands. A host's alarm stands for the
-// artifact store and the data directories on its disk, and the store's alarm stands for the data directories on the store's disk.
+// hasOtherAlarm reports whether a finding about disk space is already covered by another alarm for the same disk. A host's alarm covers the
+// artifact store and the data directories on its disk, and the store's alarm covers the data directories on the store's disk.
 func (in Input) hasOtherAlarm(f health.Finding) bool {
 	return slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool {
 		switch own := n.Machine.DiskSpace; {

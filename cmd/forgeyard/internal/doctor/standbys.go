@@ -24,8 +24,8 @@ func streamingStandbys(r store.Replication) int {
 	return len(serversIn(r, store.ServerStreaming)) + max(0, r.Senders-named)
 }
 
-// standbys does not report a server that is only slow to answer while the primary still has a connection to every standby.
-// The primary closes the connection of a dead one after wal_sender_timeout, which is a minute by default.
+// standbys reports the missing PostgreSQL standbys. It ignores a server that is only slow to answer, as long as the primary is connected to every
+// standby. The primary closes the connection to a dead standby after wal_sender_timeout, which is a minute by default.
 func standbys(in Input) []health.Finding {
 	r := in.Replication
 	missing := serversIn(r, store.ServerStalled, store.ServerSilent)

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// replication has the primary on db1 and a standby in each of the states on db2 and so on.
+// replication returns a replication state with the primary on db1, and one standby for each of the given states, on db2, db3 and so on.
 func replication(senders, required int, states ...store.ServerState) store.Replication {
 	r := store.Replication{Senders: senders, Required: required}
 	for i, state := range append([]store.ServerState{store.ServerPrimary}, states...) {

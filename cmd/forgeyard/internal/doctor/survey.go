@@ -21,7 +21,7 @@ import (
 // noPostgres is the value of Survey.Unexamined while the database is unavailable.
 const noPostgres = "PostgreSQL does not answer"
 
-// Survey says what runs where.
+// Survey records on which machines the fleet's services, PostgreSQL and the artifact store run.
 type Survey struct {
 	Locations
 	Services   diagnosis.Placement
@@ -54,7 +54,7 @@ func (e *Examiner) Survey(ctx context.Context) Survey {
 	return s
 }
 
-// resolver looks each name up once, and spends at most AskTimeout on all of them.
+// resolver returns a DNS lookup function that caches its results, and spends at most AskTimeout on all lookups together.
 func resolver(ctx context.Context) func(string) []string {
 	known, left := map[string][]string{}, AskTimeout
 	return func(name string) []string {

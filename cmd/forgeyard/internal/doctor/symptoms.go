@@ -35,7 +35,7 @@ const (
 type sources struct {
 	symptoms.Asker
 	jobs, channels, peers *symptoms.Look
-	alarms                *symptoms.Look   // what the receivers would be told; only for the metric
+	alarms                *symptoms.Look   // the alarms that would be sent as notifications; used only for the metric
 	own                   []*symptoms.Look // own holds the checks of this node.
 }
 
@@ -56,7 +56,7 @@ func (e *Examiner) watchSymptoms() {
 			return symptoms.Channels(ctx, e.host.Store, e.cfg.Publishers, func() fsm.View { return e.host.Coordination.View().View })
 		}),
 		alarms: &symptoms.Look{Find: func(ctx context.Context) []health.Finding {
-			// Each daemon exports its own use of the store, and the alert names that daemon.
+			// Leave this finding out: each daemon exports its own metric for its use of the store, whose alert names that daemon.
 			return slices.DeleteFunc(e.Alarms(ctx).Active, func(f health.Finding) bool { return f.Code == CodeContentStore })
 		}},
 		peers: &symptoms.Look{MaxAge: often, Find: e.askSymptoms},
@@ -72,7 +72,7 @@ func (e *Examiner) watchSymptoms() {
 	}
 }
 
-// Observe gathers the input of a status with its symptoms. Without a quorum the symptoms are irrelevant.
+// Observe gathers the input for a cluster status, including the symptoms. It skips them if there is no quorum, because they are irrelevant then.
 func (e *Examiner) Observe(ctx context.Context) health.Input {
 	found := e.symptoms(statusTimeout)
 	in := e.parts().Observer.Observe(ctx)
@@ -99,7 +99,7 @@ func (e *Examiner) askSymptoms(ctx context.Context) []health.Finding {
 			wg.Go(func() {
 				var text []byte
 				if e.host.Endpoint.Call(ctx, p.Node, transport.FamilyControl, methodSymptoms, true, &text) == nil {
-					_ = json.Unmarshal(text, &found[i]) // doctor says which nodes give no answer
+					_ = json.Unmarshal(text, &found[i]) // An error is ignored here, because doctor reports the nodes that do not answer.
 				}
 			})
 		}

@@ -38,7 +38,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// watched is a fleet of three that is reached through its administration sockets.
+// watched is a test fleet of three daemons, which the test calls through their admin sockets.
 type watched struct {
 	*bubble.Fleet
 	t         *testing.T
@@ -105,8 +105,7 @@ func (w *watched) text(n *bubble.Node, path string) string {
 	return string(body)
 }
 
-// shows waits for a finding in the status of a follower, then requires it in doctor, the console and the metric behind
-// its alert.
+// shows waits until a follower's status has a finding, and then asserts that doctor, the console and the alert's metric show it too.
 func (w *watched) shows(code string) health.Finding {
 	w.t.Helper()
 	is := func(f health.Finding) bool { return f.Code == code && f.Severity != health.SeverityNote }
@@ -159,7 +158,7 @@ func TestSchedulerRejectedByAgentsIsReported(t *testing.T) {
 			w.Await(n+" jobs succeed", func() bool { return w.value("SELECT count(*) FROM forge.jobs WHERE state = 'succeeded'") == n })
 		}
 		agent := w.StartAgent("agent-1", 1, succeed)
-		// The agent serves an order of generation 5, as it would have before the database went back to an old dump.
+		// Make the agent see an offer of generation 5, as it would have before the database was restored from an old dump.
 		w.exec(`CREATE FUNCTION public.later() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.generation := 5; RETURN NEW; END';
 			CREATE TRIGGER later BEFORE INSERT ON forge.dispatch FOR EACH ROW EXECUTE FUNCTION public.later()`)
 		w.submit()

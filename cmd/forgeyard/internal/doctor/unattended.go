@@ -1,4 +1,5 @@
-// This file implements the checks of what a fleet needs in order to run unattended: room in the artifact store, a retention, and a receiver.
+// This file implements the checks of what a fleet needs in order to run unattended: room in the artifact store, a
+// retention policy, and a receiver for notifications.
 
 package doctor
 
@@ -28,7 +29,7 @@ const retentionAdvice = `retention: (releases: "720h")`
 // Settings are the facts that doctor takes from the configuration of the daemon that was asked.
 type Settings struct {
 	Installed        bool // Installed is set for a fleet from forgeyard init. A development fleet needs no receiver.
-	ReportsFailures  bool // a receiver wants the findings about the fleet
+	ReportsFailures  bool // some notification receiver is subscribed to findings about the fleet
 	KeepsAllReleases bool
 	StoreDir         string // "" unless the artifact store is a directory
 }
@@ -78,7 +79,7 @@ func hasRecovered(s diagnosis.Space) bool {
 	return spaceSeverity(s) == ""
 }
 
-// storeSpace gives one finding for all nodes, because they share the store.
+// storeSpace checks the artifact store's free space. It gives one finding for all nodes, because they share the store.
 func storeSpace(in Input) []health.Finding {
 	for _, n := range in.Nodes {
 		s := n.StoreSpace

@@ -1,4 +1,4 @@
-// This file explains a role's state by following the chain from grant to actor to its first broken link.
+// This file explains a role's state by checking each precondition, from the role's grant to its actor, and reporting the first that fails.
 
 package doctor
 
@@ -34,7 +34,7 @@ func FindRole(s health.ClusterStatus, ref string) (health.RoleRow, error) {
 	return found[0], nil
 }
 
-// Explain walks quorum, grant, epoch, fence row and actor of a role.
+// Explain says why a role is or is not active. It checks the quorum, the grant, the epoch, the fence row and the actor, in that order.
 func Explain(in Input, row health.RoleRow) diagnosis.Why {
 	w := diagnosis.Why{Header: in.Status.Header, Role: row.Role, Active: true, Findings: []health.Finding{}}
 	w.Kind = "RoleWhy"

@@ -31,15 +31,15 @@ type Restoring struct {
 	Detail string         `json:"detail"` // for the audit log
 }
 
-// Founding lets a node create the cluster while the database is at this generation and epoch.
-// The first role that the cluster takes moves the epoch, so a copy of the ticket cannot create a second cluster.
+// Founding lets a node create the cluster only while the database is at this generation and epoch. The cluster raises the
+// epoch when it starts its first role, so a copy of the ticket cannot create a second cluster.
 type Founding struct {
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`
 	Adopt      bool           `json:"adopt,omitempty"` // the database is that of a standalone daemon
 }
 
-// Joining lets a node join, and ask for a vote once it has caught up.
+// Joining lets a node join the cluster, and ask to become a voter once it has caught up.
 type Joining struct {
 	Token membership.Token `json:"token"`
 	Voter bool             `json:"voter"`

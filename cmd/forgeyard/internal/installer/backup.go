@@ -1,4 +1,4 @@
-// The operator's side of the fleet's own backup: setting it up, giving the folder to the daemons, and waiting for a snapshot.
+// This file is the operator's side of the fleet's backup. It sets the backup up, uploads the fleet's folder to the daemons, and waits for a snapshot.
 
 package installer
 
@@ -51,7 +51,7 @@ func (b Backups) errNoKey() error {
 		Hinted("work with the newer copy, or save the recovery file as %s", b.files().RecoveryFile())
 }
 
-// SetUp gives the daemons the repository and the folder. They then begin a backup, which Await waits for.
+// SetUp sends the backup repository's settings and the fleet's folder to the daemons. They then start a backup, which Await waits for.
 func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (model.FleetBackup, error) {
 	state, err := b.State(ctx)
 	if err != nil {
@@ -62,7 +62,7 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 	}
 	folder, err := b.archive(r, state)
 	// The key and the password must be saved before the daemons use them.
-	neverUsed := state.FolderKey == "" // after a backup was switched off, the saved password still opens its snapshots
+	neverUsed := state.FolderKey == "" // A backup that was only switched off counts as used, because the saved password still opens its snapshots.
 	if err == nil && (neverUsed || !b.files().HasRecoveryFile()) {
 		err = r.Write(b.files().RecoveryFile())
 	}
@@ -102,7 +102,7 @@ func (b Backups) SwitchOff(ctx context.Context) (model.FleetBackup, error) {
 	return state, err
 }
 
-// StoreFolder gives the folder to the daemons if the fleet has a backup and the folder has changed. They then begin a backup.
+// StoreFolder uploads the fleet's folder to the daemons, if the fleet has a backup and the folder has changed. The daemons then start a backup.
 func (b Backups) StoreFolder(ctx context.Context) error {
 	state, err := b.State(ctx)
 	switch {
@@ -132,7 +132,7 @@ func (b Backups) Request(ctx context.Context, request model.FleetBackupRequest) 
 	return call1(ctx, b.Installer, API.RequestFleetBackup, request)
 }
 
-// Await waits for the backup that state announces, and fails unless that backup has succeeded.
+// Await waits for the pending backup that the parameter state describes, and returns an error unless it succeeds.
 func (b Backups) Await(ctx context.Context, state model.FleetBackup) (model.FleetBackup, error) {
 	return callWithoutTimeout(ctx, b.Installer, b.Installer.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
 		began, seen, runner := time.Now(), time.Now(), ""

@@ -1,4 +1,4 @@
-// Reaching a fleet's bucket from the operator's machine, and trying it before the daemons depend on it.
+// This file accesses a fleet's S3 bucket from the operator's machine, and tests it before the daemons depend on it.
 
 package installer
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// trialTimeout limits a trial whose failure is only a warning.
+// trialTimeout limits the test of a bucket, whose failure is only a warning.
 const trialTimeout = 30 * time.Second
 
 // bucketAccess is a store's URL with the AWS variables under which it is used.
@@ -26,7 +26,7 @@ type bucketAccess struct {
 	getenv func(string) string
 }
 
-// daemonsAccess returns the daemons' own keys and region, so that a request fails where theirs would.
+// daemonsAccess returns the S3 keys and region that the daemons use, so that a test request fails whenever theirs would.
 func daemonsAccess(folder setup.Fleet) bucketAccess {
 	variables := setup.DaemonVariables(folder)
 	return bucketAccess{setup.StoreURL(folder), func(name string) string { return variables[name] }}
@@ -34,7 +34,7 @@ func daemonsAccess(folder setup.Fleet) bucketAccess {
 
 func (b bucketAccess) isBucket() bool { return strings.HasPrefix(b.url, "s3:") }
 
-// hasKeys is false if the daemons use their machines' role, which the operator's machine does not have.
+// hasKeys reports whether S3 keys are set. They are not if the daemons use their machines' IAM role, which the operator's machine does not have.
 func (b bucketAccess) hasKeys() bool { return b.getenv("AWS_ACCESS_KEY_ID") != "" }
 
 // resolve returns the arguments with which the package artifact opens the bucket.
@@ -76,7 +76,7 @@ func (b bucketAccess) warnings(ctx context.Context) []string {
 	return nil
 }
 
-// BucketWarnings tries the store at a URL with the AWS keys that getenv has, if it is a bucket and there are any.
+// BucketWarnings tests the store at a URL and returns warnings. It does so only if the store is a bucket, and getenv provides AWS keys.
 func BucketWarnings(ctx context.Context, storeURL string, getenv func(string) string) []string {
 	return bucketAccess{storeURL, getenv}.warnings(ctx)
 }

@@ -1,4 +1,4 @@
-// Calling the daemons.
+// This file calls the daemons' API.
 
 package installer
 
@@ -42,7 +42,7 @@ func isMissing(err error) bool {
 	return errors.As(err, &refused) && refused.Problem.Code == "FY-API-002"
 }
 
-// poll repeats try until it returns nil or a final error, or the time is over. It returns the last error.
+// poll calls the function try until it succeeds or reports a final error, or until limit has passed. It returns the last error.
 func poll(ctx context.Context, limit time.Duration, try func() (final bool, err error)) error {
 	for deadline := time.Now().Add(limit); ; {
 		if final, err := try(); err == nil || final || time.Now().After(deadline) {
@@ -78,7 +78,7 @@ func countVoters(members []health.MemberRow) int {
 // label returns the name of a deploy host in the fleet.
 func (in Installer) label(host string) string { return setup.Label(in.Folder.NameOf(host)) }
 
-// link returns a deploy host as the fleet knows it, or the zero Host if it has never connected.
+// link returns the daemons' record of a deploy host, or the zero Host if it has never connected.
 func (in Installer) link(ctx context.Context, label string) (service.Host, error) {
 	list, err := call(ctx, in, in.Folder.Hosts, API.Hosts)
 	if i := slices.IndexFunc(list.Hosts, func(h service.Host) bool { return h.Name == label }); i >= 0 {

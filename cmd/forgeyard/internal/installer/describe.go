@@ -34,14 +34,14 @@ func (in Installer) Describe(ctx context.Context, hosts []string) (lines []strin
 	return lines
 }
 
-// withAddresses shows where a name leads now, because an old server and its successor often have the same name.
+// withAddresses returns a host name together with the addresses that it resolves to now, because an old server and its replacement often have the same name.
 func (in Installer) withAddresses(ctx context.Context, host string) string {
 	if net.ParseIP(host) != nil {
 		return host
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	addresses, _ := in.LookupHost(ctx, host) // Only ssh may know the name.
+	addresses, _ := in.LookupHost(ctx, host) // A failed lookup is ignored, because the name may exist only in ssh's configuration.
 	return withDetails(host, addresses)
 }
 

@@ -1,4 +1,5 @@
-// This file tells a rented server from the laptop of its owner. Both may lack a public address, and a new server answers only ssh.
+// This file uses the ssh host key to tell whether a command runs on a rented server itself or on its owner's laptop.
+// Neither may have a public address, and a new server answers only on ssh.
 
 package installer
 
@@ -16,7 +17,7 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// hasOtherHostKey reports whether an ssh server answers at an address with a host key that is not in this machine's folder dir.
+// hasOtherHostKey reports whether an ssh server answers at an address with a host key other than this machine's own keys, which are in dir.
 func hasOtherHostKey(ctx context.Context, address netip.AddrPort, dir string) bool {
 	key := hostKeyAt(ctx, address)
 	files, _ := filepath.Glob(filepath.Join(dir, "*.pub")) // The pattern is valid.

@@ -62,12 +62,13 @@ func (in Installer) Plan(ctx context.Context, hosts []string) (plan.Plan, error)
 	return in.decide(ctx, hosts, in.applying(ctx, nil))
 }
 
-// applying returns the planning function for an apply. For a move, moved lists the new addresses.
+// applying returns the planning function for `fleet apply`. For `fleet move`, moved lists the new addresses.
 func (in Installer) applying(ctx context.Context, moved []string) decision {
 	tryBucket := sync.OnceValue(func() []string { return daemonsAccess(in.Folder).warnings(ctx) })
 	return func(f plan.Facts) plan.Plan {
 		if in.restoring == nil && !slices.ContainsFunc(f.Daemons, func(m plan.Machine) bool { return m.State.Member }) {
-			f.Notes = slices.Concat(f.Notes, tryBucket()) // Once a daemon runs, doctor checks the bucket more reliably.
+			// Test the bucket only before the first daemon has joined. Afterwards doctor checks it more reliably.
+			f.Notes = slices.Concat(f.Notes, tryBucket())
 		}
 		if moved == nil {
 			f = in.withoutAbsent(ctx, f, in.adding, "forgeyard fleet apply")
@@ -89,8 +90,8 @@ func (in Installer) Apply(ctx context.Context, hosts []string) error {
 	return e.carryOut(ctx, hosts, in.applying(ctx, nil))
 }
 
-// ApplyAll adds the machines of more, if any, to the folder, and applies the folder to all machines, which it returns. The folder
-// of an earlier release also gets a key for stored secrets, which every daemon needs.
+// ApplyAll adds the machines in the parameter more to the folder, applies the folder to all machines, and returns their names. If
+// the folder is from an earlier release, it also gets the key for stored secrets that every daemon needs.
 func (in Installer) ApplyAll(ctx context.Context, more setup.Fleet) ([]string, error) {
 	needsKey := in.needsFirstKey(ctx)
 	if !needsKey && len(more.Machines()) == 0 {
@@ -122,7 +123,7 @@ func (in Installer) Move(ctx context.Context, addresses map[string]string) error
 	return err
 }
 
-// applyChange changes the folder and applies it. It tries the change on a draft first, so that a refusal leaves the folder as it is.
+// applyChange changes the folder and applies it. It tries the change on a temporary copy first, so that a refusal leaves the folder as it is.
 func (in Installer) applyChange(ctx context.Context, moved []string, change func(setup.Fleet) error) (machines []string, err error) {
 	draft, discard, err := setup.Draft(in.Folder, change)
 	defer discard()
@@ -209,7 +210,7 @@ func (in Installer) tickets() setup.Tickets {
 	return tickets
 }
 
-// change runs a script that changes the host.
+// change runs a script that modifies the given machine.
 func (in Installer) change(ctx context.Context, host string, script machine.Script, input io.Reader, args ...string) (string, error) {
 	out, err := in.Machines.Run(ctx, host, script, input, args...)
 	switch {

@@ -1,4 +1,4 @@
-// Whole commands on a fleet in memory: interrupted, refused, and from two copies of the folder.
+// These tests run whole commands on an in-memory fleet. They cover interrupted commands, refused ones, and two copies of the fleet's folder.
 
 package installer
 
@@ -25,7 +25,7 @@ import (
 
 // withFleet installs a fleet in virtual time.
 func withFleet(t *testing.T, test func(t *testing.T, w *memory, dir string)) {
-	if _, err := os.Stat("/dev/shm"); err == nil { // a folder has a hundred files, and each is synced
+	if _, err := os.Stat("/dev/shm"); err == nil { // Prefer a memory file system, because a fleet's folder has a hundred files and each is synced.
 		t.Setenv("TMPDIR", "/dev/shm")
 	}
 	synctest.Test(t, func(t *testing.T) {
@@ -50,7 +50,7 @@ func (w *memory) backUp(dir string) {
 	require.NoError(w.t, err)
 }
 
-// lose empties the database and the daemons a and b, and stops the daemon c.
+// lose simulates a disaster: it wipes the database and the daemons a and b, and stops the daemon c.
 func (w *memory) lose() {
 	w.wipe("a", "b")
 	clear(w.machines["c"].Units)
@@ -88,8 +88,8 @@ func (w *memory) requireCurrent(dir string) {
 	}
 }
 
-// interruptEverywhere runs a command after prepare, interrupts it after its first change, repeats it and checks the result. It does
-// so again for each later change, and returns the changes of a command that was not interrupted.
+// interruptEverywhere calls prepare, runs a command, interrupts it after its first change, runs it again and checks the result. It repeats
+// that with an interruption after each later change. It returns the changes that an uninterrupted command makes.
 func (w *memory) interruptEverywhere(prepare func(), command func(context.Context) error, check func()) []string {
 	for n := 1; ; n++ {
 		prepare()
@@ -109,7 +109,7 @@ func (w *memory) interruptEverywhere(prepare func(), command func(context.Contex
 	}
 }
 
-// refuses requires that a command fails, and changes neither the fleet nor anything beside the folder.
+// refuses asserts that a command fails without changing the fleet or any file next to its folder.
 func (w *memory) refuses(dir, want string, command func() error) {
 	w.t.Helper()
 	files := func() setup.Digests {
@@ -191,7 +191,7 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 		w.refuses(dir, "no machine", func() error { return in.Remove(ctx, "typo", false) })
 		w.refuses(dir, "feature version 8 is active", func() error { return in.Upgrade(ctx, in.Folder.Hosts, []byte(`{"version": "0.7.0"}`)) })
 		w.refuses(dir, "the fleet is alive", restore)
-		w.refuses(dir, "does not load into PostgreSQL 16", func() error { // the drill passes, and changes nothing either
+		w.refuses(dir, "does not load into PostgreSQL 16", func() error { // A drill that passes changes nothing either.
 			r := w.newRestore(dir, nil)
 			defer r.Close()
 			p, err := r.Drill(ctx)
@@ -199,7 +199,7 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 			return errors.New(fmt.Sprint(p.Notes))
 		})
 
-		time.Sleep(3 * 365 * 24 * time.Hour) // This makes the certificates due.
+		time.Sleep(3 * 365 * 24 * time.Hour) // Advance virtual time until the certificates are due for renewal.
 		w.wipe("b")
 		w.refuses(dir, "has lost its data", func() error { return w.apply(ctx, dir) })
 		w.lose()
@@ -237,7 +237,7 @@ func TestOutdatedCopyOfTheFolderIsRefused(t *testing.T) {
 
 		stale.UseThisFolder = true
 		require.NoError(t, stale.Apply(ctx, stale.Folder.Hosts))
-		w.requireCurrent(other) // although h still has the version that was overridden
+		w.requireCurrent(other) // This holds although the host h still records the overridden version.
 		w.refuses(dir, "got from another copy", func() error { return w.apply(ctx, dir) })
 	})
 }

@@ -1,4 +1,4 @@
-// Labelling the hosts that a command has added.
+// This file gives labels to the hosts that a command has added.
 
 package installer
 
@@ -9,7 +9,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Label gives labels to deploy hosts, and returns what that means for the data of environments.
+// Label gives labels to deploy hosts. It returns notes on how that affects the environments' data.
 func Label(ctx context.Context, in Installer, hosts, labels []string) (notes []string, err error) {
 	for _, host := range hosts {
 		labelled, err := call(ctx, in, in.Folder.Hosts, func(c API, ctx context.Context) (service.Host, error) {

@@ -25,7 +25,7 @@ func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 		switch release, err := in.Machines.Lock(ctx, host); {
 		case err == nil:
 			held = append(held, release)
-		case errors.Is(err, machine.ErrBusy): // a command that needs this host reports any other error itself
+		case errors.Is(err, machine.ErrBusy): // Only a held lock is fatal. A command that needs this machine reports any other error itself.
 			unlock()
 			return nil, plan.ErrBlocked.Because("another command is changing this fleet, as %s says; no machine was changed", host).
 				Hinted("repeat the command when that one has ended")

@@ -1,4 +1,4 @@
-// Two commands at once, on hosts that are directories.
+// This file tests two concurrent commands, on machines that are simulated by directories.
 
 package installer
 

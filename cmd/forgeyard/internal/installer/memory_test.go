@@ -1,4 +1,5 @@
-// A fleet in memory: machines, daemons, a database and a repository. Only the folder is real. testkit/suites/install runs the real ones.
+// This file simulates a fleet in memory, with machines, daemons, a database and a repository. Only the folder is real.
+// testkit/suites/install runs the real ones.
 
 package installer
 
@@ -43,7 +44,7 @@ func (m *memoryMachine) name() string { return strings.Split(m.Owner, " ")[0] }
 
 // memory implements all of Outside.
 type memory struct {
-	API // API is nil, and stands in for the methods that no test calls.
+	API // The embedded API is nil, and only satisfies the interface for the methods that no test calls.
 	t   *testing.T
 
 	mu       sync.Mutex
@@ -59,7 +60,7 @@ type memory struct {
 	newerSnapshot []byte // the archive in a later snapshot, which is fetched only by its id
 
 	off       map[string]*memoryMachine // off holds the machines that the daemons know, but that have no power.
-	oneServer bool                      // oneServer makes the forecast that of a fleet with one voter and no standby.
+	oneServer bool                      // oneServer makes `cluster whatif` answer as for a fleet with one voter and no PostgreSQL standby.
 	rollout   time.Time                 // rollout is when the running rollout finishes.
 
 	undrainErr error // the answer to every request to undrain an agent
@@ -68,7 +69,7 @@ type memory struct {
 
 	changes     []string
 	interruptAt int    // the number of the change after which the command is interrupted
-	countFrom   string // countFrom, if it is set, is the change that has the number 1.
+	countFrom   string // if set, changes are counted from the one with this name, which gets the number 1
 	interrupt   context.CancelFunc
 }
 
@@ -111,7 +112,8 @@ func (w *memory) open(dir string) (in Installer) {
 	return in
 }
 
-// change makes a change, unless the command has been interrupted. An interruption loses the change's answer.
+// change applies one change to the simulated fleet, unless the command has been interrupted. If the interruption comes at
+// this change, it takes effect but its response is lost.
 func (w *memory) change(ctx context.Context, what string, do func()) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -1,4 +1,4 @@
-// Gathering the facts for a plan. Nothing here changes the fleet.
+// This file gathers the facts that a plan needs. It never changes the fleet.
 
 package installer
 
@@ -25,7 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// parallelLogins is below the number of simultaneous logins that the sshd of a jump host allows by default.
+// parallelLogins limits concurrent ssh logins. It is below the number that a jump host's sshd allows by default.
 const parallelLogins = 8
 
 type observer struct{ in Installer }
@@ -42,7 +42,7 @@ func (o observer) facts(ctx context.Context, hosts []string) (plan.Facts, error)
 	if f.Versions, err = setup.ReadVersions(folder.Dir); err != nil {
 		return f, err
 	}
-	f.Admin, _ = folder.Certificates().Admin() // the first call of the fleet reports an unreadable file
+	f.Admin, _ = folder.Certificates().Admin() // An error is ignored, because the first API call reports an unreadable certificate.
 	all := slices.DeleteFunc(folder.Machines(), func(host string) bool { return !slices.Contains(hosts, host) && !folder.Has(host, setup.Daemon) })
 	found := make([]plan.Machine, len(all))
 	var looks errgroup.Group
@@ -67,7 +67,7 @@ func (o observer) facts(ctx context.Context, hosts []string) (plan.Facts, error)
 	return f, nil
 }
 
-// identify returns what the folder knows even of a machine that fleet.yaml no longer lists.
+// identify returns what the fleet's folder records about a machine, even one that fleet.yaml no longer lists.
 func (o observer) identify(host string) plan.Machine {
 	folder := o.in.Folder
 	return plan.Machine{
@@ -130,7 +130,7 @@ func (o observer) askDaemon(ctx context.Context, m *plan.Machine) {
 	}
 }
 
-// admissions asks the database only if a daemon needs a ticket.
+// admissions reads from the database how each new daemon may join. It skips the query if no daemon needs a first-start ticket.
 func (o observer) admissions(ctx context.Context, f plan.Facts) (map[string]setup.Admission, error) {
 	if !slices.ContainsFunc(f.Machines, plan.Machine.NeedsTicket) {
 		return nil, nil
@@ -156,7 +156,7 @@ func (o observer) removal(ctx context.Context, host string, lost bool) (plan.Rem
 	return r, err
 }
 
-// answering lists the hosts on which a daemon answers. A refusal is an answer too, because the folder's admin may have been revoked.
+// answering lists the hosts on which a daemon answers. A refusal counts as an answer, because the folder's admin certificate may have been revoked.
 func (o observer) answering(ctx context.Context, hosts []string) []string {
 	answers := make([]string, len(hosts))
 	var asking tasks.Children
@@ -172,7 +172,7 @@ func (o observer) answering(ctx context.Context, hosts []string) []string {
 	return slices.DeleteFunc(answers, func(host string) bool { return host == "" })
 }
 
-// volumes returns the value of setup.Progress.Volumes.
+// volumes returns, for each host, the environments that have files on it; see setup.Progress.Volumes.
 func (o observer) volumes(ctx context.Context, hosts []string) map[string][]string {
 	found := map[string][]string{}
 	for _, host := range hosts {
@@ -183,7 +183,7 @@ func (o observer) volumes(ctx context.Context, hosts []string) map[string][]stri
 	return found
 }
 
-// environmentsIn reads the output of the script volumes.
+// environmentsIn parses the output of volumes.sh into the names of environments.
 func environmentsIn(out []byte) []string {
 	environments := []string{}
 	for line := range strings.Lines(string(out)) {

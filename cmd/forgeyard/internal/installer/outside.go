@@ -174,7 +174,7 @@ type Snapshots interface {
 	Fetch(ctx context.Context, r setup.Recovery, id, dir string) (fleetbackup.Snapshot, error)
 	FetchStore(ctx context.Context, s fleetbackup.Snapshot, rehash bool) (dir string, err error)
 	CheckServer(s fleetbackup.Snapshot, version int) error
-	// Successor returns the first snapshot of a fleet that was restored after the snapshot id, or nil.
+	// Successor returns the first snapshot taken by a fleet that was restored after the given snapshot, or nil if there is none.
 	Successor(ctx context.Context, r setup.Recovery, id string) (*model.FleetSnapshot, error)
 }
 

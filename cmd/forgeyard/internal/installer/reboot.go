@@ -23,7 +23,7 @@ type RebootOptions struct {
 	// Wait limits each wait: until the fleet can spare a machine, and until the machine is back in service.
 	// A deploy host gets the fleet's balancer_wait in addition.
 	Wait time.Duration
-	// Settle is how long a machine must be in service without a break, so that a load balancer takes it back.
+	// Settle is how long a machine must stay in service after its reboot, so that a load balancer starts using it again.
 	Settle time.Duration
 	// Confirm is called once, before the first reboot, if something would stop. An error cancels the run.
 	Confirm func(outages string) error
@@ -167,8 +167,8 @@ func (r *rebooter) reboot(ctx context.Context, next plan.Reboot, accepted []plan
 	return r.finish(ctx)
 }
 
-// release waits until the machine has no jobs and the fleet can spare it. It stops the machine's agents and ends their drain,
-// because the daemons or this command may be gone during the reboot, and nothing would end the drain afterwards.
+// release prepares a machine for its reboot. It waits until the machine has no jobs and the fleet can do without it. It then stops the agents and
+// undrains them right away, because the daemons or this command may be gone after the reboot, and nothing would undrain them.
 func (r *rebooter) release(ctx context.Context, next plan.Reboot, accepted []plan.Outage) (before setup.Rebooting, stopped []setup.Unit, err error) {
 	agents := slices.DeleteFunc(slices.Clone(next.Roles), func(role setup.Role) bool { return !role.IsAgent() })
 	for _, role := range agents {

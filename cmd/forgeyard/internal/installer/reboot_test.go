@@ -19,7 +19,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// These are the times after a reboot command at which the parts of a machine in memory change.
+// These are the delays after a reboot command at which the parts of a simulated machine stop and start.
 const (
 	shutdownTime = 20 * time.Second
 	bootTime     = time.Minute
@@ -27,14 +27,14 @@ const (
 	standbyTime  = 2 * time.Minute
 )
 
-// power is the state of a machine's reboots. The daemons a, b and c each have a PostgreSQL server, and b has the primary.
+// power is the reboot state of a simulated machine. The daemons a, b and c each have a PostgreSQL server, and b has the primary.
 type power struct {
 	reboots     int
 	rebootedAt  time.Time
 	local       bool
 	staysDown   bool
 	lostStandby bool
-	readyTime   time.Duration // how long after a reboot the check of a load balancer fails
+	readyTime   time.Duration // how long after a reboot the machine still fails a load balancer's health check
 	aptUntil    time.Time
 }
 
@@ -238,7 +238,7 @@ func TestRebootRefusesOrAsksIfSomethingWouldStop(t *testing.T) {
 		_, err := w.open(dir).Reboot(ctx, []string{"a"}, accept)
 		require.NoError(t, err)
 
-		// An outage that appears during the run was not accepted.
+		// An outage that appears only during the run has not been accepted by the operator.
 		w.oneServer, w.machines["c"].aptUntil = false, time.Now().Add(time.Minute)
 		in := w.open(dir)
 		in.Note = func(string, ...any) { w.oneServer = true }

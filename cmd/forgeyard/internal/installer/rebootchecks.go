@@ -29,7 +29,7 @@ const (
 	rebootNoteEvery = 30 * time.Second
 )
 
-// await repeats check until it returns nil or the limit has passed, and tells the operator what it is waiting for.
+// await calls the function check until it returns nil or the limit has passed, and tells the operator what it is waiting for.
 func (r *rebooter) await(ctx context.Context, host string, limit time.Duration, check func() error) error {
 	deadline, nextNote := time.Now().Add(limit), time.Now().Add(5*time.Second)
 	for {
@@ -65,8 +65,8 @@ func (r *rebooter) forecast(ctx context.Context, host string) (diagnosis.WhatIf,
 	if lose != nil {
 		return call1(ctx, r.in, API.WhatIf, lose)
 	}
-	// The daemons know an agent's machine only if PostgreSQL or the store is at its address. Otherwise they refuse the name, or
-	// take it for the prefix of a daemon's name.
+	// The daemons know an agent's machine only if PostgreSQL or the artifact store is at its address. Otherwise they refuse
+	// the name, or misread it as the prefix of a daemon's name.
 	w, err := call1(ctx, r.in, API.WhatIf, []string{host})
 	refused, _ := errors.AsType[*client.Error](err)
 	if err == nil && !slices.Contains(w.Lose, host) || refused != nil && refused.Problem.Code == membership.ErrNoMember.Code {
@@ -111,7 +111,8 @@ func (r *rebooter) checkSpare(ctx context.Context, next *plan.Reboot, accepted [
 	list, err := call(ctx, r.in, r.in.Folder.Hosts, API.Environments)
 	for _, e := range list.Environments {
 		h, runsHere := hostStatus(e, r.in.label(next.Host))
-		// A reboot would fail a rollout on this host, and a watch that it interrupts can no longer roll back.
+		// Wait for rollouts. A reboot would fail one that is in progress on this host, and would interrupt the watch period in
+		// which a bad version is rolled back.
 		if runsHere && (h.Watching || e.Latest != nil && e.Latest.State == service.Running) {
 			return before, fmt.Errorf("a rollout of %s or its watch is in progress", e.Name)
 		}
@@ -168,8 +169,8 @@ func (r *rebooter) awaitService(ctx context.Context, before setup.Rebooting, lim
 	return err
 }
 
-// checkInService returns nil if everything works that worked before the reboot. The first call that sees the host's last contact
-// stores it in link, because only the reports after that contact are certain to come from the new boot.
+// checkInService returns nil if everything works that worked before the reboot. The first call that sees the time of the host's last contact
+// stores it in the parameter link, because only the reports after that contact are certain to come from the new boot.
 func (r *rebooter) checkInService(ctx context.Context, before setup.Rebooting, link *process) error {
 	if slices.Contains(before.Roles, setup.DeployHost) && link.stopped.IsZero() {
 		host, err := r.in.link(ctx, r.in.label(before.Host))

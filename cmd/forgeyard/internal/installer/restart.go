@@ -29,10 +29,10 @@ const (
 // units restarts the units of machines, and waits for them.
 type units struct{ in Installer }
 
-// process is what the fleet knew of a role's process before it was restarted.
+// process identifies a role's process before its restart, so that the new process can be told apart from it.
 type process struct {
 	id      string    // a daemon's incarnation, or an agent's session
-	stopped time.Time // a link's last contact
+	stopped time.Time // the time of a host's last contact with the daemons
 }
 
 // restart restarts a role's unit once the fleet can spare it.
@@ -44,7 +44,7 @@ func (u units) restart(ctx context.Context, host string, r setup.Role) error {
 	return errors.Join(err, undrain())
 }
 
-// spare waits until the fleet can do without a role's process. The caller must call undrain even after an error.
+// spare waits until a role's process can be stopped without harming the fleet. The caller must call the returned function undrain, even after an error.
 func (u units) spare(ctx context.Context, host string, r setup.Role) (before process, undrain func() error, err error) {
 	switch r {
 	case setup.Agent, setup.TrustedAgent:
@@ -75,7 +75,8 @@ func (u units) spareDaemon(ctx context.Context, host string) (before process, er
 	err = poll(ctx, spareWithin, func() (bool, error) {
 		row, all, err := u.in.member(ctx, host, u.in.Folder.Hosts)
 		before.id = row.Incarnation.String()
-		if len(u.in.Folder.Hosts) == 1 && err != nil { // The only daemon may need this restart to answer, as after a move.
+		// Restart the only daemon even if it does not answer, because it may need this restart to become reachable, as after an address change.
+		if len(u.in.Folder.Hosts) == 1 && err != nil {
 			return true, ctx.Err()
 		}
 		if err != nil || row.Node.IsZero() || countVoters(all) == 1 {
@@ -149,7 +150,7 @@ func (u units) drain(ctx context.Context, host string, r setup.Role) error {
 	return nil
 }
 
-// checkReady is await for a role that is probably in service already.
+// checkReady is like await, for a role that is probably already in service.
 func (u units) checkReady(ctx context.Context, host string, r setup.Role) error {
 	if u.ready(ctx, host, r, process{}) == nil {
 		return nil
@@ -157,7 +158,7 @@ func (u units) checkReady(ctx context.Context, host string, r setup.Role) error 
 	return u.await(ctx, host, r, process{})
 }
 
-// watch returns an error, and shows the unit's last lines, if its process has exited.
+// watch checks that a systemd unit is still running. If its process has exited, it shows the unit's last log lines and returns an error.
 func (u units) watch(ctx context.Context, host string, unit setup.Unit) error {
 	if _, err := u.in.Machines.Run(ctx, host, machine.Watch, nil, string(unit)); err != nil && ctx.Err() == nil {
 		u.in.Show(err.Error())

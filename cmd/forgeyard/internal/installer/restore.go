@@ -1,4 +1,4 @@
-// Carrying out a restore. Each step can be repeated.
+// This file executes a restore. Each step is idempotent.
 
 package installer
 
@@ -25,7 +25,7 @@ import (
 
 const beginAgain = "to begin a new restore, use empty machines, and name a new --dir and an empty --database"
 
-// Run restores the fleet, and passes the outcome to report before it deletes the saved progress.
+// Run restores the fleet, and passes the outcome to the function report before it deletes the saved progress.
 func (r *Restore) Run(ctx context.Context, report func(Restored) error) error {
 	if r.Continues() {
 		if err := r.resume(ctx); err != nil {
@@ -122,7 +122,7 @@ func (r *Restore) resume(ctx context.Context) error {
 	if err := r.reopen(r.dir); err != nil {
 		return err
 	}
-	// The first command has found out which password opens the repository.
+	// Use the saved recovery file, because the first run found out which password opens the repository.
 	if saved, err := setup.ReadRecovery(r.in.Folder.Backup().RecoveryFile()); err == nil && saved.Password() == r.opts.OtherPassword {
 		r.opts.Recovery = r.opts.Recovery.WithPassword(saved.Password())
 	}
@@ -159,7 +159,8 @@ func (r *Restore) acceptAgain(db setup.Target) error {
 	return r.in.Folder.Backup().SaveProgress(r.progress)
 }
 
-// placeFolder moves the folder out of the scratch folder. A folder that has survived may be newer, so it is kept.
+// placeFolder moves the restored fleet folder from the scratch directory to its final place. If the original folder has
+// survived, it is kept, because it may be newer.
 func (r *Restore) placeFolder() error {
 	aside := r.dir + time.Now().UTC().Format(".before-20060102T150405Z")
 	if err := os.Rename(r.dir, aside); err == nil {
@@ -244,7 +245,7 @@ func (r *Restore) copyStore(ctx context.Context, from string) error {
 	return err
 }
 
-// packStore archives the store. The store's marker comes last, because store.sh checks for it.
+// packStore archives the store. The store's marker file comes last, so that store.sh can tell from it that the archive is complete.
 func packStore(w io.Writer, dir string) error {
 	last := dir + "-marker"
 	if err := os.MkdirAll(last, 0o700); err != nil {
@@ -299,7 +300,7 @@ func (r *Restore) connect(ctx context.Context, host string) error {
 	return nil
 }
 
-// handOverToSuccessor gives the labels of a replaced host to its successor, and takes the replaced machine off the fleet's lists.
+// handOverToSuccessor copies the labels of a replaced host to its replacement, and removes the replaced machine from the fleet's lists.
 func (r *Restore) handOverToSuccessor(ctx context.Context, host string) error {
 	former, name := r.formerName(host), r.progress.Replaced[host]
 	if former == r.in.Folder.NameOf(name) { // the machine had moved, and is back at its first address

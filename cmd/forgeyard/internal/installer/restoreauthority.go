@@ -1,4 +1,4 @@
-// Noticing that a restore brings back a certificate authority that a rotation has retired since the snapshot.
+// This file warns if a restore brings back a certificate authority that was retired after the snapshot was taken.
 
 package installer
 
@@ -19,7 +19,7 @@ import (
 const retiredAuthorityNote = "the snapshot brings back a retired certificate authority, which %s no longer trusts. " +
 	"Its key and all its certificates become valid again, so rotate it again after the restore: forgeyard pki rotate start"
 
-// authorityNotes compares the snapshot's authorities with those of everything that may be newer.
+// authorityNotes compares the snapshot's CA certificates with those in all sources that may be newer, and returns notes about retired ones.
 func (r *Restore) authorityNotes(ctx context.Context, machines []plan.Machine) []string {
 	restored := trustedBy(r.in.Folder.Dir)
 	note := func(witness string) []string { return []string{fmt.Sprintf(retiredAuthorityNote, witness)} }
@@ -62,8 +62,8 @@ func (r *Restore) trustedBySnapshot(ctx context.Context, id string) []byte {
 	return trustedBy(folder.Dir)
 }
 
-// hasRetired reports whether the bundle other has replaced an authority of the bundle restored. An authority that was only
-// extended keeps its key, and a bundle that merely predates a rotation has nothing newer.
+// hasRetired reports whether the CA bundle in the parameter other has replaced a CA of the restored bundle. Extending a CA does not count,
+// because it keeps its key. Neither does a bundle that merely predates a rotation, because it has no newer CA.
 func hasRetired(restored, other []byte) bool {
 	others := parseBundle(other)
 	return slices.ContainsFunc(parseBundle(restored), func(ca *x509.Certificate) bool {

@@ -1,4 +1,4 @@
-// Restoring a fleet with another artifact store, which is how a directory moves into a bucket.
+// This file restores a fleet with a different artifact store. That is how a store is moved from a directory into a bucket.
 
 package installer
 
@@ -50,8 +50,8 @@ func (r *Restore) moveStore(ctx context.Context) (notes []string, err error) {
 
 func (r *Restore) hasBucket() bool { return daemonsAccess(r.in.Folder).isBucket() }
 
-// bucketNotes says when the bucket of the snapshot's fleet is gone. A bucket that the daemons reach by their machines' role
-// cannot be checked from here.
+// bucketNotes returns a warning if the bucket that the snapshot's fleet used no longer exists. A bucket that the daemons
+// access through their machines' IAM role cannot be checked from here.
 func (r *Restore) bucketNotes(ctx context.Context) []string {
 	if !r.hasBucket() || !daemonsAccess(r.in.Folder).hasKeys() {
 		return nil
@@ -90,7 +90,7 @@ func (r *Restore) checkBucket(ctx context.Context) error {
 	return nil
 }
 
-// checkLiveReleases fails if the files are not in the snapshot, and the bucket lacks one that a restored fleet would need at once.
+// checkLiveReleases fails if a file of a live release, which the restored fleet needs at once, is neither in the snapshot nor in the bucket.
 func (r *Restore) checkLiveReleases(ctx context.Context) (notes []string, err error) {
 	const unchecked = "the files of the live releases were not looked for in the bucket: "
 	switch {

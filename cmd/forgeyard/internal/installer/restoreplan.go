@@ -1,4 +1,4 @@
-// Preparing a restore. Everything here happens in a scratch folder, so a refusal leaves nothing changed.
+// This file prepares a restore. Everything here happens in a scratch folder, so a refusal leaves nothing changed.
 
 package installer
 
@@ -35,9 +35,9 @@ type RestoreOptions struct {
 	Snapshot      string // Snapshot defaults to the newest one.
 	Database      setup.Database
 	Store         string            // Store is the new cas.url. It defaults to the snapshot's.
-	Replace       map[string]string // see setup.Progress
+	Replace       map[string]string // maps old machine names to new ones; see setup.Progress
 	Binary        string            // Binary defaults to the snapshot's.
-	// OnThisServer says that the fleet's daemon is expected to be this machine, because the database is.
+	// OnThisServer means that the fleet's daemon should run on this machine, because the database does.
 	OnThisServer bool
 	Data         bool // Data also brings the environments back.
 }
@@ -66,7 +66,7 @@ type Restore struct {
 	began    setup.Phase // began is the phase of the restore when this command started.
 	store    string      // the folder with the snapshot's artifact store
 	outcome  Restored
-	// borrowsName is set if this command has recorded the old server's name as this machine's.
+	// borrowsName is true if this command has recorded that the old server's name now means this machine.
 	borrowsName bool
 }
 
@@ -91,7 +91,7 @@ func NewRestore(in Installer, opts RestoreOptions) (r *Restore, err error) {
 	return r, nil
 }
 
-// Close deletes the scratch folder, and gives up the server's name if the restore has not begun.
+// Close deletes the scratch folder. If the restore has not begun, it also undoes the takeover of the old server's name.
 func (r *Restore) Close() (err error) {
 	if r.borrowsName && r.in.Folder.Dir != r.dir {
 		err = setup.ForgetOwnName(context.Background())
@@ -175,7 +175,7 @@ func (r *Restore) unpack(ctx context.Context) (p RestorePlan, err error) {
 	return p, nil
 }
 
-// unpackUnlessInDoubt is like unpack, but takes a snapshot that may lack data only if the operator has named that snapshot.
+// unpackUnlessInDoubt is like unpack, but refuses a snapshot that may be missing data, unless the operator has named it explicitly.
 func (r *Restore) unpackUnlessInDoubt(ctx context.Context) (RestorePlan, error) {
 	p, err := r.unpack(ctx)
 	loss, earlier := r.snapshot.Loss()
@@ -214,7 +214,7 @@ func (r *Restore) Drill(ctx context.Context) (RestorePlan, error) {
 	return p, r.in.Database.Rehearse(ctx, r.opts.Database, r.in.Folder.Dir, r.snapshot)
 }
 
-// FolderOnly brings back the folder of a fleet that still runs.
+// FolderOnly restores only the fleet's folder, for a fleet that is still running.
 func (r *Restore) FolderOnly(ctx context.Context) (RestorePlan, error) {
 	if _, err := os.Lstat(r.dir); !errors.Is(err, fs.ErrNotExist) {
 		return RestorePlan{}, plan.ErrRestore.Because("%s exists", r.dir).Hinted("name a new folder with --dir")
@@ -257,7 +257,8 @@ func (r *Restore) decide(ctx context.Context, drill bool) (p RestorePlan, err er
 	if err != nil {
 		return p, err
 	}
-	for _, m := range facts.Machines { // An earlier restore that was given up has left no snapshot of its generation.
+	// Check the machines' generations too, because an abandoned earlier restore may have used a generation that no snapshot records.
+	for _, m := range facts.Machines {
 		r.progress.Ticket.Above = max(r.progress.Ticket.Above, m.State.Generation)
 	}
 	p.Notes = append(p.Notes, r.authorityNotes(ctx, facts.Machines)...)
@@ -322,7 +323,8 @@ func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFa
 	return f, nil
 }
 
-// claimServerName makes the only daemon's name lead to this machine. In a planned move that name still leads to the old server.
+// claimServerName makes the commands on this machine treat the only daemon's host name as this machine. That is needed in
+// a planned move, where DNS still points to the old server.
 func (r *Restore) claimServerName(ctx context.Context, p *RestorePlan) error {
 	name := r.in.Folder.Hosts[0]
 	moves := r.last != nil && r.last.Complete && len(r.opts.Replace) == 0
@@ -371,7 +373,7 @@ func (r *Restore) replaceMachines(p *RestorePlan) error {
 	return r.reopen(folder.Dir)
 }
 
-// prepareFolder gives the scratch folder its new identities, and a version that replaces those of all other copies.
+// prepareFolder gives the restored folder its new node identities, and a version that supersedes all other copies of the folder.
 func (r *Restore) prepareFolder(decided plan.Restoration, round int) error {
 	folder := r.in.Folder
 	r.progress.Empty = decided.Empty

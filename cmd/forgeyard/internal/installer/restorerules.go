@@ -15,12 +15,13 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// reportsWithin is how long a restore waits for the connected hosts to report their rules.
+// reportsWithin is how long a restore waits for the connected hosts to report their access rules.
 const reportsWithin = 15 * time.Second
 
 var errNotReported = errors.New("a connected host has not reported its rules")
 
-// awaitReports returns the environments with the hosts' first reports, because the restored database has only those of the snapshot.
+// awaitReports waits for the hosts' first status reports, and returns the environments. The restored database has only the
+// reports from the time of the snapshot.
 func (r *Restore) awaitReports(ctx context.Context) ([]service.Environment, error) {
 	var list service.EnvironmentList
 	err := poll(ctx, reportsWithin, func() (final bool, err error) {
@@ -38,8 +39,8 @@ func (r *Restore) awaitReports(ctx context.Context) ([]service.Environment, erro
 	return list.Environments, nil
 }
 
-// ruleNotes lists the newer rules that hosts have kept, and the rules of the snapshot, which are all that a new host gets.
-// last is nil unless a planned move had begun.
+// ruleNotes describes the access rules after a restore: the newer ones that hosts have kept, and those from the snapshot,
+// which are all that a new host gets. last is nil unless a planned move had begun.
 func ruleNotes(environments []service.Environment, last *setup.LastBackup) (notes []string) {
 	var open, private []string
 	for _, e := range environments {

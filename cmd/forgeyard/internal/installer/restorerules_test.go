@@ -1,4 +1,4 @@
-// This file tests what a restore says about the rules of sites.
+// This file tests what a restore says about the access rules of sites.
 
 package installer
 

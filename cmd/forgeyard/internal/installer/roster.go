@@ -1,4 +1,4 @@
-// Changing the fleet's lists of members, agents, hosts and revoked certificates.
+// This file changes the fleet's lists of members, agents, hosts and revoked certificates.
 
 package installer
 
@@ -19,7 +19,7 @@ import (
 	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 )
 
-// forgetWithin is longer than the time after which the fleet counts a silent agent as absent.
+// forgetWithin is how long to wait for the fleet to notice that an agent is gone. It exceeds the time after which a silent agent counts as disconnected.
 const forgetWithin = 45 * time.Second
 
 type roster struct{ in Installer }
@@ -106,7 +106,7 @@ func (ro roster) setTrust(ctx context.Context, host string, trusted bool) error 
 	return err
 }
 
-// trust marks a machine's second agent as trusted. Unless it is quiet, it says so if the fleet cannot do that yet.
+// trust marks a machine's second agent as trusted. If the fleet does not support that yet, it prints a note, unless quiet is set.
 func (ro roster) trust(ctx context.Context, host string, quiet bool) error {
 	if agent, err := call1(ctx, ro.in, API.Agent, setup.TrustedAgent.ID(ro.in.Folder.NameOf(host))); err == nil && agent.Trusted {
 		return nil

@@ -1,4 +1,4 @@
-// Running a plan.
+// This file executes a plan.
 
 package installer
 
@@ -61,7 +61,7 @@ func (in Installer) decide(ctx context.Context, hosts []string, decide decision)
 func (e *executor) carryOut(ctx context.Context, hosts []string, decide decision) error {
 	unlock, busy := e.in.lock(ctx)
 	if busy != nil {
-		// A daemon's machine that is listed under two names blocks its own lock, and only a comparison can say so.
+		// If a daemon's machine is listed under two names, the command blocks on its own lock. Only the plan detects that, so prefer the plan's error.
 		if p, _ := e.in.Plan(ctx, hosts); p.Refusal != nil {
 			e.in.Note("%v", p.Refusal)
 		}
@@ -209,7 +209,7 @@ func (e *executor) push(ctx context.Context, host string, options ...string) err
 	}
 	out, err := e.in.change(ctx, host, machine.Install, &folder, options...)
 	for line := range strings.Lines(out) {
-		if !strings.HasSuffix(line, "needs a restart\n") { // The restart follows anyway.
+		if !strings.HasSuffix(line, "needs a restart\n") { // Hide the script's notice that a restart is needed, because the restart follows anyway.
 			e.in.Note("%s: %s", host, strings.TrimSpace(line))
 		}
 	}

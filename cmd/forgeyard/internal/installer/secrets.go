@@ -1,4 +1,4 @@
-// Stored secrets: the first key of an older fleet, and the rotation of the key.
+// This file creates the first key for stored secrets in an older fleet, and rotates that key.
 
 package installer
 
@@ -37,7 +37,7 @@ func (in Installer) needsFirstKey(ctx context.Context) bool {
 	})
 }
 
-// RotateSecretKey gives every daemon a new key, makes it the first, and encrypts all secrets again. The old keys stay,
+// RotateSecretKey gives every daemon a new key, makes it the encryption key, and re-encrypts all secrets. The old keys stay,
 // for old backups. No daemon restarts, and a rotation that was interrupted goes on with the same key.
 func (in Installer) RotateSecretKey(ctx context.Context) (secret.Keys, error) {
 	if err := in.SecretsActive(ctx); err != nil {

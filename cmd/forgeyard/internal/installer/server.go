@@ -22,11 +22,11 @@ import (
 
 var errServer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-INIT-006", Message: "this machine cannot become the server"}
 
-// serverPorts are those of visitors, the daemon and the API, as ss names them.
+// serverPorts lists the ports that the sites, the daemon and the API need, in the notation of the program ss.
 var serverPorts = []string{"tcp 80", "tcp 443", "tcp 7443", "tcp 7480", "udp 7443", "udp 7444"}
 
-// CheckServer refuses a name that does not lead to this machine, a name or a folder other than the installed one, and a machine
-// on which the first installation would fail. If it accepts a name behind NAT, it records the address and says so with note.
+// CheckServer refuses a name that does not lead to this machine, a name or a folder other than the installed one, and a machine on which the first
+// installation would fail. If it accepts a name behind NAT, it records the address and reports that through the function note.
 func CheckServer(ctx context.Context, dir, name string, note func(format string, args ...any)) error {
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
 		return errServer.Because("systemd does not run on this machine").
@@ -39,7 +39,7 @@ func CheckServer(ctx context.Context, dir, name string, note func(format string,
 	if err := setup.CheckServerFolder(dir, name, owner); err != nil {
 		return err
 	}
-	if owner == "" { // Otherwise the ports are Forgeyard's own.
+	if owner == "" { // Check the ports only on a new machine. On an installed one, Forgeyard itself occupies them.
 		sockets, _ := setup.AsUser(ctx, "root", "ss", "-Hlntup").Output() // Without ss, the daemon or the keeper reports a taken port.
 		if taken := takenPorts(string(sockets)); taken != nil {
 			return errServer.Because("%s; nothing was changed", strings.Join(taken, ", and ")).
@@ -49,13 +49,14 @@ func CheckServer(ctx context.Context, dir, name string, note func(format string,
 	return claimName(ctx, name, note)
 }
 
-// installedAs returns what this machine has recorded of setup.HostFiles.Owner, or "" if nothing is installed.
+// installedAs returns the marker that says which fleet and host name this machine was installed as, or "" if nothing is installed. See setup.HostFiles.Owner.
 func installedAs() string {
 	owner, _ := os.ReadFile("/opt/forgeyard/owner") // A new machine has none.
 	return strings.TrimSpace(string(owner))
 }
 
-// claimName makes sure that setup.IsThisMachine accepts a name, or says why the name is another machine's.
+// claimName records, if necessary, that a name belongs to this machine, so that setup.IsThisMachine accepts it. It returns
+// an error if the name belongs to another machine.
 func claimName(ctx context.Context, name string, note func(format string, args ...any)) error {
 	address, err := translatedAddress(name, setup.AddressesOf(ctx, name), setup.ReadOwnAddresses())
 	if err != nil || !address.IsValid() {
@@ -124,8 +125,8 @@ func answersAt(ctx context.Context, address netip.Addr, ports ...uint16) bool {
 	return answered.Load()
 }
 
-// RetainPrograms makes the programs that a fleet needs start at boot, and survive the removal of the package that
-// has brought them. It does nothing unless this machine is one of the daemons.
+// RetainPrograms makes the programs that a fleet needs start at boot, and keeps them installed if the package that pulled
+// them in is removed. It does nothing unless this machine is one of the daemons.
 func RetainPrograms(ctx context.Context, in Installer) error {
 	folder, err := setup.Open(in.Folder.Dir) // A restore has only just written it.
 	if err != nil {

@@ -1,4 +1,4 @@
-// Replacing a machine's binary.
+// This file replaces a machine's forgeyard binary.
 
 package installer
 
@@ -31,7 +31,7 @@ func (u units) switchImage(ctx context.Context, host string, r setup.Role, image
 	if failure == nil {
 		return nil
 	}
-	// Roll back after Ctrl-C too, because nobody would be watching an image that is not known to work.
+	// Roll back even after Ctrl-C, so that an unverified binary is not left running unattended.
 	ctx = context.WithoutCancel(ctx)
 	u.in.Note("%s: going back to the previous binary", host)
 	_, err = u.in.change(ctx, host, machine.Switch, nil, "previous")

@@ -1,4 +1,4 @@
-// This file implements the collector of the artifact store.
+// This file defines the daemon module for the artifact store's garbage collector.
 
 package modules
 
@@ -14,10 +14,10 @@ import (
 // CollectorConfig holds the collector's dependencies other than module.Host.
 type CollectorConfig struct {
 	Grace, Every time.Duration
-	SpareKept    bool // an embedder may keep blobs of its own in the kept area
+	SpareKept    bool // do not collect the store's long-term (kept) area, because an embedder may store its own blobs there
 }
 
-// Collector deletes the blobs that nothing needs. Without an artifact store it does nothing.
+// Collector returns the module that deletes unreferenced blobs. Without an artifact store it does nothing.
 func Collector(host module.Host, cfg CollectorConfig) (module.Module, error) {
 	m := module.Module{Name: "artifact-collector"}
 	if host.Blobs == nil {

@@ -14,13 +14,13 @@ func EventHub(host module.Host) module.Module {
 	return module.Module{Name: "event-hub", Routes: events.Routes(hub), Services: []actors.Service{{Name: "event-hub", Run: hub.Run}}}
 }
 
-// Projector turns changes of the coordination state into events.
+// Projector returns the module that turns changes of the Raft state into events.
 func Projector(host module.Host) module.Module {
 	p := events.NewProjector(host.Coordination, host.Store, host.Bus, host.Logger)
 	return module.Module{Name: "event-projector", Services: []actors.Service{{Name: "event-projector", Run: p.Run}}}
 }
 
-// Notifier carries wake-ups between daemons. Without it they only poll.
+// Notifier returns the module that sends wake-up notifications between daemons. Without it they only poll.
 func Notifier(host module.Host) module.Module {
 	n := events.NewNotifier(host.Bus, host.Store, host.Self.Incarnation.String(), host.Logger)
 	return module.Module{Name: "event-notifier", Services: []actors.Service{{Name: "event-notifier", Run: n.Run}}}

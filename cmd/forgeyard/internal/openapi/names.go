@@ -13,7 +13,8 @@ func packageOf(t reflect.Type) string {
 	return strings.TrimPrefix(t.PkgPath(), "github.com/forgeyard/forgeyard/")
 }
 
-// qualified names a type by its subsystem, such as release.History: inner packages have names that several share.
+// qualified returns a type's name prefixed by its subsystem, such as release.History. The Go package name would not do,
+// because several inner packages have the same name.
 func qualified(t reflect.Type) string {
 	pkg := packageOf(t)
 	owner := path.Base(pkg)
@@ -30,7 +31,7 @@ func qualified(t reflect.Type) string {
 	return owner + "." + t.Name()
 }
 
-// releasedNames has the names that the types of cluster/model were released under.
+// releasedNames maps types of cluster/model to the schema names that earlier releases published for them.
 var releasedNames = map[string]string{
 	"ActivateRequest":         "admin.ActivateRequest",
 	"Activation":              "admin.Activation",

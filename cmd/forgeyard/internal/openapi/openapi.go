@@ -34,7 +34,7 @@ type operation struct {
 	ID         string                `json:"operationId"`
 	Summary    string                `json:"summary,omitempty"`
 	Permission access.Permission     `json:"x-permission,omitempty"`
-	Scope      string                `json:"x-scope,omitempty"` // what a limited permission must cover
+	Scope      string                `json:"x-scope,omitempty"` // the kind of resource that a scoped permission must cover
 	StepUp     bool                  `json:"x-step-up,omitempty"`
 	Security   []map[string][]string `json:"security"`
 	Parameters []parameter           `json:"parameters,omitempty"`
@@ -127,7 +127,7 @@ func operationOf(r access.Route, d access.Doc, requests, answers builder) operat
 	} else if d.Response.Media == "text/plain" && r.Pattern != "/metrics" {
 		op.Responses["503"] = answers.body("A check fails", d.Response)
 	}
-	if r.Pattern == docsPattern { // the empty page is the list of pages
+	if r.Pattern == docsPattern { // The empty page name is valid here, and returns the list of pages.
 		maps.Copy(op.Responses["2XX"].Content, answers.body("", access.JSONOf[deploy.DocsDocument]()).Content)
 	}
 	for _, name := range wildcard.FindAllStringSubmatch(r.Pattern, -1) {
@@ -169,7 +169,7 @@ func (b builder) body(description string, c access.Content) *body {
 	return out
 }
 
-// Route serves the document of the routes that mounted returns.
+// Route returns the route that serves the OpenAPI document. The function mounted supplies the routes to describe.
 func Route(mounted func() []access.Route, version string) access.Route {
 	doc := &access.Doc{Summary: "This document", Response: access.JSONOf[map[string]any]()}
 	return access.Route{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRead, Doc: doc,

@@ -1,4 +1,4 @@
-// JSON schemas of Go types, as encoding/json writes and reads them.
+// This file derives JSON schemas from Go types, matching how encoding/json writes and reads them.
 
 package openapi
 
@@ -81,7 +81,7 @@ func (b builder) of(t reflect.Type) *schema {
 	return &schema{Type: "integer", Format: "int64"}
 }
 
-// orNull is the schema of a value that is written also when it is nil.
+// orNull returns the schema of a type whose nil value is encoded as null.
 func (b builder) orNull(t reflect.Type) *schema {
 	s := b.of(t)
 	if !slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map}, t.Kind()) {
@@ -99,7 +99,8 @@ func (b builder) orNull(t reflect.Type) *schema {
 // namesOf lists the names of an integer enumeration that is encoded by name, and returns nil for any other type. An
 // enumeration formats an unnamed value as Type(7).
 func namesOf(t reflect.Type) (names []string) {
-	if t.Kind() != reflect.Uint8 && t.Kind() != reflect.Int32 || t == reflect.TypeFor[fsm.Role]() { // embedders add roles
+	// Roles are not listed as an enumeration, because embedders add their own.
+	if t.Kind() != reflect.Uint8 && t.Kind() != reflect.Int32 || t == reflect.TypeFor[fsm.Role]() {
 		return nil
 	}
 	for n := range 32 {

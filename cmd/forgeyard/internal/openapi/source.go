@@ -1,4 +1,4 @@
-// This file reads from the source what reflection cannot see of the documents' types: their comments and their constants.
+// This file provides the comments and constants of the API's types, which are extracted from the source because reflection cannot see them.
 
 package openapi
 

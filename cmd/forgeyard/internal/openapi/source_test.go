@@ -25,7 +25,7 @@ var documentPackages = []string{
 	"roles/*/model", "roles/deploy/internal/bundle", "roles/client", "cluster/model", "cluster/diagnosis", "cluster/health", "cluster/access",
 }
 
-// openSets are string types that have more values than their constants.
+// openSets lists the string types that can have other values than their declared constants.
 var openSets = []string{"cluster/access.Permission", "roles/source/model.RefPattern"}
 
 func TestSourceFileIsCurrent(t *testing.T) {

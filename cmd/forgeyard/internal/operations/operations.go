@@ -1,5 +1,5 @@
-// Package operations is the daemon module for administrative commands, this node's fitness to lead, and what follows
-// a removal or a revocation.
+// Package operations is the daemon module for administrative commands, for checking whether this node may be leader, and
+// for reacting to removals and revoked certificates.
 package operations
 
 import (
@@ -110,13 +110,14 @@ func (n *Node) followTrust(ctx context.Context) error {
 	}
 }
 
-// verification is the last check of this node's certificate. Verifying a signature each second is a visible share of an idle daemon's work.
+// verification caches the last check of this node's certificate, because verifying a signature every second would be a
+// noticeable part of an idle daemon's CPU use.
 type verification struct {
 	revision    pki.Revision
 	at, expires time.Time
 }
 
-// reverifyAfter bounds how late the expiry of an authority is noticed.
+// reverifyAfter is how long a verification is cached, and so how late the expiry of the CA may be noticed.
 const reverifyAfter = 15 * time.Second
 
 func (v verification) holds(revision pki.Revision, now time.Time) bool {

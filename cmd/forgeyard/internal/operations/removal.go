@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Removal stops a removed daemon, which could otherwise keep serving agents and a view that never changes. It exists
+// Removal stops a removed daemon, which could otherwise keep serving agents and a view that never changes. It is created
 // before the module, because the first handshake may report the removal.
 type Removal struct {
 	End     func(error) // End stops the daemon.

@@ -1,4 +1,4 @@
-// Package ospackage words advice for the package manager that this machine has.
+// Package ospackage generates installation advice for this machine's package manager.
 package ospackage
 
 import "os/exec"
@@ -24,7 +24,7 @@ func Local() Manager {
 	return Unknown
 }
 
-// Package has the names of a package in Debian's and in Red Hat's systems. SUSE uses the latter.
+// Package holds the names of one software package on Debian-based and on Red Hat-based systems. SUSE uses the Red Hat name.
 type Package struct{ Deb, RPM string }
 
 // These are the packages that a fleet needs.

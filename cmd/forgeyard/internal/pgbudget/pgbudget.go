@@ -8,8 +8,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 )
 
-// Budget compares the connections that a fleet needs with those available. Every daemon counts in full, because the
-// sessions of a dead one stay open for a minute while the others take over its work.
+// Budget compares the connections that a fleet needs with those available. Every daemon counts with its maximum number of
+// connections, because the sessions of a dead one stay open for a minute while the others take over its work.
 type Budget struct {
 	Available int // Available includes the connections that the daemons hold now.
 	Daemons   int
@@ -22,7 +22,7 @@ func (b Budget) Needed() int { return b.Daemons * b.PerDaemon }
 // Short reports whether the daemons may need more connections than they can get.
 func (b Budget) Short() bool { return b.Available < b.Needed() }
 
-// Problem describes a budget that is short.
+// Problem describes the shortage of connections.
 func (b Budget) Problem() string {
 	who := "the daemon needs"
 	if b.Daemons > 1 {
@@ -31,7 +31,7 @@ func (b Budget) Problem() string {
 	return fmt.Sprintf("PostgreSQL has only %d connections for the fleet, and %s up to %d", b.Available, who, b.Needed())
 }
 
-// Advice says how to correct a budget that is short.
+// Advice says how to fix the shortage of connections.
 func (b Budget) Advice() string {
 	raise := fmt.Sprintf("raise max_connections, or the connection limit of the database or of the role, by %d", b.Needed()-b.Available)
 	if fits := b.Available / b.Daemons; fits >= config.MinConnections {

@@ -1,4 +1,4 @@
-// Package pointers reads the channels' pointers from their publishers, for recoveries and findings. It writes nothing.
+// Package pointers reads from each publisher which version a release channel points to. Recoveries and doctor's findings use that. It writes nothing.
 package pointers
 
 import (
@@ -20,7 +20,7 @@ import (
 // readers is how many pointers are read at a time.
 const readers = 16
 
-// Publishers are the publishers that keep pointers, by name. Webhooks keep none.
+// Publishers holds, by name, the publishers that store which version each channel points to. Webhook publishers store nothing, and are not included.
 type Publishers map[string]model.Publisher
 
 // Open returns an embedder's own publishers and the configured ones. Nothing needs closing.

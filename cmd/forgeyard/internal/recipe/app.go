@@ -26,21 +26,21 @@ type App struct {
 	Environment string
 	Domains     []string
 	Labels      []string
-	// Image is an archive or a registry's name.
+	// Image is the path of an image archive, or a reference to an image in a registry.
 	Image string
 	// Port is 0 if the image exposes its port, or listens on $PORT.
 	Port int
-	// Health is a path, or "".
+	// Health is the URL path of the HTTP health check, or "".
 	Health string
 	// Database is the environment that the application reaches as db, or "".
 	Database string
-	// Neighbours are the environments' files around the recipe's folder. They tell whether Database has a backup.
+	// Neighbours are the environment files found near the recipe's folder. They show whether Database has a backup.
 	Neighbours Neighbours
 	// Volumes have the form NAME=PATH.
 	Volumes []string
 	// Worker is the shell command of a second process, or "".
 	Worker string
-	// Static has the form PREFIX=PATH, with a folder of the image.
+	// Static lists static file mappings of the form PREFIX=PATH, where PATH is a folder in the image.
 	Static []string
 	// Repository is restic's address for the backups of the volumes, or "".
 	Repository string
@@ -80,7 +80,7 @@ func checkEnvironment(flag, name string) error {
 	return nil
 }
 
-// checkDescription passes the two files of an environment through the parsers that ship uses.
+// checkDescription validates an environment's settings file and service file with the parsers that ship uses.
 func checkDescription(folder string, r Recipe, repository string) error {
 	if repository != "" {
 		if err := checkRepository("--backups", repository); err != nil {

@@ -1,5 +1,5 @@
-// This file issues the certificates of a Patroni cluster. An authority of its own lets each machine get a renewed certificate
-// while the others still have the old one.
+// This file issues the certificates of a Patroni cluster. The cluster has its own CA, which lets each machine get a
+// renewed certificate while the others still have the old one.
 
 package recipe
 
@@ -21,7 +21,7 @@ import (
 const (
 	authorityYears = 30
 	serverYears    = 10
-	// backdate allows for machines whose clocks are behind.
+	// backdate is how far in the past a new certificate's validity starts, to allow for machines whose clocks are behind.
 	backdate = 24 * time.Hour
 )
 

@@ -39,7 +39,7 @@ var runnerSettings = map[CISystem]map[Architecture]string{
 	GitLab: {AMD64: "tags: [saas-linux-small-amd64]", ARM64: "tags: [saas-linux-small-arm64]"},
 }
 
-// plainWord needs no quotes in a shell, and is no pattern.
+// plainWord matches a word that needs no quotes in a shell, and contains no glob characters.
 var plainWord = regexp.MustCompile(`^[\w.][\w./-]*$`)
 
 // CI describes the job.
@@ -48,15 +48,15 @@ type CI struct {
 	Environment string
 	// Servers are the machines of the daemons.
 	Servers []string
-	// Console is the console's public name. A job that uses it needs neither Servers nor the fleet's authority.
+	// Console is the console's public name. A job that uses it needs neither Servers nor the fleet's CA certificate.
 	Console string
 	// Branch is the one that is deployed. For GitLab, "" stands for the default branch.
 	Branch string
-	// Settings is the environment's file in the repository, or "" if the job does not apply one.
+	// Settings is the path of the environment's settings file in the repository, or "" if the job does not apply one.
 	Settings string
 	// Authority is the path of the fleet's api-ca.crt, quoted for a shell.
 	Authority string
-	// Architecture is that of the servers. The job runs on the same one, because it builds their image and runs their program.
+	// Architecture is the servers' CPU architecture. The job must run on the same one, because it builds their image and runs their forgeyard binary.
 	Architecture Architecture
 	// Pipeline is the content of the repository's own GitLabFile, or nil.
 	Pipeline []byte
@@ -109,8 +109,8 @@ func (c CI) otherArchitecture() Architecture {
 	return ARM64
 }
 
-// downloadCLI takes the program from the first daemon that answers. It is a format for the line that writes the authority,
-// for curl's flag that names it, and for the other architecture and its runner.
+// downloadCLI is the shell script that downloads the forgeyard binary from the first daemon that answers. It is a format string whose arguments are
+// the line that writes the CA certificate, curl's flag for that certificate, and the other architecture with its runner.
 const downloadCLI = `# The CLI comes from the fleet, so the versions match.
 %sfor url in $(echo "$FORGEYARD_ENDPOINTS" | tr , " "); do
   curl -sS --fail-with-body --connect-timeout 5 --speed-time 20 --compressed%s --oauth2-bearer "$FORGEYARD_TOKEN" \
@@ -121,7 +121,7 @@ done
 chmod +x forgeyard
 `
 
-// Script returns what both jobs run after the build.
+// Script returns the shell script that the GitHub and the GitLab job run after the build.
 func (c CI) Script() string {
 	other := c.otherArchitecture()
 	var writeAuthority, curlFlag, shipFlag string

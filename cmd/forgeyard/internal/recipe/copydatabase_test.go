@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// The programs on the script's PATH. forgeyard runs its command in place, and the others record their arguments and password.
+// These are the fake programs on the script's PATH. The fake forgeyard runs its command locally, and the others record their arguments and password.
 const (
 	fakeForgeyard = "#!/bin/sh\necho \"$*\" >>\"$RECORD.arguments\"; while [ \"$1\" != -- ]; do shift; done; shift; exec \"$@\"\n"
 	recordingTool = "#!/bin/sh\necho \"$*\" >>\"$RECORD.arguments\"; printenv PGPASSWORD >>\"$RECORD.passwords\"; exec \"$TOOLS/${0##*/}\" \"$@\"\n"
@@ -110,7 +110,7 @@ func TestFailedCopyLeavesNothing(t *testing.T) {
 
 func TestCopyRefusesAnOlderServer(t *testing.T) {
 	f := newCopyFixture(t)
-	// The tests have one server, so the target's search path finds a function that reports another version.
+	// The tests have only one server, so fake another version with a function that the target's search path finds first.
 	require.NoError(t, f.exec(f.target, `CREATE FUNCTION public.current_setting(text) RETURNS text LANGUAGE sql RETURN '140000';
 		ALTER DATABASE `+f.target.Name+` SET search_path = public, pg_catalog`))
 	f.refuses("the target is the older PostgreSQL 14", f.url("secret"))
@@ -131,7 +131,7 @@ func TestDatabaseCopyPassesTheCACertificateIntoTheContainer(t *testing.T) {
 	url := f.url("secret") + "&sslrootcert=" + strings.ReplaceAll(file, " ", "%20")
 	f.refuses("must name a certificate on this machine", url)
 
-	// The test's server has no TLS, so psql shows the file that it would use.
+	// The test's server has no TLS, so this fake psql prints the CA file that it would use.
 	const showingTool = "#!/bin/sh\nfor arg; do case $arg in *sslrootcert=*) cat \"${arg##*sslrootcert=}\" >&2;; esac; done; exec \"$TOOLS/psql\" \"$@\"\n"
 	require.NoError(t, os.WriteFile(filepath.Join(f.dir, "psql"), []byte(showingTool), 0o755))
 	require.NoError(t, os.WriteFile(file, []byte("first line\nsecond line"), 0o644))

@@ -46,7 +46,7 @@ func TestGitHubJobWaitsForTheTests(t *testing.T) {
 	earlier := func(conclusion string) workflowRun { return runOf(40, "test.yml", "older", conclusion) }
 
 	for name, c := range map[string]struct {
-		answers [][]workflowRun // The job must ask for all of them. After the last one, the API refuses.
+		answers [][]workflowRun // the API's successive responses; the job must request all of them, and further requests are refused
 		ships   bool
 	}{
 		"no other workflow":             {[][]workflowRun{{own}}, true},

@@ -1,4 +1,4 @@
-// This file tests that no pipeline of a repository keeps the job of GitLab CI from getting a stage.
+// This file tests that the GitLab CI job gets a valid stage, whatever the repository's existing pipeline is.
 
 package recipe
 

@@ -1,4 +1,4 @@
-// This file finds the environments' files that the user or earlier recipes have written.
+// This file finds the environment settings files that the user or earlier recipes have written.
 
 package recipe
 
@@ -40,10 +40,10 @@ func (e EnvironmentFile) service() (model.Service, error) {
 	return servicefile.ReadService(name, f, model.Service.ValidateAlone)
 }
 
-// Neighbours are the valid environments' files in some folders.
+// Neighbours lists the valid environment settings files that were found in some folders.
 type Neighbours []EnvironmentFile
 
-// FindNeighbours reads the YAML files in the given folders and one level below them. It skips whatever is no environment's file.
+// FindNeighbours reads the YAML files in the given folders and one level below them. It skips files that are not environment settings.
 func FindNeighbours(folders ...string) (found Neighbours) {
 	for _, folder := range folders {
 		for _, name := range yamlFiles(folder, 1) {

@@ -22,13 +22,13 @@ var errLostSecrets = &cluster.Error{
 	Hint: "restore the folder secrets from your password manager; for a new installation, choose another folder with --dir",
 }
 
-// databaseName needs no quotes in SQL, YAML, a URL or a shell.
+// databaseName matches the names that need no quotes in SQL, YAML, a URL or a shell.
 var databaseName = regexp.MustCompile(`^[a-z][a-z0-9_]{0,39}$`)
 
 // bucketAddress matches what follows "s3:". It excludes s3://, which restic does not understand, and anything that needs quotes.
 var bucketAddress = regexp.MustCompile(`^\w[\w.:/@%+=-]*$`)
 
-// reservedNames are roles or databases that exist already, and words that SQL or pg_hba.conf reserves and that could pass for a name.
+// reservedNames lists the names that cannot be used: existing roles and databases, and keywords of SQL or pg_hba.conf.
 var reservedNames = []string{
 	"postgres", "replicator", "replication", "template0", "template1", "forgeyard", "forgeyard_owner", "forgeyard_app", "public", "none", "all",
 }
@@ -41,7 +41,7 @@ type Patroni struct {
 	Name string
 	// Addresses are the private IPv4 addresses of the machines.
 	Addresses []string
-	// Labels select the hosts that run the application, and so HAProxy and the dumps.
+	// Labels select the hosts that run the application. HAProxy and the dumps run on the same hosts.
 	Labels []string
 	// Repository is restic's address for the dumps.
 	Repository string
@@ -85,7 +85,7 @@ func (p Patroni) Servers(prefix, suffix string) string {
 
 // Files implements Recipe. It issues a new server certificate if only that file is missing, which is how one is renewed.
 func (p Patroni) Files(existing fs.FS) ([]File, error) {
-	// The authority's certificate is written last of the secrets. If it exists, new secrets would not match the machines.
+	// The CA certificate is the last secret to be written. If it exists, an earlier run has finished, and new secrets would not match those on the machines.
 	_, err := fs.Stat(existing, authorityCertificatePath)
 	firstRun := err != nil
 	once := func(name string, generate func() ([]byte, error)) (File, error) {
@@ -148,7 +148,7 @@ func (p Patroni) Next(dir string) []Step {
 	}
 }
 
-// checkRepository refuses a repository that lies on one host, and one whose address would put a password into Git.
+// checkRepository refuses a backup repository that is a local path on one host, or whose address would put a password into Git.
 func checkRepository(flag, repository string) error {
 	kind, rest, _ := strings.Cut(repository, ":")
 	switch {

@@ -42,7 +42,7 @@ const secretsDir = "secrets"
 type Recipe interface {
 	// Files returns all files of the recipe. existing is the destination, which may hold the secrets of an earlier run.
 	Files(existing fs.FS) ([]File, error)
-	// Next returns what the user does once the files are in dir, which is quoted for a shell.
+	// Next returns the steps that the user must take after the files were written to dir. dir is already quoted for a shell.
 	Next(dir string) []Step
 }
 
@@ -94,7 +94,7 @@ func Write(dir string, r Recipe) ([]Outcome, error) {
 }
 
 func (f File) create(name string) (State, error) {
-	// Lstat also finds a link that leads nowhere, which is the user's file too.
+	// Use Lstat, so that a dangling symlink also counts as an existing file of the user.
 	if _, err := os.Lstat(name); err == nil {
 		if present, err := os.ReadFile(name); err == nil && bytes.Equal(present, f.Content) {
 			return Unchanged, nil
@@ -116,7 +116,7 @@ func (f File) create(name string) (State, error) {
 
 var functions = template.FuncMap{"join": strings.Join, "replace": strings.ReplaceAll, "list": yamlList, "shell": shellWord, "limits": flowLimits}
 
-// flowLimits returns limits on one line of YAML.
+// flowLimits formats resource limits as one line of YAML.
 func flowLimits(l model.Limits) (string, error) {
 	text, err := json.Marshal(l)
 	return string(text), err
@@ -159,7 +159,7 @@ func render[T any](folder string, data T) (files []File, err error) {
 	return files, err
 }
 
-// secret returns a file of secretsDir. It has the content of an earlier run if there was one, and otherwise that of generate.
+// secret returns a File in secretsDir. It keeps the content from an earlier run if there is one, and otherwise calls generate.
 func secret(existing fs.FS, name string, generate func() ([]byte, error)) (File, error) {
 	name = path.Join(secretsDir, name)
 	content, err := fs.ReadFile(existing, name)
@@ -173,7 +173,7 @@ func secret(existing fs.FS, name string, generate func() ([]byte, error)) (File,
 
 func newPassword() ([]byte, error) { return []byte(rand.Text() + "\n"), nil }
 
-// ignoreSecrets keeps secretsDir out of Git. It must be written before any secret.
+// ignoreSecrets returns the .gitignore file that keeps secretsDir out of Git. It must be written before any secret.
 func ignoreSecrets() File {
 	return File{Path: path.Join(secretsDir, ".gitignore"), Content: []byte("# Keep this folder in your password manager, and not in Git.\n*\n")}
 }

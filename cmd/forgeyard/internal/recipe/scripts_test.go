@@ -1,4 +1,4 @@
-// This file tests what the recipes' scripts do with the user's own passwords, and with machines that they do not fit.
+// This file tests what the recipes' scripts do with the user's own passwords, and with unsuitable machines.
 
 package recipe
 
@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// scriptFolder has the files of a recipe, and programs that replace those of the machine.
+// scriptFolder is a test folder with a recipe's files, and fake programs that replace the machine's real ones.
 type scriptFolder struct {
 	t   *testing.T
 	dir string
@@ -38,7 +38,8 @@ func (f scriptFolder) run(code string) (string, error) {
 	return string(out), err
 }
 
-// installPostgres records the commands in the file calls, and stores each secret in a file of its name.
+// installPostgres is shell code that runs the recipe's script with a fake forgeyard. The fake logs its commands to the
+// file "calls", and stores each secret in a file named after it.
 const installPostgres = `forgeyard() { echo "$*" >>calls; [ "$1 $2" != "secret set" ] || cat >"$3"; }; bash install.sh`
 
 func TestPostgresURLHasTheUsersOwnPassword(t *testing.T) {
@@ -94,7 +95,7 @@ func TestPatroniRefusesPasswordsThatNeedEscaping(t *testing.T) {
 }
 
 func TestPatroniChecksEveryMachineBeforeItChangesOne(t *testing.T) {
-	// The last machine does not fit. Only the questions of install.sh and the checks may reach any machine.
+	// The last machine is unsuitable, so install.sh must send only queries and checks to any machine, and no changes.
 	const ssh = `ssh() { case "$*" in
 	*'/check.sh 100.64.0.13 '*) cat >/dev/null; return 1 ;;
 	*'/check.sh '*) cat >/dev/null ;;

@@ -1,4 +1,4 @@
-// This file is the recipe for a private copy of an application: its files, and what it tells the user.
+// This file is the recipe for a private staging copy of an application: its files, and what it tells the user.
 
 package recipe
 
@@ -16,11 +16,11 @@ import (
 
 // Staging describes the copies of an application and of the environments that it uses.
 type Staging struct {
-	// Copies has each copy after those that it uses, so the application is the last.
+	// Copies lists the copies in dependency order, so the application is last.
 	Copies []*environmentCopy
-	// Shared names the secrets whose values the application's copy gets from its original.
+	// Shared names the secrets whose values are copied from the original application.
 	Shared []string
-	// notCopied names the used environments that have no volumes.
+	// notCopied names the environments that the application uses, but that are not copied because they have no volumes.
 	notCopied []string
 }
 
@@ -45,7 +45,7 @@ func (c *environmentCopy) baseName() string { return strings.Replace(c.Name, "/"
 // File returns the name of the copy's file. The scripts derive this and the next two names in the same way.
 func (c *environmentCopy) File() string { return c.baseName() + ".yaml" }
 
-// PasswordFile returns the path of the password of a server, or of the application's site.
+// PasswordFile returns the path of the file with the generated password, which is a database server's or that of the application's site.
 func (c *environmentCopy) PasswordFile() string {
 	return path.Join(secretsDir, c.baseName()+".password")
 }

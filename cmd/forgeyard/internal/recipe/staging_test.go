@@ -139,7 +139,7 @@ func TestStagingRefusesBadInput(t *testing.T) {
 }
 
 func TestRefillScriptChangesNothingIfItsFilesNameProduction(t *testing.T) {
-	// This fleet has the three originals. Every command that would change something is recorded.
+	// This fake forgeyard simulates a fleet with the three original environments, and records every command that would change something.
 	const fleet = `forgeyard() { case "$1 $2" in
 	"env list") printf 'environment/%s/production\n' shop db redis ;;
 	"env status") printf 'live:\n  action: deploy\n  version: "1"\n' ;;

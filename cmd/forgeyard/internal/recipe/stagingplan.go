@@ -24,7 +24,7 @@ import (
 type StagingRequest struct {
 	// Environment is the name of the application's copy.
 	Environment string
-	// From has the path of the application's file, and then those of any used environments that are not its neighbours.
+	// From lists the path of the application's settings file, followed by the files of any environments that it uses and that are not stored next to it.
 	From []string
 	// Domain is "" for a copy that listens only on loopback.
 	Domain string
@@ -35,13 +35,13 @@ type StagingRequest struct {
 
 // serverKind describes a server whose password and URL the recipe can generate. The zero value is any other service.
 type serverKind struct {
-	// Secret holds the server's password. A service that names it is of this kind.
+	// Secret is the name of the secret with the server's password. A service that uses this secret is recognized as this kind of server.
 	Secret string
 	// Empty is a command that deletes all data of a running server, or "".
 	Empty string
-	// variable gets the URL, and host is the server's usual name under `uses`.
+	// variable is the environment variable that gets the server's URL, and host is the server's usual name under `uses`.
 	variable, host string
-	// settings names the variables that the copy takes over whatever their values are.
+	// settings names the variables that are always copied, whatever their values are.
 	settings []string
 }
 
@@ -53,10 +53,10 @@ var (
 	redisKind = serverKind{Secret: "REDISCLI_AUTH", variable: "REDIS_URL", host: "redis", Empty: "redis-cli -e -s /data/redis.sock flushall"}
 )
 
-// serverURL has the parts of a secret's value, except for the password and the port, which the script reads.
+// serverURL holds the parts of a server's URL, which is stored as a secret. The script adds the password and the port.
 type serverURL struct{ Variable, Of, Prefix, Host, Path string }
 
-// environmentCopy has all that a copy's file says. Only the settings that the template names reach the copy.
+// environmentCopy holds the contents of a staging copy's settings file. Only the settings that the template names are copied.
 type environmentCopy struct {
 	Name           string
 	Original       EnvironmentFile
@@ -65,10 +65,10 @@ type environmentCopy struct {
 	Labels         []string
 	Domain, Listen string
 	Uses, Env      map[string]string
-	// Withheld names the original's variables that Env lacks.
+	// Withheld names the original's variables that were not copied into Env.
 	Withheld []string
 	URLs     []serverURL
-	// secrets are those that the service's file names.
+	// secrets lists the secrets that the service file uses.
 	secrets []string
 }
 
@@ -93,7 +93,7 @@ func NewStaging(in StagingRequest) (Staging, error) {
 	if err := p.check(); err != nil {
 		return Staging{}, err
 	}
-	service, _ := p.given[0].service() // It only serves to name secrets early. The script asks the fleet for them.
+	service, _ := p.given[0].service() // An error is ignored, because the file is read only to name the secrets early. The script asks the fleet for them.
 	_, err := p.addCopy(p.given[0], service)
 	return p.result, err
 }
@@ -138,7 +138,7 @@ func (p *stagingPlanner) check() error {
 	return nil
 }
 
-// copyName puts the copy of db/production into db/staging, and that of db/reports into db/staging-reports.
+// copyName returns the name of an environment's copy. For example, db/production becomes db/staging, and db/reports becomes db/staging-reports.
 func (p *stagingPlanner) copyName(original string) string {
 	name := path.Dir(original) + "/" + path.Base(p.in.Environment)
 	if path.Base(original) != path.Base(p.given[0].Name) {
@@ -197,14 +197,15 @@ func (c *environmentCopy) copyVariables() {
 	}
 }
 
-// portOf returns 0 for an empty listen.
+// portOf returns the port of a `listen` setting, or 0 if the setting is empty.
 func portOf(listen string) int {
 	_, port, _ := net.SplitHostPort(listen)
 	n, _ := strconv.Atoi(port)
 	return n
 }
 
-// chooseAddress keeps the port of an earlier run, or takes the next one after the original's that no neighbour has.
+// chooseAddress chooses the copy's port. It keeps the one from an earlier run, or else takes the first port above the
+// original's that no other environment file uses.
 func (p *stagingPlanner) chooseAddress(c *environmentCopy) {
 	host, port := model.PrivateAddress, portOf(c.Original.Listen)
 	if c.IsApplication {

@@ -32,7 +32,8 @@ func (s Store) check(folder string, r Recipe) error {
 	return checkDescription(folder, r, s.Repository)
 }
 
-// storeFiles adds a password to the templates. A new one in a checkout of Git is harmless, because install.sh keeps the fleet's.
+// storeFiles renders a database recipe's templates, and adds a password file. Generating a new password in a fresh Git
+// checkout is harmless, because install.sh keeps the one that the fleet has.
 func storeFiles(folder string, r Recipe, existing fs.FS) ([]File, error) {
 	password, err := secret(existing, "password", newPassword)
 	if err != nil {

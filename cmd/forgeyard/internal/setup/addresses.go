@@ -40,8 +40,8 @@ func (p page) PrivateAddress() string { return p.privateAddress(p.Host) }
 // HasLocalAddress reports whether the keeper's unit must create its private address.
 func (p page) HasLocalAddress() bool { return p.PrivateAddress() == services.LocalAddress }
 
-// TellsKeeperItsAddress reports whether install.sh can pass the private address to a running keeper. Only the keeper's start
-// creates the local address.
+// TellsKeeperItsAddress reports whether install.sh can pass the private address to a running keeper. It cannot for the
+// machine-local address, which is created only when the keeper starts.
 func (p page) TellsKeeperItsAddress() bool {
 	return p.DeployHost && p.PrivateAddress() != "" && !p.HasLocalAddress() && !p.hasAddressFlag()
 }
@@ -50,7 +50,7 @@ func (f Fleet) hasAddressFlag() bool {
 	return slices.ContainsFunc(f.KeeperFlags, func(flag string) bool { return strings.HasPrefix(flag, "--private-address") })
 }
 
-// giveLocalAddresses lets hosts that are in no private network use `listen: private:`.
+// giveLocalAddresses gives a machine-local address to hosts that are in no private network, so that they can use `listen: private:`.
 func (f Fleet) giveLocalAddresses(hosts []string) error {
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return f.privateAddress(host) != "" })
 	if len(hosts) == 0 {
@@ -99,7 +99,7 @@ func (f Fleet) AddressNotes() []string {
 	return []string{"keeper_flags in fleet.yaml gives every host the same --private-address; remove the flag, and list each host under private_addresses"}
 }
 
-// DomainsAddress returns the address at which a deploy host reaches its own HTTP port for domains.
+// DomainsAddress returns the address at which a deploy host can reach its own HTTP port that serves the domains.
 func (f Fleet) DomainsAddress() (ip, port string) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.ParseErrorsAllowlist.UnknownFlags = true

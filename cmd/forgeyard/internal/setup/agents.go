@@ -20,7 +20,7 @@ func (h HostFiles) agentFlag(host, name string) (value string, given bool) {
 	return lastFlag(args, name)
 }
 
-// editedAgentUnit returns the unit of a host's agent, and whether it is one of Overrides.
+// editedAgentUnit returns the systemd unit of a host's agent, and whether the operator has edited it (see Overrides).
 func (h HostFiles) editedAgentUnit(host string) (text []byte, edited bool) {
 	if !h.fleet.Has(host, Agent) {
 		return nil, false

@@ -1,4 +1,4 @@
-// This file adds an ACME account, a chat, a heartbeat or the console's name to the settings.ron of an earlier init.
+// This file adds an ACME account, a chat webhook, a heartbeat URL or the console's name to the settings.ron of an earlier init.
 
 package setup
 
@@ -69,7 +69,7 @@ func (f Init) amended(text string) string {
 
 func (f Init) consoleField() string { return "name: " + strconv.Quote(f.Console) }
 
-// withConsole keeps the address list of a console that gets another name.
+// withConsole sets the console's name in the settings. If the console only gets a new name, its address list is kept.
 func (f Init) withConsole(text string) string {
 	switch {
 	case f.Console == "":
@@ -82,7 +82,7 @@ func (f Init) withConsole(text string) string {
 	return insertAfter(text, settingsStart, "\n    console: ("+f.consoleField()+"),")
 }
 
-// amendSettings also replaces the URLs in the files that the settings name.
+// amendSettings adds the missing fields to settings.ron. It also updates the files with the notification URLs that the settings refer to.
 func (f Init) amendSettings() error {
 	raw, err := os.ReadFile(settingsFile(f.Dir))
 	if err != nil {

@@ -123,8 +123,7 @@ func modeOf(name string) int64 {
 	return 0o600
 }
 
-// Descends reports whether the digest matches a present or earlier state of the folder. If not, the folder may be an
-// outdated copy.
+// Descends reports whether the digest matches the current or an earlier state of this folder. If it does not, this folder may be an outdated copy.
 func (b Backup) Descends(digest string) bool {
 	return readDigests(filepath.Join(b.fleet.Dir, historyName))[digest] != ""
 }

@@ -32,7 +32,7 @@ const (
 	shortestDays = 90 // a certificate must be due for renewal before doctor warns of its last 30 days
 )
 
-// authorityNotice is how long before the authority's expiry the fleet commands mention it. Doctor warns from the same day.
+// authorityNotice is how long before the CA's expiry the fleet commands mention it. Doctor warns from the same day.
 const authorityNotice = 180 * day
 
 // Certificate is a certificate in the folder that one of the folder's authorities has issued.
@@ -52,8 +52,8 @@ func checkCertificateDays(days *int) error {
 	return nil
 }
 
-// validity returns the period of a new certificate that may last the given days. The certificates of different machines expire
-// up to a week apart, so that a missed renewal stops one machine before it stops the fleet.
+// validity returns the validity period for a new certificate with a lifetime of at most the given days. The certificates of different
+// machines expire up to a week apart, so that a missed renewal stops one machine before it stops the fleet.
 func (certs Certificates) validity(host string, days int) pki.Validity {
 	if certs.fleet.certificateDays != nil {
 		days = min(days, *certs.fleet.certificateDays)
@@ -62,14 +62,14 @@ func (certs Certificates) validity(host string, days int) pki.Validity {
 	return pki.Validity{NotAfter: time.Now().Add(time.Duration(days-place*min(7, days/52)) * day)}
 }
 
-// isDue reports whether a certificate should be renewed by an authority that expires at limit.
+// isDue reports whether a certificate is due for renewal, given that its CA expires at the time limit.
 func isDue(cert *x509.Certificate, limit, now time.Time) bool {
 	half := cert.NotBefore.Add(cert.NotAfter.Sub(cert.NotBefore) / 2)
-	// An expired certificate is always due, so that the attempt reports an authority that has expired too.
+	// An expired certificate is always due, so that the renewal attempt can report if the CA has expired too.
 	return now.After(cert.NotAfter) || now.After(half) && limit.After(cert.NotAfter)
 }
 
-// Of lists a machine's certificates, except for an API certificate from the user's own authority.
+// Of lists a machine's certificates, except for an API certificate from the user's own CA.
 func (certs Certificates) Of(host string) (all []Certificate, err error) {
 	for _, file := range certs.fleet.HostFiles().standardFiles(host) {
 		path, name := filepath.Join(certs.fleet.HostDir(host), file.Source), filepath.Base(file.Source)
@@ -92,8 +92,8 @@ func (certs Certificates) Of(host string) (all []Certificate, err error) {
 	return all, nil
 }
 
-// readAPICertificate reports whether the folder's authority has issued a certificate. The user's own file may have a form that
-// only the daemon can read, so an error also means that it is not the fleet's.
+// readAPICertificate reads an API certificate, and reports whether the fleet's own CA issued it. An unreadable file counts
+// as the user's, because it may be in a form that only the daemon can read.
 func (certs Certificates) readAPICertificate(file string) (cert, ca *x509.Certificate, ours bool) {
 	cert, unreadable := pki.ReadCertificate(file)
 	ca, missing := pki.ReadCertificate(filepath.Join(pkiDir(certs.fleet.Dir), pki.APICAFile))
@@ -134,8 +134,8 @@ func (certs Certificates) Renew(certificates ...Certificate) error {
 	return nil
 }
 
-// Record makes sure that the authority's directory has a copy of a certificate, by which it can be revoked later.
-// Releases before 0.7.0 kept no copy of the certificates that they renewed.
+// Record ensures that the CA's directory has a copy of a certificate, which is needed to revoke it later. Releases before
+// 0.7.0 kept no copy of the certificates that they renewed.
 func (certs Certificates) Record(file string) error {
 	cert, err := pki.ReadCertificate(file)
 	if err != nil {
@@ -191,7 +191,7 @@ func (certs Certificates) Subject(host string, r Role) (pki.Subject, error) {
 	return pki.SubjectOf(cert)
 }
 
-// Retire deletes a machine's certificates for some roles, so that the next Open issues new ones, and notes the old ones for revocation.
+// Retire deletes a machine's certificates for some roles, so that the next Open issues new ones, and adds the old ones to the revocations in p.
 func (certs Certificates) Retire(p *Progress, host string, roles ...Role) error {
 	for _, r := range roles {
 		request, err := certs.Revocation(host, r, "forgeyard fleet restore")

@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Database says where PostgreSQL is. Either Admin, or Owner and App, are needed at the first run.
+// Database says where PostgreSQL is. The first run needs either Admin, or both Owner and App.
 type Database struct {
 	Admin      string // URL of a user who may create roles and databases; it is never stored
 	Name       string
@@ -31,7 +31,8 @@ type Database struct {
 	tenant string // tenant is the suffix that a pooler requires after each role name, such as .PROJECT.
 }
 
-// withTenant finds out whether the administrator's user is ROLE.PROJECT, as for Supabase's pooler, or a role with a dot in its name.
+// withTenant determines whether a dot in the administrator's user name separates a role from a project, as in ROLE.PROJECT
+// for Supabase's pooler, or is part of the role's name.
 func (d Database) withTenant(ctx context.Context) Database {
 	cfg, err := pgconn.ParseConfig(d.Admin)
 	if d.Admin == "" || err != nil || !strings.Contains(cfg.User, ".") {
@@ -46,7 +47,7 @@ func (d Database) withTenant(ctx context.Context) Database {
 	return d
 }
 
-// tenantOf returns the pooler's suffix of the login's user. If the role is unknown, it decides by the server's name.
+// tenantOf returns the project suffix that a pooler requires in the login's user name. If the role is unknown, it guesses from the server's host name.
 func tenantOf(login *pgconn.Config, role string) string {
 	dot := strings.LastIndex(login.User, ".")
 	if dot > 0 && (login.User[:dot] == role || role == "" && strings.HasSuffix(login.Host, ".pooler.supabase.com")) {
@@ -84,7 +85,8 @@ func (d Database) logins(dir string) (db *database, err error) {
 			*role.dsn = role.given
 		case exists(role.file):
 			*role.dsn, err = readDSN(role.file)
-			if err == nil && d.Admin != "" && !exists(filepath.Join(dir, "pki")) { // an earlier try may have named the wrong server
+			// Rebuild the URL from the administrator's, because an earlier attempt may have saved logins for the wrong server.
+			if err == nil && d.Admin != "" && !exists(filepath.Join(dir, "pki")) {
 				*role.dsn, err = d.roleURL(role.name+d.tenant, passwordOf(*role.dsn))
 			}
 		case d.Admin == "":
@@ -109,7 +111,8 @@ func (db *database) save(dir string) error {
 	return errors.Join(replace(ownerFile(dir), []byte(db.owner+"\n"), 0o600), replace(appFile(dir), []byte(db.app+"\n"), 0o600))
 }
 
-// saveGenerated saves passwords that exist nowhere else. URLs that were given replace the saved ones only after a login.
+// saveGenerated saves newly generated passwords right away, because they exist nowhere else. URLs that the user gave
+// replace the saved ones only after a successful login.
 func (d Database) saveGenerated(db *database, dir string) error {
 	if d.Owner != "" {
 		return nil
@@ -117,7 +120,7 @@ func (d Database) saveGenerated(db *database, dir string) error {
 	return db.save(dir)
 }
 
-// roleURL is the administrator's URL with another user and database. Options such as sslmode stay.
+// roleURL returns the administrator's URL with the user, password and database replaced. Options such as sslmode are kept.
 func (d Database) roleURL(role, password string) (string, error) {
 	u, err := url.Parse(d.Admin)
 	if err != nil || u.Scheme != "postgres" && u.Scheme != "postgresql" {

@@ -1,4 +1,4 @@
-// This file tests the users of a pooler that serves several projects, and the daemon's unit.
+// This file tests the user names for a connection pooler that serves several projects, and the daemon's systemd unit.
 
 package setup
 

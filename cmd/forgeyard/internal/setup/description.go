@@ -28,7 +28,7 @@ var errFolder = &cluster.Error{
 	Hint: "correct what is named; --dir names the folder that forgeyard init wrote",
 }
 
-// Role is what a host does. Its value is the key of its list in fleet.yaml.
+// Role is a function of a machine, such as daemon or agent. Its value is the key of the corresponding list in fleet.yaml.
 type Role string
 
 // The roles.
@@ -67,7 +67,7 @@ type Fleet struct {
 	privateAddresses map[string]string   // by host
 	certificateDays  *int                // certificateDays is nil if the default applies.
 	agentFlags       map[string][]string // by host, or for "all"
-	dockerAccess     []string            // agents, by their agentKey
+	dockerAccess     []string            // the agents that may use Docker, named as by agentKey
 	balancers        services.Balancers
 }
 
@@ -129,7 +129,7 @@ func Open(dir string) (Fleet, error) {
 	return f, f.HostFiles().writeHosts()
 }
 
-// OpenDuringMove is Open for the commands of a planned move, which alone may use a folder after its last backup has begun.
+// OpenDuringMove is like Open, for the commands of a planned move to another server. Only they may use a folder after its final backup has begun.
 func OpenDuringMove(dir string) (Fleet, error) {
 	if err := refuseHalfRestored(dir); err != nil {
 		return Fleet{}, err
@@ -137,8 +137,8 @@ func OpenDuringMove(dir string) (Fleet, error) {
 	return OpenRestored(dir)
 }
 
-// OpenRestored is Open for forgeyard fleet restore, which alone may use a folder whose database is not loaded yet.
-// It also accepts a mistaken range of balancers, because nobody can correct the fleet.yaml inside a snapshot.
+// OpenRestored is like Open, for forgeyard fleet restore, which alone may use a folder whose database is not loaded yet. It also accepts
+// an overly broad address range for load balancers, because nobody can correct the fleet.yaml inside a snapshot.
 func OpenRestored(dir string) (Fleet, error) {
 	f, err := readFolder(dir)
 	if err != nil {
@@ -215,7 +215,7 @@ func (f *Fleet) readDescription() error {
 	return nil
 }
 
-// editDescription changes the mapping of fleet.yaml, which it creates if it is missing.
+// editDescription lets the function edit modify the top-level mapping of fleet.yaml. It creates the file if it is missing.
 func editDescription(dir string, edit func(top *yaml.Node)) error {
 	text, err := os.ReadFile(descriptionFile(dir))
 	if errors.Is(err, os.ErrNotExist) {
@@ -302,7 +302,7 @@ func (f Fleet) Installed(host string) (roles []Role) {
 	return roles
 }
 
-// Dropped lists the hosts that have lost a role in fleet.yaml, but were not removed.
+// Dropped lists the hosts whose role was deleted from fleet.yaml without the host being removed from the fleet.
 func (f Fleet) Dropped() (hosts []string) {
 	folders, _ := os.ReadDir(filepath.Join(f.Dir, "hosts")) // Open has already checked the directory.
 	for _, folder := range folders {

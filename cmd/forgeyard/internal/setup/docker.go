@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// agentKey is how fleet.yaml names one of a host's agents.
+// agentKey returns the name by which fleet.yaml refers to one of a host's agents.
 func agentKey(host string, r Role) string {
 	if r == TrustedAgent {
 		return host + trustedSuffix
@@ -16,7 +16,7 @@ func agentKey(host string, r Role) string {
 	return host
 }
 
-// namesAgent reports whether key is the agentKey of an agent of the description.
+// namesAgent reports whether key refers to an agent that fleet.yaml lists.
 func (d description) namesAgent(key string) bool {
 	host, suffixed := strings.CutSuffix(key, trustedSuffix)
 	return slices.Contains(d.Agents, key) || suffixed && slices.Contains(d.Trusted, host)
@@ -45,7 +45,7 @@ func (p page) NeedsDockerGroup() bool {
 	return p.HostFiles().dockerUseOf(p.Host, Agent).Access || p.HostFiles().dockerUseOf(p.Host, TrustedAgent).Access
 }
 
-// DockerNotes says which of a host's agents are root there through Docker, which cannot reach it, and what is exposed.
+// DockerNotes returns notes on which of a host's agents have root access through Docker, which cannot reach Docker, and what that access exposes.
 func (h HostFiles) DockerNotes(host string) (notes []string) {
 	for _, r := range []Role{Agent, TrustedAgent} {
 		switch use := h.dockerUseOf(host, r); {

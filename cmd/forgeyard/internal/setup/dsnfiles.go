@@ -10,13 +10,14 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
 )
 
-// keepFiles copies a role's files into the folder, and returns the connection string that names the copies.
+// keepFiles copies the files that a database role's connection string refers to into the fleet's folder. It returns the
+// connection string with the paths of the copies.
 func keepFiles(dir, role, dsn string) (string, error) {
 	return pglogin.MoveFiles(dsn, func(option, path string) (string, error) {
 		kept := filepath.Join(dir, "postgres", role+"-"+option+".pem")
 		content, err := os.ReadFile(path)
 		if err != nil {
-			if filepath.Base(path) == filepath.Base(kept) && exists(kept) { // the folder has moved
+			if filepath.Base(path) == filepath.Base(kept) && exists(kept) { // The file is already a copy, and only the fleet's folder has moved.
 				return kept, nil
 			}
 			return "", errFolder.Wrap(err, "%s of the database URL cannot be read", option).
@@ -26,7 +27,7 @@ func keepFiles(dir, role, dsn string) (string, error) {
 	})
 }
 
-// databaseFiles returns what a daemon needs to log in as the role, by the name in /etc/forgeyard.
+// databaseFiles returns the files that a daemon needs to log in as a database role, keyed by their names in /etc/forgeyard.
 func databaseFiles(dir, role string) (map[string][]byte, error) {
 	dsn, err := readDSN(filepath.Join(dir, "postgres", role+".url"))
 	if err == nil {

@@ -1,4 +1,4 @@
-// Servers, databases and sessions whose encoding is not UTF-8.
+// These tests cover PostgreSQL servers, databases and sessions whose encoding is not UTF-8.
 
 package setup
 

@@ -1,4 +1,4 @@
-// A host's folder: certificates, configuration, systemd units, the binary and the script that installs them.
+// This file generates each host's folder, with its certificates, configuration, systemd units, the binary and the install script.
 
 package setup
 
@@ -43,7 +43,7 @@ var templates = template.Must(template.New("").Funcs(template.FuncMap{
 type page struct {
 	Fleet
 	Host, Label   string
-	Listen        string // the host's address; all addresses when the host is a name
+	Listen        string // the address to listen on: the host's IP address, or all addresses if the host is given by name
 	Daemon, Agent bool
 	DeployHost    bool
 	Trusted       bool
@@ -72,8 +72,8 @@ func (h HostFiles) page(host string) page {
 	return p
 }
 
-// Endpoints returns the addresses at which the machine's agents and its link find the daemons. A daemon on the same machine comes
-// first, over loopback, because its name may lead to a translated address, or a name server may be down.
+// Endpoints returns the addresses at which the machine's agents and its host process find the daemons. A daemon on the same machine
+// comes first, over loopback, because its name may lead to a NAT address, or a name server may be down.
 func (p page) Endpoints() string {
 	hosts := p.Hosts
 	if p.Daemon && p.Listen != p.Host {
@@ -126,7 +126,7 @@ func render[P page | settingsPage](name string, p P) []byte {
 	return out.Bytes()
 }
 
-// Label names a host in status tables and agent certificates.
+// Label returns the name that identifies a host in status tables and agent certificates.
 func Label(host string) string {
 	return strings.Trim(strings.ToLower(strings.ReplaceAll(host[:min(len(host), config.MaxLabel)], ":", "-")), "-.")
 }
@@ -137,7 +137,7 @@ func isLocal(host string) bool {
 
 func settingsFile(dir string) string { return filepath.Join(dir, "settings.ron") }
 
-// settingsOf fills in settings.ron for a daemon, and checks the result. An error has the line of settings.ron.
+// settingsOf renders settings.ron for one daemon, and validates the result. An error names the line in settings.ron.
 func (h HostFiles) settingsOf(p page) (text []byte, cfg config.Config, err error) {
 	if text, err = os.ReadFile(settingsFile(h.fleet.Dir)); err != nil {
 		return nil, cfg, errFolder.Wrap(err, "")
@@ -236,7 +236,7 @@ func (h HostFiles) writeHost(ca *pki.Authority, host string) error {
 	)
 }
 
-// addDaemonFiles adds the configuration and the database's logins, and notes the store in the page.
+// addDaemonFiles adds a daemon's configuration and database logins to files, and records the artifact store's directory in p.
 func (h HostFiles) addDaemonFiles(p *page, files map[string][]byte) (err error) {
 	var cfg config.Config
 	if files["forgeyard.ron"], cfg, err = h.settingsOf(*p); err != nil {

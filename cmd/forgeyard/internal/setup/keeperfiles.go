@@ -1,5 +1,5 @@
-// This file lists the files of a deploy host that take effect without a restart of its keeper: the order of a shutdown, the
-// exception for needrestart, and the settings for balancers.
+// This file lists the files of a deploy host that take effect without a restart of its keeper: the units that order a
+// shutdown, the exemption from needrestart, and the settings for load balancers.
 
 package setup
 
@@ -20,14 +20,15 @@ type keeperFile struct {
 // keeperFiles returns the same files for every deploy host. uninstall.sh names them too.
 func (f Fleet) keeperFiles() (files []keeperFile) {
 	add := func(name, path string, content []byte) {
-		// A file below extra is deleted from the host's folder when it is no longer generated.
+		// Put the file below "extra", so that it is deleted from the host's folder when it is no longer generated.
 		files = append(files, keeperFile{File{"root", 0o644, NoUnit, DeployHost.folder() + "/extra/" + name, path}, content})
 	}
 	addTemplate := func(name, path string) { add(name, path, render(name, page{})) }
 	const units = "/etc/systemd/system/"
 	addTemplate("forgeyard-runtime.target", units+"forgeyard-runtime.target")
-	addTemplate("keeper-stop.conf", units+string(KeeperUnit)+".d/10-stop.conf") // it sorts before an operator's override.conf
-	// These are the scopes of Podman's and Docker's containers, the user managers that hold rootless ones, and WireGuard's tunnels.
+	// This file name sorts before an operator's override.conf, which therefore takes precedence.
+	addTemplate("keeper-stop.conf", units+string(KeeperUnit)+".d/10-stop.conf")
+	// These are the systemd units of Podman's and Docker's containers, of the user managers that hold rootless ones, and of WireGuard's tunnels.
 	for _, pattern := range []string{"libpod-.scope", "docker-.scope", "user@.service", "wg-quick@.service"} {
 		addTemplate("before-runtime.conf", units+pattern+".d/forgeyard-runtime.conf")
 	}

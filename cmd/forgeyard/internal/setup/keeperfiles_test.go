@@ -1,4 +1,4 @@
-// This file tests the balancers of fleet.yaml.
+// This file tests the load balancer settings in fleet.yaml.
 
 package setup
 

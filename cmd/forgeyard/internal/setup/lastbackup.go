@@ -1,4 +1,5 @@
-// This file records a planned move in the folder, so that both the old server and the fleet's last snapshot have it.
+// This file records the progress of a planned move to another server in the fleet's folder, so that both the old server
+// and its final snapshot have that record.
 
 package setup
 
@@ -10,19 +11,19 @@ import (
 	"path/filepath"
 )
 
-// lastBackupName is the record's file. It exists from the start of forgeyard fleet backup --last until that is taken back,
-// or until a new server has started the environments.
+// lastBackupName is the record's file. It exists from the start of forgeyard fleet backup --last until that command is
+// undone, or until a new server has started the environments.
 const lastBackupName = "last-backup.json"
 
 // LastBackup records what forgeyard fleet backup --last has changed. It is a stored format.
 type LastBackup struct {
-	Stopped []string `json:"stopped"` // Stopped lists the environments that ran before.
-	Closed  []string `json:"closed"`  // Closed lists the environments whose maintenance the command has begun.
-	// Changed lists the environments with settings that were not deployed. A stopped environment no longer shows that.
+	Stopped []string `json:"stopped"` // the environments that were running before the command stopped them
+	Closed  []string `json:"closed"`  // the environments that the command has put into maintenance
+	// Changed lists the environments whose settings had changes that were not deployed yet. That can no longer be seen once an environment is stopped.
 	Changed []string `json:"changed,omitempty"`
 	// Complete is set once every environment is stopped and backed up, and the fleet accepts no more changes.
 	Complete bool `json:"complete"`
-	// Snapshot is the fleet's last snapshot. The record inside that snapshot lacks it.
+	// Snapshot is the ID of the fleet's final snapshot. It is empty in the copy of this record that is inside that snapshot.
 	Snapshot string `json:"snapshot,omitempty"`
 	// Restored marks the new server's copy, which blocks no command. It stays until the environments run again, because a
 	// restore from one of that server's first snapshots must still know what ran.
@@ -57,8 +58,8 @@ func (b Backup) SaveLast(last LastBackup) error {
 // ForgetLast deletes the record of a last backup.
 func (b Backup) ForgetLast() error { return os.RemoveAll(filepath.Join(b.fleet.Dir, lastBackupName)) }
 
-// refuseAfterLastBackup keeps other commands from starting the old daemons again, and from changing the new server, to which
-// the machines' names may lead by now.
+// refuseAfterLastBackup returns an error if the folder's final backup before a move has begun. That keeps other commands from
+// restarting the old daemons, and from changing the new server, to which the machines' names may now resolve.
 func refuseAfterLastBackup(dir string) error {
 	last, err := ReadLastBackup(dir)
 	switch {

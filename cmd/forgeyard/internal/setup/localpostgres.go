@@ -40,7 +40,7 @@ var errLocalPostgres = &cluster.Error{
 func startPostgresHint(manager ospackage.Manager) string {
 	const start = "sudo systemctl enable --now postgresql"
 	install := manager.Install(ospackage.PostgreSQL)
-	if manager == ospackage.DNF { // Its package creates no database.
+	if manager == ospackage.DNF { // The DNF package does not initialize a database cluster.
 		return "start it with: " + start + "; a new server first needs: " + install + " && sudo postgresql-setup --initdb"
 	}
 	return "start it with: " + start + "; if it is not installed: " + install
@@ -124,7 +124,7 @@ func BorrowLocalAdmin(ctx context.Context) (url string, drop func() error, err e
 	url = fmt.Sprintf("postgres://%s:%s@localhost:%d/postgres", setupRole, password, port)
 	conn, err := connect(ctx, url)
 	if err != nil {
-		_ = drop() // The failed login is the more useful error.
+		_ = drop() // Ignore an error from the cleanup, because the failed login is the more useful error.
 		hbaFile, _ := superuserSQL(ctx, "SHOW hba_file")
 		return "", nil, errLocalPostgres.Wrap(err, "this machine's PostgreSQL accepts no password on localhost").
 			Hinted("%s", loginHint(err, cmp.Or(strings.TrimSpace(hbaFile), "its pg_hba.conf")))

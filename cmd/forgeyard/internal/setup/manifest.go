@@ -58,12 +58,11 @@ const (
 	manifestFile  = "manifest"
 	markFile      = "owner"
 	generatedFile = "generated" // generatedFile holds the digests of the files as last generated, by Source.
-	// releasedFile holds the digests, by Path, of what the last release's script installed. That script kept no record
-	// on the host.
+	// releasedFile holds the digests, by Path, of the files that an older release's install script installed. That script kept no record on the host.
 	releasedFile = "released"
 )
 
-// standardFiles lists the files that a host gets because of its roles. An authority comes before its certificates.
+// standardFiles lists the files that a host gets because of its roles. A CA certificate comes before the certificates that it has issued.
 func (h HostFiles) standardFiles(host string) (files []File) {
 	for _, r := range Roles() {
 		if !h.fleet.Has(host, r) {
@@ -94,7 +93,7 @@ func (h HostFiles) standardFiles(host string) (files []File) {
 
 var plainPath = regexp.MustCompile(`^[\w.@+-]+(/[\w.@+-]+)?$`)
 
-// ownFiles reads files/daemon or files/agent, by the path below it.
+// ownFiles reads the operator's extra files in files/daemon or files/agent, and returns them by relative path.
 func (h HostFiles) ownFiles(r Role) (map[string][]byte, error) {
 	dir, files := filepath.Join(h.fleet.Dir, "files", r.folder()), map[string][]byte{}
 	if !exists(dir) || r == DeployHost {
@@ -165,7 +164,7 @@ func (h HostFiles) Owner(host string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// Released returns what the last release's script has installed on a host, by path.
+// Released returns the digests, by path, of the files that an older release's install script installed on a host.
 func (h HostFiles) Released(host string) Digests {
 	return readDigests(filepath.Join(h.fleet.HostDir(host), releasedFile))
 }

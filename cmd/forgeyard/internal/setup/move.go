@@ -1,5 +1,5 @@
-// This file changes a machine's address. The machine keeps its name in the fleet, and therefore its certificates,
-// labels and homes.
+// This file changes a machine's address. The machine keeps its name in the fleet, and therefore its certificates, labels
+// and the environments whose data it holds.
 
 package setup
 
@@ -26,7 +26,7 @@ func (f Fleet) NameOf(host string) string {
 	return cmp.Or(strings.TrimSpace(string(name)), host)
 }
 
-// nameNewMachine gives a new machine a name of its own, if a machine that has moved away still has the name of this address.
+// nameNewMachine gives a new machine a distinct name if its address is still the name of another machine that has since moved to a new address.
 func (h HostFiles) nameNewMachine(host string) error {
 	if exists(h.fleet.HostDir(host)) {
 		return nil
@@ -82,7 +82,7 @@ func FilesThatName(f Fleet, address string) []string {
 	})
 }
 
-// dropAPICertificate makes the next Open issue one for the new address, unless it is from the user's own authority.
+// dropAPICertificate deletes a host's API certificate, so that the next Open issues one for the new address. It keeps a certificate from the user's own CA.
 func (certs Certificates) dropAPICertificate(host string) error {
 	file := filepath.Join(certs.fleet.HostDir(host), Daemon.folder(), "api.crt")
 	if _, _, ours := certs.readAPICertificate(file); !ours {
@@ -98,9 +98,9 @@ func (certs Certificates) dropAPICertificate(host string) error {
 // The caller must call discard even after an error.
 func Draft(f Fleet, change func(Fleet) error) (draft Fleet, discard func(), err error) {
 	draft = f
-	draft.Dir, err = os.MkdirTemp(f.Dir, ".draft-") // the keys stay within the folder
+	draft.Dir, err = os.MkdirTemp(f.Dir, ".draft-") // Create the copy inside the fleet's folder, so that private keys never leave it.
 	dir := draft.Dir
-	discard = func() { _ = os.RemoveAll(dir) } // a leftover is neither installed nor archived
+	discard = func() { _ = os.RemoveAll(dir) } // If the removal fails, the leftover is harmless: it is neither installed nor archived.
 	if err != nil {
 		return draft, discard, errFolder.Wrap(err, "")
 	}

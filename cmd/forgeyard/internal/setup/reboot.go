@@ -22,7 +22,7 @@ type RebootProgress struct {
 	Current  *Rebooting `json:"current,omitempty"`
 }
 
-// Rebooting describes a machine as it was before its reboot. The run continues when the machine is in that state again.
+// Rebooting describes a machine as it was before its reboot. The next machine is rebooted only when this one is back in that state.
 type Rebooting struct {
 	Host         string   `json:"host"`
 	Boot         string   `json:"boot"`

@@ -1,4 +1,4 @@
-// This file reads and writes the recovery file, which opens the fleet's backups. Its format is stored in people's password managers.
+// This file reads and writes the recovery file, which opens the fleet's backups. Users keep it in password managers, so its format must stay readable.
 
 package setup
 
@@ -108,7 +108,7 @@ func ReadRecovery(path string) (r Recovery, err error) {
 	return r, nil
 }
 
-// CheckTarget refuses a path at which Write would destroy something that the new file does not replace.
+// CheckTarget returns an error if writing the recovery file to path would overwrite something that the new file does not supersede.
 func (r Recovery) CheckTarget(path string) error {
 	old, err := ReadRecovery(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && old.Key == r.Key && old.Address == r.Address {

@@ -1,5 +1,4 @@
-// This file converts a folder written by the last release's init, which has a configuration for each host and no
-// fleet.yaml.
+// This file converts a folder written by the init of an older release, which has a configuration for each host and no fleet.yaml.
 
 package setup
 
@@ -13,7 +12,7 @@ import (
 	"strings"
 )
 
-// releasedUnits are the digests of that release's units, without their list of endpoints.
+// releasedUnits lists the digests of the systemd units that the older release generated, computed without their list of endpoints.
 var releasedUnits = []string{
 	"2f551468ad7dad1d0a61f551bba5cba89293e373829be4c2cf8535949798ba4a",
 	"4f6cdd07f90b3fa6ac95a91758a7608dd8659d65b3a973cf6a3a19e95f76477b",
@@ -24,8 +23,8 @@ var (
 	seedsList     = regexp.MustCompile(`seeds:\s*\[[^\]]*\]`)
 )
 
-// convertReleased writes settings.ron from the first daemon's configuration, and then fleet.yaml. It changes no other
-// file. One that differs from what init wrote is not marked as generated, so it stays as that host's own.
+// convertReleased writes settings.ron from the first daemon's configuration, and then fleet.yaml. It changes no other file. A file
+// that differs from what init wrote is not marked as generated, so it is kept as that host's own override.
 func convertReleased(dir string) error {
 	if exists(descriptionFile(dir)) || !exists(filepath.Join(dir, "hosts")) {
 		return nil
@@ -71,13 +70,13 @@ func (h HostFiles) withPlaceholders(host string) (string, error) {
 	).Replace(seedsList.ReplaceAllLiteralString(string(text), "seeds: [${SEEDS}]")), err
 }
 
-// recordReleased notes what the released script has installed on the host, and which of it nobody has edited in the folder.
+// recordReleased records which files the older release's script installed on the host, and which of them are unedited in the folder.
 func (h HostFiles) recordReleased(host, settings string) error {
 	installed, generated := Digests{}, Digests{}
 	for _, file := range h.standardFiles(host) {
 		text, err := os.ReadFile(filepath.Join(h.fleet.HostDir(host), file.Source))
 		if err != nil {
-			continue // that release had fewer files
+			continue // The older release did not have this file.
 		}
 		installed[file.Path] = Digest(text)
 		switch filepath.Ext(file.Source) {

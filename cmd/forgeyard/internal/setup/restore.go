@@ -24,13 +24,13 @@ type Progress struct {
 	// Replaced maps old machine names to new ones, or to "" if the machine has left the fleet.
 	Replaced    map[string]string     `json:"replaced,omitempty"`
 	Empty       []string              `json:"empty,omitempty"`  // the machines on which nothing was installed
-	Revocations []model.RevokeRequest `json:"revocations"`      // Revocations revokes the certificates that were replaced.
-	Ticket      *firststart.Restoring `json:"ticket,omitempty"` // Ticket is kept until the daemons run.
+	Revocations []model.RevokeRequest `json:"revocations"`      // the requests that revoke the replaced certificates
+	Ticket      *firststart.Restoring `json:"ticket,omitempty"` // the first daemon's first-start ticket, kept until the daemons run
 	Database    string                `json:"database"`         // Database identifies the database that was found empty.
 	Loaded      bool                  `json:"loaded"`           // Loaded is set once the dump has been loaded.
 
 	Names map[string]string `json:"names,omitempty"` // Names holds Fleet.NameOf for each replaced machine.
-	// Volumes lists, by the name of each host that has answered, the environments of which it had files before the restore.
+	// Volumes lists, for each host that answered, the environments that had files on it before the restore.
 	Volumes map[string][]string `json:"volumes,omitempty"`
 
 	Move *LastBackup `json:"move,omitempty"` // Move is set if the snapshot is the last backup before a planned move.
@@ -91,7 +91,8 @@ func (b Backup) EndRestore() error {
 	return errors.Join(firststart.Remove(filepath.Join(b.fleet.HostDir(b.fleet.Hosts[0]), "daemon")), os.RemoveAll(filepath.Join(b.fleet.Dir, progressName)))
 }
 
-// refuseHalfRestored keeps other commands from creating a new cluster in the database into which a dump is to be loaded.
+// refuseHalfRestored returns an error while a restore is incomplete, so that no other command creates a new cluster in the
+// database that the dump is to be loaded into.
 func refuseHalfRestored(dir string) error {
 	p, err := ReadProgress(dir)
 	if p.Ticket != nil {
@@ -141,7 +142,7 @@ func (f Fleet) keepDropped() error {
 	return f.Describe()
 }
 
-// SuccessorNotes says what may not fit a new machine that takes a host's place.
+// SuccessorNotes warns of a host's settings that may not suit the new machine that replaces it.
 func (f Fleet) SuccessorNotes(host string) []string {
 	if address := f.privateAddresses[host]; address != "" && address != localAddress {
 		return []string{"it needs the address " + address + ", or another entry under private_addresses in fleet.yaml"}
@@ -149,7 +150,7 @@ func (f Fleet) SuccessorNotes(host string) []string {
 	return nil
 }
 
-// Holds reports whether dir is a folder of the recovery file's fleet.
+// Holds reports whether dir is a folder of the fleet that this recovery file belongs to.
 func (r Recovery) Holds(dir string) bool {
 	ca, err := pki.LoadAuthority(pkiDir(dir))
 	return err == nil && ca.Cluster() == r.Cluster

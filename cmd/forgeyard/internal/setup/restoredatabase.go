@@ -30,8 +30,8 @@ type Target struct {
 
 func (t Target) String() string { return t.Name + " on " + t.Server }
 
-// Redirect points a restored folder to this database, if accept agrees. It does not change the database. The roles keep
-// their passwords, in case the old server has survived. If no name is given, the database keeps its name too.
+// Redirect points a restored folder to this database, unless the function accept returns an error. It does not change the database. The roles
+// keep their passwords, in case the old server has survived. If no name is given, the database keeps its name too.
 func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) error) error {
 	db, err := Database{Owner: d.Owner, App: d.App}.logins(dir)
 	if err != nil {
@@ -75,7 +75,8 @@ func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) 
 	return db.save(dir)
 }
 
-// targetSQL takes the database's name, whether the session is the owner's, and otherwise the owner's name.
+// targetSQL inspects the target database. Its parameters are the database's name, whether the session belongs to the owner
+// role, and otherwise the owner's name.
 const targetSQL = `
 WITH owner AS (SELECT oid, rolname FROM pg_roles WHERE rolname = CASE WHEN $2 THEN current_user ELSE $3 END)
 SELECT current_setting('server_version_num')::int / 10000,
@@ -104,7 +105,8 @@ func (d Database) moveLogins(db *database) (adminURL string, err error) {
 		return "", err
 	}
 	d.Name = cmp.Or(d.Name, old.Database)
-	db.owner, _ = d.roleURL(migrations.OwnerRole+d.tenant, old.Password) // the last call returns the same error
+	// The error is ignored, because the last call of roleURL below returns the same one.
+	db.owner, _ = d.roleURL(migrations.OwnerRole+d.tenant, old.Password)
 	db.app, _ = d.roleURL(migrations.AppRole+d.tenant, passwordOf(db.app))
 	return d.roleURL(admin.User, admin.Password)
 }
@@ -154,8 +156,8 @@ func (d Database) Rehearse(ctx context.Context, dir string, s fleetbackup.Snapsh
 	return err
 }
 
-// leftBehind reports what a drill could not drop. A failed load is only quoted, because the command line prints one error of a
-// chain, and would print nothing but "interrupted" if the load was cancelled.
+// leftBehind returns an error that lists what a restore drill could not drop. It quotes loadErr instead of wrapping it, because
+// the CLI prints only one error of a chain, and would print just "interrupted" if the load was cancelled.
 func (d Database) leftBehind(roles []string, loadErr, dropErr error) error {
 	message := "the drill has not cleaned up"
 	if loadErr != nil {
@@ -177,7 +179,7 @@ func (d Database) drop(ctx context.Context, roles []string) error {
 		return err
 	}
 	defer admin.Close(ctx)
-	if _, err = admin.Exec(ctx, "DROP DATABASE IF EXISTS "+d.Name); sqlState(err) == "55006" { // a pooler keeps its sessions
+	if _, err = admin.Exec(ctx, "DROP DATABASE IF EXISTS "+d.Name); sqlState(err) == "55006" { // If a pooler still has sessions open, force the drop.
 		_, err = admin.Exec(ctx, "DROP DATABASE "+d.Name+" WITH (FORCE)")
 	}
 	if err == nil && len(roles) > 0 {

@@ -44,8 +44,7 @@ func newKeysFile() []byte { return []byte(keysHeading + secret.NewKey() + "\n") 
 // Exist reports whether the folder has keys. A folder from a release before 0.4.0 has none.
 func (k SecretKeys) Exist() bool { return exists(k.File()) }
 
-// Enable writes a first key, or takes over a standalone daemon's. If there is no trusted agent, the first agent's
-// machine gets one.
+// Enable writes a first key, or takes over a standalone daemon's. If the fleet has no trusted agent, it adds one on the first agent's machine.
 func (k SecretKeys) Enable() error {
 	if err := k.fleet.readDescription(); err != nil {
 		return err
@@ -82,8 +81,8 @@ func (k SecretKeys) copyTo(dir string) error {
 	return errors.Join(history.write(k.keyHistory()), replace(filepath.Join(dir, secretKeysFile), keys, 0o600))
 }
 
-// MayReplace reports whether a host's keys, by their digest, came from this folder. If not, the folder may be an
-// old copy, and installing it would destroy the only key.
+// MayReplace reports whether the key file on a host, identified by its digest, came from this folder. If not, this folder
+// may be an old copy, and installing it would destroy the only copy of a key.
 func (k SecretKeys) MayReplace(digest string) bool {
 	return digest == "" || k.Exist() && readDigests(k.keyHistory())[digest] != ""
 }
@@ -170,7 +169,8 @@ func (p page) PodmanUsers() (users []string) {
 	return users
 }
 
-// add adds the keys of a rotation that began after the archive was made. They come first, as they will have on the daemons.
+// add merges the daemons' keys into the folder's, for a key rotation that began after the folder was archived. The new
+// keys come first, as they do on the daemons.
 func (k SecretKeys) add(daemons []byte) error {
 	have, err := os.ReadFile(k.File())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

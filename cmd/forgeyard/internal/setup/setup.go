@@ -50,7 +50,7 @@ type Init struct {
 
 	ACMEDirectory string // defaults to LetsEncrypt
 	Console       string // Console is the public name of the console, or empty.
-	// Amend adds the account, the chat and the heartbeat to existing settings that lack them, and sets the console's name.
+	// Amend adds the ACME account, the chat webhook and the heartbeat URL to existing settings that lack them, and sets the console's name.
 	Amend bool
 
 	// These are secrets, so the settings name files that hold them.
@@ -60,7 +60,7 @@ type Init struct {
 // settingsPage is the data passed to the settings templates.
 type settingsPage struct {
 	Init
-	NewFleet bool // NewFleet is set if there are no releases yet, so a retention would delete nothing.
+	NewFleet bool // set if the fleet has no releases yet, so that a default retention policy cannot delete anything
 }
 
 // Result says what was written.
@@ -71,7 +71,7 @@ type Result struct {
 	Agents      []string      `json:"agents"`
 	DeployHosts []string      `json:"deploy_hosts,omitempty"`
 	Voters      int           `json:"voters"`
-	// Waiting are the hosts that have not become members yet. They have a day to do so.
+	// Waiting lists the hosts that have not joined the cluster yet. Their join tickets are valid for a day.
 	Waiting  []string `json:"waiting"`
 	Warnings []string `json:"warnings"`
 }
@@ -125,7 +125,7 @@ func (f Init) WriteFiles(ca *pki.Authority, newFleet bool) (Fleet, error) {
 	if err := errors.Join(f.writeOperator(ca, newFleet), f.Add()); err != nil {
 		return Fleet{}, err
 	}
-	if !again { // An existing folder gets its keys from fleet apply, which can ask the daemons first.
+	if !again { // Create the keys for secrets only in a new folder. An existing one gets them from `fleet apply`, which can check with the daemons first.
 		if err := f.SecretKeys().Enable(); err != nil {
 			return Fleet{}, err
 		}
@@ -173,7 +173,7 @@ func (f Init) warnings(ctx context.Context, db *database, again bool) []string {
 
 func pkiDir(dir string) string { return filepath.Join(dir, "pki") }
 
-// authority loads or creates the cluster's authority. A database that is claimed already decides the cluster's id.
+// authority loads or creates the cluster's CA. If the database already belongs to a cluster, that cluster's ID is used.
 func authority(ctx context.Context, dir string, db *database, adopt bool) (*pki.Authority, error) {
 	claimed, err := db.claimedBy(ctx)
 	if err != nil {
@@ -251,7 +251,7 @@ func (f Init) writeSettings(newFleet bool) error {
 	return create(settingsFile(f.Dir), render("settings.ron", settingsPage{Init: f, NewFleet: newFleet}))
 }
 
-// certificate makes sure that out holds KIND.crt, KIND.key and ca.crt, and returns the certificate's subject.
+// certificate makes sure that the directory named by out holds KIND.crt, KIND.key and ca.crt, and returns the certificate's subject.
 func certificate(ca *pki.Authority, dir, out string, subject pki.Subject, days int) (pki.Subject, error) {
 	name := string(subject.Kind)
 	cert, key, bundle := filepath.Join(out, name+".crt"), filepath.Join(out, name+".key"), filepath.Join(out, pki.CAFile)

@@ -60,7 +60,7 @@ func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, e
 // RenewStandalone renews the certificates of a prepared machine that are past half of their life.
 func RenewStandalone(dir string) error {
 	if !exists(filepath.Join(pkiDir(dir), pki.CAKeyFile)) {
-		return nil // the key has been moved to a safe place; doctor warns before an expiry
+		return nil // The CA's key may have been moved to a safe place. Doctor warns before a certificate expires.
 	}
 	f := Fleet{Dir: dir}
 	for _, name := range []string{"data/identity/node.crt", "agent/agent.crt", "trusted/agent.crt", "host/host.crt"} {
@@ -93,7 +93,7 @@ func WriteStandaloneSecrets(dir string) (string, error) {
 func standaloneRole(dir string, r Role) (string, error) {
 	out := filepath.Join(dir, r.folder())
 	if exists(filepath.Join(out, string(r.Kind())+".crt")) && exists(filepath.Join(out, pki.CAFile)) {
-		return out, nil // the authority's key may have been moved to a safe place
+		return out, nil // Do not load the CA, whose key may have been moved to a safe place.
 	}
 	ca, err := pki.LoadAuthority(pkiDir(dir))
 	if err == nil {

@@ -42,7 +42,7 @@ func MoveStore(f Fleet, address string) error {
 	return nil
 }
 
-// replaceText changes a file that has the old text exactly once.
+// replaceText replaces old by text in a file, which must contain old exactly once.
 func replaceText(file, old, text string) error {
 	raw, err := os.ReadFile(file)
 	content := string(userinput.Text(raw))
@@ -54,7 +54,7 @@ func replaceText(file, old, text string) error {
 
 func environmentFile(f Fleet) string { return filepath.Join(f.Dir, "files", "daemon", "environment") }
 
-// DaemonVariables returns the variables of files/daemon/environment whose values stand on one line.
+// DaemonVariables returns the variables of files/daemon/environment that have single-line values.
 func DaemonVariables(f Fleet) map[string]string {
 	text, _ := os.ReadFile(environmentFile(f)) // the file is optional, and Open has read it
 	variables := map[string]string{}

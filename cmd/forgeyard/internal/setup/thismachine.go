@@ -17,21 +17,21 @@ import (
 // /etc/hosts, it survives cloud-init, and affects no other program.
 const PublicAddressFile = "/opt/forgeyard/public-address"
 
-// ownNameFile has the name of a server that has taken over from another one in a planned move. It lets the restore finish while
-// the DNS still sends visitors to the old server's maintenance page.
+// ownNameFile holds the host name that this server has taken over from another one in a planned move. It lets the restore
+// finish while DNS still sends visitors to the old server's maintenance page.
 const ownNameFile = "/opt/forgeyard/own-name"
 
 var (
-	// sharedRange is used by VPNs and by providers' NAT.
+	// sharedRange is the shared address space that VPNs and carrier-grade NAT use.
 	sharedRange = netip.MustParsePrefix("100.64.0.0/10")
-	// probeRange has the addresses of the device with which a keeper tests its containers' way out.
+	// probeRange holds the addresses of the network device that a keeper creates to test its containers' outbound connectivity.
 	probeRange = netip.MustParsePrefix("198.51.100.0/24")
 )
 
 // OwnAddresses are the addresses of a machine.
 type OwnAddresses struct {
 	Interfaces []netip.Addr
-	Translated []netip.Addr // Translated has those of PublicAddressFile.
+	Translated []netip.Addr // the public NAT addresses listed in PublicAddressFile
 }
 
 // ReadOwnAddresses returns the addresses of this machine.
@@ -70,8 +70,8 @@ func (o OwnAddresses) Foreign(addresses []netip.Addr) []netip.Addr {
 	})
 }
 
-// MayBeTranslated reports whether the foreign addresses of a name look like the machine's own behind NAT: they are one public IPv4
-// address, and the machine has none.
+// MayBeTranslated reports whether the addresses of a name could be this machine's own behind NAT. That is so if the
+// parameter foreign is a single public IPv4 address, and the machine has none on its interfaces.
 func (o OwnAddresses) MayBeTranslated(foreign []netip.Addr) bool {
 	isPublic := func(a netip.Addr) bool {
 		return a.Is4() && a.IsGlobalUnicast() && !a.IsPrivate() && !sharedRange.Contains(a)
@@ -95,7 +95,7 @@ func isOwnName(host string) bool {
 	return err == nil && strings.EqualFold(strings.TrimSpace(string(name)), host)
 }
 
-// RecordOwnName makes a name mean this machine to the commands that run here, wherever the DNS leads.
+// RecordOwnName makes the commands on this machine treat the name as this machine, regardless of DNS.
 func RecordOwnName(ctx context.Context, name string) error {
 	return writeAsRoot(ctx, ownNameFile, name)
 }
@@ -118,8 +118,8 @@ func writeAsRoot(ctx context.Context, file, line string) error {
 	return nil
 }
 
-// ResolveDaemon returns the addresses at which to call a daemon. If that is this machine's own behind NAT, it is loopback, because
-// the provider's firewall may admit only visitors at the public address.
+// ResolveDaemon returns the addresses at which to call a daemon. If the daemon is on this machine behind NAT, it returns
+// loopback, because the provider's firewall may allow only web traffic to the public address.
 func ResolveDaemon(ctx context.Context, host string) ([]string, error) {
 	if isOwnName(host) {
 		return []string{"127.0.0.1"}, nil

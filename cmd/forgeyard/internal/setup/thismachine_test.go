@@ -27,7 +27,7 @@ func TestOwnNATAddressIsReachedOverLoopback(t *testing.T) {
 func TestHostAsksItsOwnDaemonFirst(t *testing.T) {
 	f := writeFolder(t, "daemons: [a.example.org, 10.0.0.12]\ndeploy_hosts: [a.example.org, 10.0.0.12, b.example.org]\n", true)
 	const daemons = "a.example.org:7444,10.0.0.12:7444 "
-	// A daemon that is known by its address listens only there.
+	// A daemon that is configured by IP address listens only on that address, and not on loopback.
 	for host, want := range map[string]string{"a.example.org": "127.0.0.1:7444," + daemons, "10.0.0.12": daemons, "b.example.org": daemons} {
 		unit, err := os.ReadFile(filepath.Join(f.HostDir(host), string(LinkUnit)))
 		require.NoError(t, err)

@@ -33,7 +33,7 @@ type founder struct {
 	Adopt      bool           `json:"adopt"`
 	Generation fsm.Generation `json:"generation"` // Generation is the generation of an adopted database. The adoption raises it.
 
-	waits bool // the cluster was still to be created when the founder was read
+	waits bool // the cluster did not exist yet when this record was read
 }
 
 // pending reports whether the cluster is still to be created.
@@ -120,7 +120,7 @@ type Admission int
 
 // The admissions.
 const (
-	Refused Admission = iota // Refused applies to a former member, which could vote twice in one term.
+	Refused Admission = iota // The daemon is a former member that lost its data. It may not rejoin, because it could vote twice in one term.
 	Joins
 	Founds
 )
@@ -218,7 +218,7 @@ func (db *database) joining(ctx context.Context, subject pki.Subject, voter bool
 	return &firststart.Joining{Token: token, Voter: voter}, err
 }
 
-// Refound makes the first daemon the one that gets the ticket of a restore.
+// Refound makes the first daemon the founder of the restored cluster, so that it gets the restore's first-start ticket.
 func (t Tickets) Refound() error {
 	text, err := json.Marshal(founder{Host: t.fleet.Hosts[0]})
 	if err != nil {

@@ -19,13 +19,14 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
-// versionsName has a line for each version from which the folder descends, the newest last. That line is a stored format.
+// versionsName is the file that lists every version that this folder has had, one per line and newest last. The line
+// format is stored, and must stay compatible.
 const versionsName = "versions"
 
 // Version identifies one change of the fleet. The zero value is that of a machine which has recorded none.
 type Version struct {
-	// Round rises with a restore and with an override. A version replaces all versions of earlier rounds, also on the machines
-	// that could not be reached at the time.
+	// Round is incremented by a restore, and when the operator overrides other copies of the folder. A version supersedes all
+	// versions of earlier rounds, even on machines that were unreachable at the time.
 	Round int
 	ID    string
 	Made  string // Made tells a reader when and by whom the version was made.
@@ -57,7 +58,7 @@ func (vs Versions) Current() Version {
 	return vs[len(vs)-1]
 }
 
-// Include reports whether the folder descends from a version, or has replaced that version on purpose.
+// Include reports whether v is in this folder's history, or was deliberately superseded by it.
 func (vs Versions) Include(v Version) bool {
 	return v.ID == "" || v.Round < vs.Current().Round || slices.ContainsFunc(vs, func(own Version) bool { return own.ID == v.ID })
 }
@@ -79,7 +80,7 @@ func ReadVersions(dir string) (versions Versions, err error) {
 // maxVersions keeps the file small enough for the folder's archive.
 const maxVersions = 5000
 
-// AddVersion gives the folder a new version in a round.
+// AddVersion appends a new version with the given round to the folder's history.
 func AddVersion(dir string, round int) error {
 	versions, err := ReadVersions(dir)
 	if err != nil {

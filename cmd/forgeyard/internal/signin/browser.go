@@ -29,7 +29,7 @@ const (
 	startPath    = signInPath + "/start"
 	callbackPath = signInPath + "/callback"
 
-	flowCookie = "forgeyard_signin_" // The state is appended, so that several tabs can sign in at once.
+	flowCookie = "forgeyard_signin_" // the prefix of the sign-in cookie's name; the OAuth state is appended, so that several tabs can sign in at once
 	flowLife   = 10 * time.Minute
 	// nextCookie holds the page that a browser asked for before it had a session.
 	nextCookie = "forgeyard_next"
@@ -40,7 +40,7 @@ var errNoProvider = &access.Fault{
 	Hint: "set api.oidc on every daemon, or use a token or an admin certificate",
 }
 
-// flow is a sign-in that waits for the provider.
+// flow is the state of a sign-in that is waiting for the identity provider's callback.
 type flow struct {
 	State    string `json:"state"`
 	Nonce    string `json:"nonce"`
@@ -64,7 +64,7 @@ func (s *Sessions) Routes() []access.Route {
 	return append(s.routes(), page(signInPath, s.signIn), page(startPath, s.start), page(callbackPath, s.callback), links)
 }
 
-// signIn trades a link for a session. Without a link it says how to get one.
+// signIn exchanges a sign-in link for a session. Without a link, it shows how to get one.
 func (s *Sessions) signIn(w http.ResponseWriter, r *http.Request) {
 	link := r.URL.Query().Get("token")
 	if link == "" {
@@ -80,7 +80,7 @@ func (s *Sessions) signIn(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// rememberNext makes the next sign-in by link lead to a page. The requests of an open page's script do not count.
+// rememberNext stores the page to redirect to after the next sign-in by link. It ignores the background requests of an open page.
 func (s *Sessions) rememberNext(w http.ResponseWriter, r *http.Request, next string) {
 	if next != "" && r.Header.Get("Sec-Fetch-Mode") == "navigate" {
 		s.setCookie(w, r, nextCookie, signInPath, url.QueryEscape(next), flowLife)
@@ -100,7 +100,7 @@ func (s *Sessions) takeNext(w http.ResponseWriter, r *http.Request) string {
 	return ""
 }
 
-// enter sets the session's cookie, and sends the browser on to next.
+// enter sets the session cookie, and redirects the browser to the URL next.
 func (s *Sessions) enter(w http.ResponseWriter, r *http.Request, session claims, next string) error {
 	text, err := s.sign(session, sessionAudience, session.Until.Time)
 	if err == nil {
@@ -133,8 +133,8 @@ func (s *Sessions) setCookie(w http.ResponseWriter, r *http.Request, name, path,
 	})
 }
 
-// origin is the address by which the browser reaches this daemon: api.public_url behind another party's proxy, else the
-// request's own host, which the server has checked.
+// origin returns the address by which the browser reaches this daemon. That is api.public_url behind a third-party proxy,
+// and otherwise the request's own host, which the server has checked.
 func (s *Sessions) origin(r *http.Request) string {
 	proxied := cmp.Or(r.Header.Get("Forwarded"), r.Header.Get("X-Forwarded-For"), r.Header.Get("X-Forwarded-Host"), r.Header.Get("X-Forwarded-Proto")) != ""
 	switch public, err := url.Parse(s.cfg.PublicURL); {
@@ -154,7 +154,7 @@ func ownOrigin(r *http.Request) string {
 	return "http://" + r.Host
 }
 
-// maxNext is in bytes, and keeps the cookie of a flow within a browser's limit.
+// maxNext limits the length in bytes of the redirect target, so that the sign-in cookie stays within a browser's size limit.
 const maxNext = 1024
 
 // isConsolePage reports whether a browser that is sent to target stays in this console.
@@ -230,7 +230,7 @@ func (s *Sessions) callback(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// admit makes the session of the person whom the provider confirms.
+// admit creates a session for the user whom the identity provider has authenticated.
 func (s *Sessions) admit(r *http.Request, f flow) (claims, error) {
 	q := r.URL.Query()
 	if q.Has("error") {
@@ -238,7 +238,7 @@ func (s *Sessions) admit(r *http.Request, f flow) (claims, error) {
 	}
 	who, err := s.provider().identify(r.Context(), f, q.Get("code"))
 	actor := access.NewCaller(access.ByLogin, who.name, "").String()
-	if errors.Is(err, errNoGroup) { // other refusals name nobody, so anybody could fill the audit log with them
+	if errors.Is(err, errNoGroup) { // Audit only this refusal. The others identify no user, so anybody could flood the audit log with them.
 		s.record(r.Context(), cluster.AuditRecord{Actor: actor, Action: "session.signin", Target: "session", Outcome: "refused", Detail: err.Error()})
 	}
 	if err != nil {
@@ -272,7 +272,7 @@ type Page struct {
 	Code     string // for a person to paste into forgeyard login
 }
 
-// refuse shows the error, and offers a sign-in that leads to next.
+// refuse shows the error, and offers a new sign-in that redirects to the URL next.
 func (s *Sessions) refuse(w http.ResponseWriter, next string, err error) {
 	status, problem := access.Explain(err)
 	s.renderSignIn(w, status, Page{Problem: &problem, Next: next})

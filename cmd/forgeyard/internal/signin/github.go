@@ -1,4 +1,5 @@
-// Sign-in with GitHub, which has no OpenID Connect for people: its OAuth flow, and organisations and teams as groups.
+// This file implements sign-in with GitHub, which does not offer OpenID Connect for users. It uses GitHub's OAuth flow,
+// and treats organisations and teams as groups.
 
 package signin
 

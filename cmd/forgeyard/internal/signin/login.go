@@ -38,7 +38,7 @@ func terminalOf(q url.Values) (t terminal, err error) {
 	return t, err
 }
 
-// answerTerminal hands over the code of a session, or the refusal, so that the command does not wait in vain.
+// answerTerminal passes the login code, or the refusal, to the waiting `forgeyard login` command, so that it does not wait until its timeout.
 func (s *Sessions) answerTerminal(w http.ResponseWriter, r *http.Request, t terminal, session claims, err error) error {
 	var code string
 	session.Challenge = t.Challenge

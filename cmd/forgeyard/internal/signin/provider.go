@@ -78,7 +78,7 @@ func (p provider) connect(ctx context.Context, redirect string) (connection, err
 	if err != nil {
 		return connection{}, errProviderDown.Because("the sign-in provider cannot be used: %.300v", err)
 	}
-	// Google and Entra refuse a scope that they do not list. Others list only some, so configured scopes are always asked for.
+	// Google and Entra refuse scopes that they do not advertise. Other providers advertise only some of theirs, so configured scopes are always requested.
 	var offer struct {
 		Scopes []string `json:"scopes_supported"`
 	}
@@ -95,7 +95,7 @@ type person struct {
 	groups []string // groups holds only the groups that the configuration mentions.
 }
 
-// identify redeems a code. With errNoGroup it also returns the person.
+// identify exchanges an authorization code for the user's identity. It also returns the user if the error is errNoGroup.
 func (p provider) identify(ctx context.Context, f flow, code string) (who person, err error) {
 	c, err := p.connect(ctx, f.Redirect)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// parent is the credential that asked for a session. At most one kind is set.
+// parent identifies the credential from which a session was created. At most one kind of credential is set.
 type parent struct {
 	Certificate  fsm.CertificateID `json:"cert,omitzero"`
 	Authority    fsm.CertificateID `json:"ca,omitzero"`   // Authority is the issuer of Certificate.
@@ -65,7 +65,7 @@ func (s *Sessions) inherit(c *claims, r *http.Request, caller access.Caller) (er
 	return nil
 }
 
-// revoked reports whether a session has ended before its time.
+// revoked reports whether a session, or the credential that created it, has been revoked.
 func (s *Sessions) revoked(c claims) bool {
 	view, p := s.cfg.Backend.View(), c.Parent
 	switch {
@@ -87,8 +87,7 @@ func (s *Sessions) revoked(c claims) bool {
 
 var meansPrefix = regexp.MustCompile(`^(user|certificate|token|service):`)
 
-// holderOf drops the authentication method from a caller's name: as in approvals, user:alice and certificate:alice are
-// one person.
+// holderOf strips the authentication method from a caller's name, so that user:alice and certificate:alice count as one person, as they do for approvals.
 func holderOf(caller string) string { return meansPrefix.ReplaceAllString(caller, "") }
 
 func sessionKey(id string) fsm.CredentialID { return credentials.ID("session " + id) }
@@ -97,7 +96,7 @@ func holderKey(caller string) fsm.CredentialID {
 	return credentials.ID("holder " + strings.ToLower(holderOf(caller)))
 }
 
-// maxSignOuts keeps room in the list of cutoffs for an admin's revocations, however often people sign out.
+// maxSignOuts limits the entries that sign-outs may use in Raft's list of session revocations, so that there is always room for an admin's revocations.
 const maxSignOuts = fsm.MaxCutoffs * 3 / 4
 
 var errTooManyEnded = &access.Fault{
@@ -105,7 +104,7 @@ var errTooManyEnded = &access.Fault{
 	Hint: "an admin can still revoke it: forgeyard session revoke",
 }
 
-// end revokes a session at its holder's wish.
+// end revokes a session when its user signs out.
 func (s *Sessions) end(ctx context.Context, c claims) error {
 	live, now := 0, fsm.UnixMilli(s.cfg.Now().UnixMilli())
 	for _, cutoff := range s.cfg.Backend.View().Cutoffs {
@@ -123,7 +122,7 @@ func (s *Sessions) end(ctx context.Context, c claims) error {
 	return err
 }
 
-// clockSlack keeps a cutoff for longer than its sessions last by any daemon's clock.
+// clockSlack is how long a revocation is kept after its sessions have expired, to allow for differences between the daemons' clocks.
 const clockSlack = 5 * time.Minute
 
 func (s *Sessions) cutOff(ctx context.Context, id fsm.CredentialID, through int64) error {

@@ -1,8 +1,7 @@
 // Package signin signs users in, by a link or at an OpenID Connect provider. It keeps their sessions and revokes them.
 //
-// Sessions, and the links and codes that lead to one, are JWTs that a node signs with its own key and that carry its
-// certificate. Any daemon can check one against the cluster's authority, so a sign-in needs no shared secret, no quorum
-// and no PostgreSQL. Raft holds only revocations.
+// Sessions, and the links and codes that lead to one, are JWTs that a node signs with its own key and that carry its certificate. Any daemon can check
+// one against the cluster's CA, so a sign-in needs no shared secret, no quorum and no PostgreSQL. Raft holds only revocations.
 package signin
 
 import (
@@ -47,7 +46,7 @@ const (
 	loginAudience   = "forgeyard login"
 
 	apiVersion = "forgeyard.dev/v1"
-	maxSigned  = 4000 // A browser silently drops a cookie with more bytes.
+	maxSigned  = 4000 // the maximum size of a signed session in bytes, because browsers silently drop larger cookies
 )
 
 var errSession = &access.Fault{
@@ -126,7 +125,8 @@ func (s *Sessions) verify(text, audience string) (c claims, err error) {
 	return c, nil
 }
 
-// keyOf accepts only the key of a present member: agents and admins have certificates of the same authority.
+// keyOf returns the key with which to verify a session token. It accepts only the certificate of a current cluster member,
+// because agents and admins have certificates from the same CA.
 func (s *Sessions) keyOf(token *jwt.Token) (any, error) {
 	if s.cfg.Identity == nil {
 		return s.own.Public(), nil
@@ -155,7 +155,7 @@ func (s *Sessions) keyOf(token *jwt.Token) (any, error) {
 	return cert.PublicKey, nil
 }
 
-// begin makes the claims of a new session, without any permission.
+// begin returns the claims for a new session, which has no permissions yet.
 func (s *Sessions) begin(subject string) claims {
 	now := s.cfg.Now()
 	return claims{
@@ -217,7 +217,7 @@ func (s *Sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c.ReadOnly = req.ReadOnly
-	// The list itself is cut as well, because a daemon before 0.4.0 does not know ReadOnly.
+	// Also remove the write permissions from the list, because a daemon before 0.4.0 ignores ReadOnly.
 	c.Permissions = slices.DeleteFunc(c.Permissions, func(p access.Permission) bool { return p.Check(nil) != nil || req.ReadOnly && !reads(p) })
 	link := model.ConsoleLink{
 		APIVersion: apiVersion, Kind: "ConsoleLink", Expires: s.cfg.Now().Add(linkLife).UTC(), SessionEnds: c.Until.UTC(), Permissions: s.permissions(c),
@@ -228,7 +228,7 @@ func (s *Sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	link.URL = signInPath + "?token=" + token
-	if caller.Means != access.BySocket { // the socket has no address for a browser
+	if caller.Means != access.BySocket { // A request over the admin socket has no address that a browser could use.
 		link.URL = ownOrigin(r) + link.URL
 	}
 	access.Describe(r.Context(), "console", "session "+c.ID+" until "+link.SessionEnds.Format(time.RFC3339))
@@ -273,7 +273,7 @@ func (h signedIn) Refuse(w http.ResponseWriter, r *http.Request, err error) {
 	h.sessions.refuse(w, next, err)
 }
 
-// CSRFToken returns a token known only to this session's pages. It backs up the server's check of the request's origin.
+// CSRFToken returns a token known only to this session's pages. It is a second defence, in addition to the server's check of the request's origin.
 func CSRFToken(r *http.Request) string {
 	cookie, err := r.Cookie(cookieName)
 	if err != nil {

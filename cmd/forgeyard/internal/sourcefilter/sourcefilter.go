@@ -23,7 +23,7 @@ type Filter struct {
 	gitignore bool
 	ignored   map[string]bool // ignored holds the paths that git ignores.
 
-	// Uploaded lists what git ignores but the filter let through. A directory is listed without its contents.
+	// Uploaded lists the paths that git ignores but that the filter did not exclude. A directory is listed without its contents.
 	Uploaded []string
 	// Unused lists the patterns that have matched nothing so far.
 	Unused []string
@@ -51,7 +51,7 @@ func New(ctx context.Context, dir string, exclude []string, gitignore bool) (*Fi
 	return f, f.askGit(ctx, ".")
 }
 
-// Excludes reports whether an entry is left out. A directory must be asked about before its contents.
+// Excludes reports whether an entry is left out. It must be called for a directory before the directory's contents.
 func (f *Filter) Excludes(ctx context.Context, name string, dir bool) (bool, error) {
 	excluded := false
 	for _, p := range f.patterns {
@@ -82,7 +82,7 @@ func (f *Filter) has(dir, name string) bool {
 func (f *Filter) askGit(ctx context.Context, below string) error {
 	dir := filepath.Join(f.dir, below)
 	names, err := ignoredIn(ctx, dir)
-	// Outside a repository, or in a directory that is ignored as a whole, its own .gitignore files decide.
+	// Outside a repository, or in a directory that the repository ignores entirely, apply only the directory's own .gitignore files.
 	if (err != nil && !f.has(below, ".git") || slices.Contains(names, "./")) && (f.gitignore || f.has(below, ".gitignore")) {
 		names, err = ignoredWithoutRepository(ctx, dir)
 	}
@@ -116,7 +116,7 @@ func git(ctx context.Context, dir string, args ...string) (string, error) {
 	// An upload must not run a program that the directory's own configuration names.
 	cmd := exec.CommandContext(ctx, "git", append([]string{"-c", "core.fsmonitor=false"}, args...)...)
 	cmd.Dir = dir
-	// A git hook sets these for its own repository.
+	// Remove the variables that a git hook sets, which would point git at the hook's repository.
 	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
 		return name == "GIT_DIR" || name == "GIT_WORK_TREE" || name == "GIT_INDEX_FILE"

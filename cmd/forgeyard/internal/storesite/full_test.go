@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file tests two sites that share an artifact store on a full disk.
+// This file tests two copies of a cluster that share an artifact store on a full disk.
 
 package storesite
 

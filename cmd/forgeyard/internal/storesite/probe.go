@@ -13,17 +13,17 @@ import (
 
 const (
 	probeEvery = 4 * time.Minute
-	// reprobeEvery applies after a failed probe, and after any other request to the bucket has failed.
+	// reprobeEvery is the interval between probes after a probe, or any other request to the bucket, has failed.
 	reprobeEvery = 3 * time.Second
-	// foreignEvery applies once two probes in a row have found another site's name, which can last for weeks.
+	// foreignEvery is the interval between probes once two in a row have found that another site owns the bucket. That state can last for weeks.
 	foreignEvery = 30 * time.Second
 	probeTimeout = 15 * time.Second
 )
 
 // Condition is the result of a probe. The zero value stands for a bucket that has not been probed yet.
 type Condition struct {
-	Health    error         // Health is the result of the store's method of that name.
-	Ownership error         // Ownership is the result of Keeper.Owns. It is nil if Health is not.
+	Health    error         // the result of the store's Health method
+	Ownership error         // the result of Keeper.Owns; nil if Health is an error
 	Latency   time.Duration // Latency estimates the time of one request. It is zero if Health is an error.
 
 	at         time.Time
@@ -44,7 +44,7 @@ func (k *Keeper) BucketCondition() (c Condition, ok bool) {
 	return c, true
 }
 
-// due reports whether c must be replaced. suspect is set if something since that probe may have changed its result.
+// due reports whether the bucket must be probed again. suspect is true if something has happened since the last probe that may have changed its result.
 func (c Condition) due(now time.Time, generation fsm.Generation, suspect bool) bool {
 	age := now.Sub(c.at)
 	switch {
@@ -69,7 +69,7 @@ func (k *Keeper) probeIfDue(ctx context.Context) {
 	if c.Health = k.blobs.Health(ctx); c.Health == nil {
 		checked := time.Now()
 		c.Ownership = k.Owns(ctx)
-		// The first call may have to connect and to write, and the second also asks PostgreSQL.
+		// Take the latency from the faster call: the first may have to connect and write, and the second also queries PostgreSQL.
 		if c.Latency = checked.Sub(began); c.Ownership == nil {
 			c.Latency = min(c.Latency, time.Since(checked))
 		}

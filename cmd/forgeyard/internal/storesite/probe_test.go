@@ -1,4 +1,4 @@
-// This file tests when a daemon makes requests to a bucket although nobody uses it.
+// This file tests which requests an idle daemon makes to its bucket.
 
 package storesite
 
@@ -38,7 +38,7 @@ func TestProbeIsRepeatedSoonOnlyAfterTrouble(t *testing.T) {
 	}
 }
 
-// flakyNotes keeps notes in memory, and fails a number of reads of the question.
+// flakyNotes is an in-memory store for notes, which fails a given number of reads of the note "question".
 type flakyNotes struct {
 	mu                sync.Mutex
 	notes             map[string][]byte

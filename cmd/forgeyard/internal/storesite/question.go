@@ -1,6 +1,5 @@
-// This file finds out whether another site uses the store, by writing a question into the store and waiting for an
-// answer. The two sites may share nothing else. Unlike a heartbeat, this needs no clock and writes nothing while nobody
-// asks.
+// This file finds out whether another site, a copy of this cluster, uses the artifact store, by writing a question into the store and waiting for an
+// answer. The two sites may share nothing else. Unlike a heartbeat, this needs no clock and writes nothing while no site is asking.
 
 package storesite
 
@@ -23,7 +22,8 @@ const (
 // second.
 const (
 	Patience = 2500 * time.Millisecond
-	// Glance is the wait during a plan, because a client waits at most three seconds for a plan.
+	// Glance is how long to wait for another site's answer while computing a recovery plan. It is short, because a client
+	// waits at most three seconds for a plan.
 	Glance = 1200 * time.Millisecond
 
 	lookEvery = 100 * time.Millisecond
@@ -39,9 +39,8 @@ const (
 // RecoveryTimeout is the time that a client should allow a recovery, including its wait for another site's answer.
 const RecoveryTimeout = time.Minute + bucketPatience
 
-// pollsBucket reports whether a daemon must read the question again, given the time since its last read. Every daemon
-// polls, because a clone of some machines takes the others for its own, and because the leader may be the one that
-// cannot reach the bucket.
+// pollsBucket reports whether a daemon must read the question again, given the time since its last read. Every daemon polls, because a site cloned
+// from some of the machines regards the others as its own, and because the leader may be the one that cannot reach the bucket.
 func pollsBucket(feature fsm.FeatureVersion, since time.Duration) bool {
 	// Below feature version 9, a copy of this site may run a release before 0.9.0, which waits only for Patience.
 	return feature < fsm.Feature9 || since >= bucketPoll
@@ -49,7 +48,7 @@ func pollsBucket(feature fsm.FeatureVersion, since time.Duration) bool {
 
 type question struct {
 	ID   string              `json:"id"`
-	From []fsm.IncarnationID `json:"from"` // the daemons of the asking site, which do not answer
+	From []fsm.IncarnationID `json:"from"` // the daemons of the asking site, which must not answer
 }
 
 type answer struct {
@@ -58,7 +57,8 @@ type answer struct {
 	Process  fsm.IncarnationID `json:"process"`
 }
 
-// ask returns a daemon that uses the store and is not among own, or "" if none answers in time.
+// ask writes a question into the store and waits for a daemon of another site to answer. It returns that daemon, or "" if
+// none answers in time. The function own lists this site's daemons.
 func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.IncarnationID, patience time.Duration) (user string, err error) {
 	q := question{ID: rand.Text(), From: own()}
 	if err := writeNote(ctx, notes, questionNote, q); err != nil {
@@ -78,7 +78,8 @@ func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.Incarnation
 		if err := readNote(ctx, notes, answerNote, &a); err != nil {
 			return "", err
 		}
-		if a.Question == q.ID && !slices.Contains(own(), a.Process) { // one of our daemons may have restarted meanwhile
+		// Check the list again, because one of this site's daemons may have restarted meanwhile.
+		if a.Question == q.ID && !slices.Contains(own(), a.Process) {
 			user = "daemon " + fsm.Clip(a.Node, 64)
 		}
 	}
@@ -86,7 +87,7 @@ func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.Incarnation
 	if err := readNote(ctx, notes, questionNote, &standing); err != nil && user == "" {
 		return "", err
 	}
-	if standing.ID == q.ID { // notes that stay behind do no harm: their id is never used again
+	if standing.ID == q.ID { // Leftover notes are harmless, because a question's ID is never reused.
 		_ = notes.RemoveNote(ctx, questionNote)
 		_ = notes.RemoveNote(ctx, answerNote)
 	} else if user == "" {
@@ -104,14 +105,15 @@ func (k *Keeper) Answer(ctx context.Context) {
 		if isBucket(k.URL) && !pollsBucket(k.View().Feature, now.Sub(looked)) {
 			return
 		}
-		// After a failure the next second tries again, because the asker does not wait for the next poll.
+		// After a failure, retry in a second, because the asking site will not wait until the next regular poll.
 		if k.answerOnce(ctx, &answered) == nil {
 			looked = now
 		}
 	})
 }
 
-// answerOnce answers the pending question, unless it is this site's own or has the id in answered.
+// answerOnce answers the pending question, unless this site asked it or it was already answered. The parameter answered
+// holds the ID of the last answered question.
 func (k *Keeper) answerOnce(ctx context.Context, answered *string) error {
 	var q question
 	if err := readNote(ctx, k.notes, questionNote, &q); err != nil {

@@ -71,7 +71,7 @@ func (k *Keeper) Recover(ctx context.Context, req model.StoreRecoveryRequest) (m
 	if err := errors.Join(notesErr, keptErr); err != nil {
 		return p, err
 	}
-	// The first use makes the kept area's directories, which daemons that used the lost store assume to exist.
+	// Use the store's long-term (kept) area once, which creates its directories. Daemons that used the lost store assume that they exist.
 	if _, err := kept.Stat(ctx, artifact.Digest{}); !errors.Is(err, artifact.ErrMissing) && err != nil {
 		return p, err
 	}
@@ -121,7 +121,7 @@ func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
 	reply(w, p, err)
 }
 
-// AllowRecoveryTime extends the server's deadline for an answer, which leaves too little time after the wait for a bucket.
+// AllowRecoveryTime extends the response's write deadline, because the default leaves too little time after waiting for another site's answer in a bucket.
 func AllowRecoveryTime(w http.ResponseWriter) {
 	// This fails only if the writer has no deadline, or if the client has gone.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(RecoveryTimeout))

@@ -22,21 +22,21 @@ const siteNote = "site"
 
 const (
 	databaseTimeout = 2 * time.Second
-	// aloneFor is how long to cache the result that no other site answered, so that garbage collection does not ask for
-	// every batch.
+	// aloneFor is how long to cache the result that no other site answered, so that garbage collection does not ask again for every batch.
 	aloneFor = time.Minute
 )
 
-// ErrOtherSite means that this site must delete nothing in its store.
+// ErrOtherSite means that another copy of the cluster owns or uses the artifact store, so this one must not delete anything in it.
 var ErrOtherSite = &cluster.Error{
 	Kind: cluster.MembershipConflict, Code: "FY-CAS-020", Message: "the artifact store is not this site's alone, so nothing is deleted in it",
 	Hint: "if this is a copy of a site, stop it and give it a store of its own; if it is the only site: forgeyard cluster recover store",
 }
 
-// record is the note "site". Its zero value stands for a store without the note.
+// record is the content of the note "site", which names the store's owner. Its zero value means that the store has no such note.
 type record struct {
 	model.StoreSite
-	// Highest is above Generation once an operator has given the store back to an earlier generation.
+	// Highest is the highest generation that has ever owned the store. It exceeds Generation after an operator has given the
+	// store back to an earlier generation.
 	Highest fsm.Generation `json:"highest_generation"`
 }
 
@@ -76,7 +76,7 @@ func CopyName(ctx context.Context, to, from artifact.Store) error {
 	return writeNote(ctx, target, siteNote, named)
 }
 
-// Keeper is the artifact.Site of a daemon.
+// Keeper decides whether this daemon's site may claim the artifact store and delete in it. It implements artifact.Site.
 type Keeper struct {
 	DB   *store.Store
 	Self cluster.Identity
@@ -85,7 +85,7 @@ type Keeper struct {
 
 	blobs artifact.Store
 	notes artifact.Notes
-	alone atomic.Pointer[time.Time] // when other sites were last asked for and none answered
+	alone atomic.Pointer[time.Time] // the time of the last question to other sites, if none answered
 
 	condition atomic.Pointer[Condition] // condition is the last probe of a bucket.
 	suspect   atomic.Bool               // suspect is set if that probe may be outdated.
@@ -123,7 +123,7 @@ func (k *Keeper) MayClaim(ctx context.Context) error {
 		Hinted("mount it, or correct cas.url; if it is lost for good, begin an empty one: forgeyard cluster recover store")
 }
 
-// row is the database's record of its own site and its store.
+// row holds what the database records about its own site and its artifact store.
 type row struct {
 	model.StoreSite
 	hadStore, mayClaim bool
@@ -137,7 +137,8 @@ func (k *Keeper) readRow(ctx context.Context) (r row, err error) {
 	return r, err
 }
 
-// Owns returns ErrOtherSite unless the store names this site. It first writes the name if the database has the right to.
+// Owns returns ErrOtherSite unless the store is recorded as this site's. If the database has the right to claim the store,
+// it first records this site as the owner.
 func (k *Keeper) Owns(ctx context.Context) error {
 	own, err := k.readRow(ctx) // Read the row before the note, because another daemon writes the note before it gives up the right to claim.
 	if err != nil {
@@ -167,15 +168,16 @@ func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own model.Store
 	return k.remember(ctx, own)
 }
 
-// remember gives up the right to claim. Otherwise a dump of this database would carry it to another site.
+// remember records that the store has been claimed, and gives up the database's right to claim one. Otherwise a dump of
+// this database would carry that right to another site.
 func (k *Keeper) remember(ctx context.Context, own model.StoreSite) error {
 	_, err := k.DB.Exec(ctx, "UPDATE coordination.content_store SET had_store = true, "+
 		"claim_generation = CASE WHEN claim_generation > $1 THEN claim_generation ELSE 0 END", int64(own.Generation))
 	return err
 }
 
-// MayDelete implements artifact.Site. The note cannot tell clones of whole machines apart, nor see a site that was
-// down while this one took the store, so other sites are asked too.
+// MayDelete implements artifact.Site. Besides checking the ownership note, it asks whether other sites use the store. The note alone
+// cannot distinguish clones of whole machines, or reveal a site that was down when this one took the store.
 func (k *Keeper) MayDelete(ctx context.Context) error {
 	if err := k.Owns(ctx); err != nil {
 		return err
@@ -199,7 +201,7 @@ func (k *Keeper) MayDelete(ctx context.Context) error {
 	return nil
 }
 
-// Processes are the daemons of this site.
+// Processes returns the incarnation IDs of this site's daemons.
 func (k *Keeper) Processes() []fsm.IncarnationID {
 	all := []fsm.IncarnationID{k.Self.Incarnation}
 	for _, m := range k.View().Members {
@@ -208,8 +210,7 @@ func (k *Keeper) Processes() []fsm.IncarnationID {
 	return all
 }
 
-// Follow writes this site's name into the store at the start and after each recovery, until ctx ends.
-// It also probes a bucket.
+// Follow records this site as the store's owner at the start and after each recovery, until ctx ends. It also probes a bucket.
 func (k *Keeper) Follow(ctx context.Context) {
 	if isBucket(k.URL) {
 		everySecond(ctx, func() { k.probeIfDue(ctx) }) // The probe calls Owns.

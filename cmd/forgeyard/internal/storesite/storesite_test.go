@@ -44,7 +44,7 @@ type site struct {
 	blobs artifact.Store
 }
 
-// newSite makes a database of the cluster. restored makes it one that has had a store, as a dump of a site is.
+// newSite creates a database for the cluster. If restored is true, the database is marked as having had a store, as a restored dump would be.
 func newSite(t *testing.T, id fsm.ClusterID, url string, restored bool) *site {
 	pg := pgtest.New(t)
 	db, err := store.Open(t.Context(), store.Config{Owner: pg.Owner, App: pg.App, Cluster: id, Name: "test"})
@@ -77,7 +77,7 @@ func (s *site) open() *site {
 	return s
 }
 
-// live answers other sites until stop is called.
+// live answers other sites' questions, as a running fleet would, until stop is called.
 func (s *site) live() (stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var running sync.WaitGroup
@@ -187,7 +187,7 @@ func TestOnlyTheStoresOwnerCollectsGarbage(t *testing.T) {
 	require.NoFileExists(t, files[0])
 }
 
-// A store of the previous release names no site, and its daemons answer no question.
+// A store that the previous release wrote has no ownership note, and that release's daemons do not answer questions.
 func TestRecoveredCopyCannotDeleteFromAStoreOfThePreviousRelease(t *testing.T) {
 	t.Parallel()
 	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()

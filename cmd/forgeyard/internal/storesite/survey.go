@@ -1,4 +1,4 @@
-// This file finds out for a recovery, outside its database, whether the artifact store is in use and which generations were used before.
+// This file inspects the artifact store and the publishers before a recovery, to find out whether the store is in use and which generations were used before.
 
 package storesite
 
@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// maxGeneration leaves room for later recoveries, and is exact in every JSON reader.
+// maxGeneration is the highest accepted generation. It leaves room for later recoveries, and every JSON parser represents it exactly.
 const maxGeneration = 1 << 53
 
 var (
@@ -112,7 +112,7 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 	case isBucket(s.URL):
 		patience = bucketPatience
 	case patience >= Patience && (found.System != db.SystemIdentifier || found.Database != db.Name):
-		patience *= 2 // a second site is likely, and its daemons may be busy
+		patience *= 2 // Wait longer, because a second site is likely, and its daemons may be busy.
 	}
 	own := s.Processes
 	if own == nil {
@@ -135,7 +135,7 @@ func Refusal(s model.StoreSurvey, c model.StoreChoices) error {
 	return s.Unanswered
 }
 
-// NextGeneration chooses the new generation. known is the highest one in Raft and the database.
+// NextGeneration chooses the new generation. The parameter known is the highest one in Raft and the database.
 func NextGeneration(s model.StoreSurvey, known fsm.Generation, c model.StoreChoices) (fsm.Generation, error) {
 	used := max(known, s.Highest)
 	next := cmp.Or(c.Generation, used+1)
@@ -149,8 +149,8 @@ func NextGeneration(s model.StoreSurvey, known fsm.Generation, c model.StoreChoi
 	return next, nil
 }
 
-// RecoverDatabase makes db the database of the new generation. If the store was found free, or the operator takes it, the
-// first daemon of that generation writes its name there.
+// RecoverDatabase switches db to the new generation. If the store was found unused, or the operator chose to take it over,
+// the first daemon of that generation records itself as the store's owner.
 func RecoverDatabase(ctx context.Context, s model.StoreSurvey, db *store.Store, from, to fsm.Generation, c model.StoreChoices) error {
 	if err := Refusal(s, c); err != nil {
 		return err

@@ -14,7 +14,7 @@ import (
 
 const (
 	lookTimeout = 10 * time.Second
-	// recheck is the age at which findings are looked for again, so that a fix shows at once.
+	// recheck is how long a result with findings is cached. It is short, so that a fix shows at once.
 	recheck = 250 * time.Millisecond
 )
 
@@ -35,7 +35,7 @@ type Asker struct {
 	Go  func(func())
 }
 
-// Ask returns the findings of the checks. A check that takes longer than patience contributes its previous result.
+// Ask returns the findings of the checks. A check that takes longer than the duration patience contributes its previous result.
 func (a Asker) Ask(patience time.Duration, looks ...*Look) (found []health.Finding) {
 	for _, l := range looks {
 		a.refresh(l, func() time.Duration {

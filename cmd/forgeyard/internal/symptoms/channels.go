@@ -1,4 +1,4 @@
-// This file finds channels that disagree with the pointers at their publishers.
+// This file finds release channels whose version in the database differs from the one at their publishers.
 
 package symptoms
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Channels compares every channel that has no promotion in progress with its pointers.
+// Channels compares each release channel's version with the one that its publishers point to. It skips channels with a promotion in progress.
 func Channels(ctx context.Context, db *store.Store, publishers pointers.Publishers, view func() fsm.View) (found []health.Finding) {
 	if len(publishers) == 0 {
 		return nil

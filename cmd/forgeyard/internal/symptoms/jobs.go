@@ -12,8 +12,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// An agent counts as alive for as long as the scheduler trusts its link, and briefly without one: it may be moving to
-// another daemon. Kinds of queued jobs are found by skipping through their index, so a long queue costs nothing.
+// unservedSQL finds the queued jobs that no live agent can run. An agent counts as alive while the scheduler trusts its
+// connection, and briefly after a disconnect, because it may be moving to another daemon. The query finds the distinct
+// kinds of queued job by skipping through an index, so a long queue costs nothing extra.
 const unservedSQL = `
 WITH RECURSIVE kind AS (
   (SELECT queue, labels FROM forge.jobs WHERE state = 'queued' ORDER BY queue, labels LIMIT 1)
@@ -33,13 +34,14 @@ SELECT j.run_id, j.name, k.labels, extract(epoch FROM moment.now - j.queued_at):
  WHERE NOT EXISTS (SELECT FROM alive a WHERE a.works AND forge.fits(k.labels, a.labels))
  ORDER BY j.queued_at LIMIT 1`
 
-// A later epoch clears a refusal only if the agent has accepted a lease since: once quarantined it is offered nothing.
+// refusingSQL finds the agents that refuse the scheduler's epoch. A later epoch clears a refusal only if the agent has
+// accepted a lease since, because a quarantined agent gets no more offers.
 const refusingSQL = `
 SELECT coalesce(array_agg(a.id::text ORDER BY a.id), '{}'), coalesce(max(r.generation), 0), coalesce(max(r.epoch), 0)
   FROM coordination.refused_orders r JOIN forge.agents a ON a.id = r.agent_id JOIN coordination.fence f ON f.role = 1 AND f.generation = r.generation
  WHERE r.times >= 3 AND a.link IS NOT NULL AND (r.epoch = f.epoch OR a.unaccepted > 0)`
 
-// Jobs reads the findings of the job plane. A database that does not answer has a finding of its own.
+// Jobs returns the findings about jobs that cannot start. It ignores database errors, which another check reports.
 func Jobs(ctx context.Context, db *store.Store) []health.Finding {
 	return append(refusing(ctx, db), unserved(ctx, db)...)
 }

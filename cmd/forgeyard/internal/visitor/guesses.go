@@ -12,19 +12,19 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// A visitor may try Burst wrong tokens at once, and then one in each Interval.
+// A visitor may try Burst wrong tokens at once, and after that one per Interval.
 const (
 	Burst    = 10
 	Interval = 10 * time.Second
 )
 
-// These limit the memory. The oldest token is forgotten first.
+// These limit the memory that Guesses uses. The oldest token is forgotten first.
 const maxVisitors, maxTokens = 8192, 16
 
 // Guesses counts wrong tokens. Its zero value is ready to use, and it is safe for concurrent use.
 //
-// A token that a visitor has already tried is no guess. So a script with a revoked token uses up nothing, and somebody who
-// shares an address with a guesser can continue to work.
+// A token that a visitor has already tried does not count as a guess. So a script with a revoked token does not use up the
+// limit, and somebody who shares an address with a guesser can continue to work.
 type Guesses struct {
 	mu       sync.Mutex
 	visitors map[netip.Prefix]*history
@@ -32,7 +32,7 @@ type Guesses struct {
 
 type digest [sha256.Size]byte
 
-// history is what one visitor has tried. The lists are separate, so that guesses cannot push out a valid token.
+// history holds the tokens that one visitor has tried. Valid and wrong tokens are in separate lists, so that guesses cannot evict a valid one.
 type history struct {
 	allowance    *rate.Limiter
 	valid, wrong []digest
@@ -51,7 +51,7 @@ func (g *Guesses) Begin(address netip.Addr, token string, now time.Time) (done f
 	if !h.allowance.AllowN(now, 1) {
 		return nil, false
 	}
-	h.wrong = remember(h.wrong, tried) // Parallel requests with the same token are one guess.
+	h.wrong = remember(h.wrong, tried) // Concurrent requests with the same token count as one guess.
 	return func(valid bool) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -66,7 +66,7 @@ func remember(list []digest, d digest) []digest {
 	return append(list[max(0, len(list)-maxTokens+1):], d)
 }
 
-// historyOf treats an IPv6 network as one visitor, because each machine can choose any of its addresses.
+// historyOf returns a visitor's history. It treats an IPv6 /64 network as one visitor, because a machine can choose any address in it.
 func (g *Guesses) historyOf(address netip.Addr, now time.Time) *history {
 	network, _ := address.Prefix(min(address.BitLen(), 64)) // The length fits the address.
 	h := g.visitors[network]

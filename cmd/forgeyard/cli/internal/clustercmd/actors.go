@@ -39,8 +39,8 @@ func (a *app) actorsCommand() *cobra.Command {
 	return c
 }
 
-// ownersElsewhere names the owners of the roles that the answering daemon could run but does not. It fetches the status only
-// if there are such roles and the output is for people, and returns nothing if that fails.
+// ownersElsewhere returns the daemons that run those roles which the responding daemon could run but does not. It fetches the
+// status only if there are such roles and the output is for people, and returns nothing if that fails.
 func (a *app) ownersElsewhere(ctx context.Context, f actors.Forest) []string {
 	var idle []fsm.Role
 	for _, i := range f.Actors {
@@ -59,7 +59,7 @@ func (a *app) ownersElsewhere(ctx context.Context, f actors.Forest) []string {
 	var hints []string
 	for _, r := range s.RoleRows {
 		switch {
-		case !slices.Contains(idle, r.Role) || r.Owner == f.Node: // its tree may be left out by --depth
+		case !slices.Contains(idle, r.Role) || r.Owner == f.Node: // The daemon may run the role although --depth hides its actors.
 		case r.Owner.IsZero():
 			hints = append(hints, fmt.Sprintf("no member runs %s; why: forgeyard cluster roles", r.Role))
 		default:

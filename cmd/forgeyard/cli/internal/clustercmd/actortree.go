@@ -1,4 +1,4 @@
-// This file implements forgeyard actors --tree: each entry below its supervisor, with only what is worth a look.
+// This file implements forgeyard actors --tree: it prints each actor below its supervisor, and shows only notable details.
 
 package clustercmd
 

@@ -131,7 +131,7 @@ func headlineTail(s health.ClusterStatus) string {
 		return " - " + margin(s.Quorum)
 	case health.Degraded:
 		if missing := len(s.PostgreSQL.Missing); missing > 0 && len(s.PostgreSQL.Writable) == 0 {
-			if missing < len(s.Members) { // nothing is known of the others
+			if missing < len(s.Members) { // Nothing is known about whether the other members can reach PostgreSQL.
 				return " - no daemon is known that can write to PostgreSQL"
 			}
 			return " - no daemon can write to PostgreSQL: no run is accepted, no job started"
@@ -154,7 +154,7 @@ func headlineTail(s health.ClusterStatus) string {
 	return " - cannot tell: no leader has confirmed what this node knows"
 }
 
-// margin says how many more voters may fail.
+// margin describes how many more voters can fail before the quorum is lost.
 func margin(q health.QuorumStatus) string {
 	switch {
 	case q.CanLose < 0:
@@ -250,9 +250,8 @@ func (a *app) membersCommand() *cobra.Command {
 	}
 }
 
-// drawMembers draws the table of members. told lists the reasons that are already shown elsewhere. In a narrow terminal
-// the long reason column is dropped first and printed on separate lines, so that the facts of an outage stay in the
-// table.
+// drawMembers draws the table of members. The parameter told lists the reasons that are already shown elsewhere. In a narrow terminal the long
+// reason column is dropped first and printed on separate lines, so that the facts of an outage stay in the table.
 func drawMembers(p *shell.Painter, rows []health.MemberRow, told []string) {
 	cols := []shell.Column{
 		{Head: "NAME"}, {Head: "STATE"}, {Head: "ROLE"}, {Head: "HEALTH"}, {Head: "LAG", Drop: 1}, {Head: "LAST CONTACT"},
@@ -327,7 +326,7 @@ func (a *app) rolesCommand() *cobra.Command {
 	}
 }
 
-// splitRunnable splits the roles into those that some member can run, and the names of the rest.
+// splitRunnable splits the roles into those that some member can run, and the names of those that no member can run.
 func splitRunnable(rows []health.RoleRow) (offered []health.RoleRow, others []string) {
 	for _, r := range rows {
 		if !r.Unregistered {
@@ -354,7 +353,7 @@ func drawRoles(p *shell.Painter, rows []health.RoleRow) {
 	if slices.Contains(p.Table(cols, out), "WHY") {
 		return
 	}
-	for _, r := range rows { // a narrow terminal must not hide why a role does nothing
+	for _, r := range rows { // Print the reasons on their own lines, so that a narrow terminal does not hide why a role is inactive.
 		if r.Failure != "" || r.Active != health.Yes && r.Why != "" {
 			p.Hanging(2, "%s: %s", r.Name(), r.Why)
 		}
@@ -378,7 +377,7 @@ func factCell(p *shell.Painter, f health.Fact) shell.Cell {
 	return p.Warn(string(f))
 }
 
-// fenceCell avoids the word "fenced", which as an error means that a write was refused.
+// fenceCell formats the state of a role's database fence. It avoids the word "fenced", which in errors means that a write was refused.
 func fenceCell(p *shell.Painter, f health.Fact) shell.Cell {
 	c := factCell(p, f)
 	if f == health.Yes {

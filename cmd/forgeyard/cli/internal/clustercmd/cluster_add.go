@@ -58,7 +58,7 @@ func (a *app) addCommand() *cobra.Command {
 	return c
 }
 
-// NodeID reads an id, or takes it from a node's certificate.
+// NodeID parses s as a node ID, or reads the ID from the node certificate at the path s.
 func NodeID(s string) (fsm.NodeID, error) {
 	if id, err := fsm.ParseNodeID(s); err == nil {
 		return id, nil
@@ -87,7 +87,7 @@ func NodeID(s string) (fsm.NodeID, error) {
 	return id, nil
 }
 
-// showToken shows the token once, or writes it to a file and shows it nowhere.
+// showToken prints the join token. If a file is given, it writes the token only to that file.
 func (a *app) showToken(added membership.Added, file string) error {
 	where := "TOKEN-FILE"
 	if file != "" {

@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// writeBundle writes the report and, with a daemon, what else a bug report needs. A part that cannot be had is named
-// in missing.txt: a bundle is wanted most when things are broken.
+// writeBundle writes a support bundle with the doctor's report and, if a daemon is reachable, the other data that a bug report needs. Parts that
+// cannot be collected are listed in missing.txt instead of failing, because a bundle is needed most when things are broken.
 func (a *app) writeBundle(ctx context.Context, path string, r diagnosis.Report, configFile string, daemon bool) error {
 	var archive, missing bytes.Buffer
 	z := zip.NewWriter(&archive)

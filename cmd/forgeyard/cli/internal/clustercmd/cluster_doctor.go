@@ -190,7 +190,7 @@ func drawRemedy(p *shell.Painter, indent int, f health.Finding) {
 	}
 }
 
-// drawOutages begins an answer about the fleet with the applications that are down.
+// drawOutages prints the applications that are down. It goes at the top of a report about the fleet.
 func drawOutages(p *shell.Painter, findings []health.Finding) {
 	for _, f := range findings {
 		if f.Down {

@@ -25,12 +25,12 @@ func (a *app) operationCommands() []*cobra.Command {
 	}
 }
 
-// fleetChange is one command that changes a member. The texts take the member's name.
+// fleetChange describes a command that changes a cluster member. Its texts are format strings that take the member's name.
 type fleetChange struct {
 	send                        shell.Method1[admin.Request, admin.Change]
 	would, doing, done, already string
 	next                        string // what to do afterwards; may be empty
-	// confirm asks before the change, and may add to the request; nil asks nothing.
+	// confirm asks the user before the change, and may modify the request. If it is nil, no confirmation is needed.
 	confirm func(context.Context, admin.Change, *admin.Request) error
 	req     admin.Request
 }
@@ -64,7 +64,8 @@ func (a *app) change(ctx context.Context, f *fleetChange) error {
 	req.DryRun, req.Node, req.ExpectedConfig = false, plan.Node.String(), plan.Config
 	switch {
 	case !plan.Verdict.Allowed:
-		// Send it anyway, so that the refusal is audited. It was not confirmed, so it must fail even if it has become safe.
+		// Send the refused request anyway, so that the refusal is audited. The user has not confirmed it, so set an impossible
+		// configuration number to make it fail even if it has become safe meanwhile.
 		req.ExpectedConfig = math.MaxInt32
 	case f.confirm != nil && !plan.Already:
 		if err := f.confirm(ctx, plan, &req); err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// maintenanceState is a state, its word on the command line, and its effect.
+// maintenanceState describes one maintenance state, with its name on the command line and its effect.
 type maintenanceState struct {
 	state        fsm.Maintenance
 	word, effect string

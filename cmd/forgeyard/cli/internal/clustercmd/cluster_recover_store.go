@@ -1,4 +1,4 @@
-// This file implements forgeyard cluster recover store, and what all recoveries say of the artifact store.
+// This file implements forgeyard cluster recover store, and the output about the artifact store that all recovery commands share.
 
 package clustercmd
 

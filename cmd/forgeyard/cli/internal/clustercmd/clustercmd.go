@@ -7,7 +7,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-// app lets this package add methods to the invocation.
+// app wraps the state of one CLI invocation, so that this package can add methods to it.
 type app struct{ *shell.App }
 
 // ActorsCommand returns "forgeyard actors".

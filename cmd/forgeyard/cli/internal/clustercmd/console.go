@@ -24,7 +24,7 @@ func (a *app) consoleCommand() *cobra.Command {
 			"public name while that works.",
 		Example: "  forgeyard console\n  forgeyard console --read-only --address https://forge.example.com",
 		RunE: func(c *cobra.Command, _ []string) error {
-			a.AvoidSocket = true // Only a daemon that is called over the network knows its address for a browser.
+			a.AvoidSocket = true // Avoid the admin socket: a daemon knows which address a browser can use only if it is called over the network.
 			link, err := shell.Call1(c.Context(), a.App, (*client.Client).ConsoleLink, req)
 			if err != nil {
 				return err
@@ -49,16 +49,17 @@ func (a *app) consoleCommand() *cobra.Command {
 	return c
 }
 
-// publicAddress returns the address of the console's public name if a link should be moved there, and otherwise "". A link is
-// a credential, so it never goes to a name that the hosts are not known to serve for the console.
+// publicAddress returns the console's public URL if the sign-in link should use it, and otherwise "". The link is a
+// credential, so it uses that name only if the hosts are known to serve the console there.
 func (a *app) publicAddress(ctx context.Context, link string) string {
-	list, _ := shell.Call(ctx, a.App, (*client.Client).Domains) // The endpoint's own address works without PostgreSQL or env.read.
+	// Ignore errors, because the endpoint's own address still works without PostgreSQL or the permission env.read.
+	list, _ := shell.Call(ctx, a.App, (*client.Client).Domains)
 	console := list.Console()
 	if console.Name == "" {
 		return ""
 	}
 	const apiPort = "7480"
-	if u, err := url.Parse(link); err == nil && u.Hostname() == console.Name && u.Port() != apiPort { // It has come through that name.
+	if u, err := url.Parse(link); err == nil && u.Hostname() == console.Name && u.Port() != apiPort { // The link already uses the public name.
 		return ""
 	}
 	if !console.Works() {

@@ -1,4 +1,4 @@
-// This file implements forgeyard gc: what the garbage collection of stored bytes found, and starting one.
+// This file implements forgeyard gc, which starts a garbage collection of the artifact store, or shows the result of the last one.
 
 package clustercmd
 

@@ -20,7 +20,7 @@ import (
 
 const (
 	migrationPoll = 250 * time.Millisecond
-	migrationWait = time.Hour // unless --timeout is given
+	migrationWait = time.Hour // the timeout for waiting for migrations, unless --timeout is given
 	// migrationRetry is how long after a request a reported error is attributed to the previous attempt.
 	migrationRetry = 3 * time.Second
 )

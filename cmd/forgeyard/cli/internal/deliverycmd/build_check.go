@@ -1,4 +1,4 @@
-// This file implements forgeyard build check, and what the commands of builds read of the checkout that they run in.
+// This file implements forgeyard build check, and reads the Git checkout in which the build commands run.
 
 package deliverycmd
 
@@ -47,7 +47,7 @@ func checkoutRef(ctx context.Context, dir string) model.Ref {
 	return ""
 }
 
-// checkoutRepository finds the repository that a remote of the working directory names.
+// checkoutRepository returns the fleet's repository that matches a Git remote of the working directory.
 func (a *app) checkoutRepository(ctx context.Context) (string, error) {
 	l, err := shell.Call(ctx, a.App, (*client.Client).Repositories)
 	if err != nil {
@@ -151,8 +151,8 @@ func readBuildFile(root string) (path string, file model.File, err error) {
 	return "", file, errBuildFile.Because("%s has no %s", root, model.FileNames()[0])
 }
 
-// scheduleWarnings names the releases that a schedule makes without being named. A checkout does not know the default
-// branch for sure, so the usual ones are tried beside its own.
+// scheduleWarnings warns about releases that a scheduled build would create although the file does not say so explicitly. A checkout
+// does not reliably know the default branch, so it tries the usual names as well as its current branch.
 func scheduleWarnings(file model.File, own model.Ref) (warnings []string) {
 	if file.On == nil || len(file.On.Schedule) == 0 {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// buildLogsCommand makes a fresh `run logs` take a build in place of the run.
+// buildLogsCommand adapts a new instance of the `run logs` command, so that it takes a build instead of a run.
 func (a *app) buildLogsCommand(c *cobra.Command) *cobra.Command {
 	showRun := c.RunE
 	c.Use, c.Short, c.Args, c.ValidArgsFunction = "logs BUILD [JOB]", "Show what the jobs of a build write", shell.Args(1, 2, "BUILD [JOB]"), nil

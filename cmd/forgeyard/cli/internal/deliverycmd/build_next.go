@@ -15,10 +15,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// pushTimeout is longer than the default time between two polls of a repository.
+// pushTimeout is how long to wait for the fleet to notice a push. It exceeds the default polling interval of a repository.
 const pushTimeout = 90 * time.Second
 
-// readComingBuild is readBuild, but waits for a repository's next build, so that it may directly follow git push.
+// readComingBuild is like readBuild, but waits if the build is the repository's next one and does not exist yet. So the
+// command can be run right after `git push`.
 func (a *app) readComingBuild(c *cobra.Command, given string) (model.Build, error) {
 	patience := pushTimeout
 	if c.Flags().Changed("timeout") {
@@ -44,7 +45,7 @@ func (a *app) readComingBuild(c *cobra.Command, given string) (model.Build, erro
 	return b, err
 }
 
-// comesNext reports whether given names the build that its repository will make next.
+// comesNext reports whether the argument given names the next build number of its repository.
 func (a *app) comesNext(c *cobra.Command, given string) bool {
 	name, _, _ := strings.Cut(given, "#")
 	if _, err := shell.Call1(c.Context(), a.App, (*client.Client).Repository, name); err != nil {

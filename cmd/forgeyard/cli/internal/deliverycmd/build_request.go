@@ -27,7 +27,7 @@ func waitForBuildFlag(c *cobra.Command, wait *bool) *cobra.Command {
 
 // printBuild prints a build; with wait, once it has finished.
 func (a *app) printBuild(c *cobra.Command, b model.Build, wait bool) (err error) {
-	live, _ := c.Flags().GetBool("live") // every caller has the flag
+	live, _ := c.Flags().GetBool("live") // The error is ignored, because every calling command has this flag.
 	if !wait && !live {
 		return a.Print(buildResult(b))
 	}
@@ -49,7 +49,7 @@ func (a *app) printBuild(c *cobra.Command, b model.Build, wait bool) (err error)
 	return err
 }
 
-// unfinished says where an open build stands; "" for a final one.
+// unfinished describes the progress of an unfinished build. It returns "" for a finished one.
 func unfinished(b model.Build) string {
 	if b.State.Final() {
 		return ""
@@ -57,7 +57,7 @@ func unfinished(b model.Build) string {
 	return fmt.Sprintf("%s  %s", b.State, b.Reason)
 }
 
-// awaitBuild polls until awaited returns "". It outlasts a failover; only an explicit --timeout ends it early.
+// awaitBuild polls the build until the function awaited returns "". It keeps polling through a failover, and only an explicit --timeout ends it early.
 func (a *app) awaitBuild(c *cobra.Command, b model.Build, awaited func(model.Build) string) (model.Build, error) {
 	ctx := c.Context()
 	if c.Flags().Changed("timeout") {
@@ -112,7 +112,7 @@ func (a *app) buildStartCommand() *cobra.Command {
 	return waitForBuildFlag(c, &wait)
 }
 
-// buildVerb returns a command that posts to a build. Each may be repeated at another daemon.
+// buildVerb returns a command that sends a POST request about one build. The request is idempotent, so it may be retried at another daemon.
 func (a *app) buildVerb(verb, short string, wait *bool, send shell.Method1[string, model.Build]) *cobra.Command {
 	return &cobra.Command{
 		Use: verb + " BUILD", Short: short, Args: shell.Args(1, 1, "BUILD"),

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// liveLookup bounds how long a build waits for the live manifest: a build needs no fleet.
+// liveLookup limits how long `deploy build` waits for the fleet's live manifest. It is short, because building a bundle also works without a fleet.
 const liveLookup = 2 * time.Second
 
 var errBuild = &access.Fault{Code: "FY-DEPLOY-012", Message: "the modules cannot be built", Hint: "no bundle was written; see: forgeyard deploy build --help"}
@@ -129,7 +129,7 @@ func (a *app) deployBuildCommand() *cobra.Command {
 	return c
 }
 
-// replaceFile leaves an existing file as it is when the write fails.
+// replaceFile writes a file atomically, so that an existing file is unchanged if the write fails.
 func replaceFile(path string, content []byte) error {
 	return replaceFileWith(path, func(w io.Writer) error {
 		_, err := w.Write(content)

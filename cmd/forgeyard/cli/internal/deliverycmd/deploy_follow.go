@@ -20,7 +20,7 @@ import (
 
 const (
 	deploymentPoll = 50 * time.Millisecond
-	// deploymentWait bounds following, unless --timeout is given. It outlasts the default stage timeout and token lifetime.
+	// deploymentWait is how long a command follows a deployment, unless --timeout is given. It exceeds the default stage timeout and token lifetime.
 	deploymentWait = 5 * time.Minute
 	rollingWait    = time.Hour
 	rollingPoll    = 200 * time.Millisecond
@@ -112,7 +112,7 @@ func checkRolledBack(d deploy.TargetDocument) error {
 	return fault.Because("deployment %s has stopped, but its rollback was not confirmed by %s", d.ID, strings.Join(unconfirmed, ", "))
 }
 
-// concludeDeployment follows a new target, prints its receipt, and turns every outcome other than live into an error.
+// concludeDeployment waits for a newly requested deployment, prints its receipt, and turns every outcome other than live into an error.
 func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, detach bool) (err error) {
 	if detach {
 		return a.Print(targetResult(d))
@@ -145,7 +145,7 @@ func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, deta
 	return errDeployRefused.Because("deployment %s ended as %s: %s", d.ID, d.State, d.Cause)
 }
 
-// followDeployment reports each phase as it is stored. It outlasts a failover, and the loss of the daemon that it asks.
+// followDeployment prints each phase of a deployment as it is reached. It keeps polling through a failover, or the loss of the daemon that it polls.
 func (a *app) followDeployment(c *cobra.Command, d deploy.TargetDocument) (deploy.TargetDocument, error) {
 	wait, poll := deploymentWait, deploymentPoll
 	if d.Image != "" {
@@ -165,7 +165,7 @@ func (a *app) followDeployment(c *cobra.Command, d deploy.TargetDocument) (deplo
 				a.noteStep(d.Target, shown)
 			}
 		}
-		// The nodes are ready again only after finalize, so wait for it, but not for a dead coordinator.
+		// Nodes become ready again only after the finalize phase, so wait for that, but not forever, because the coordinator may have died.
 		if d.State == deploy.Live && d.Deployment.Phase == deploy.PhaseFinalize {
 			if finalizing.IsZero() {
 				finalizing = time.Now()

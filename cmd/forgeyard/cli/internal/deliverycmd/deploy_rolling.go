@@ -103,7 +103,7 @@ func (a *app) releasedImage(ctx context.Context, name string) ([]byte, error) {
 	return nil, shell.Usagef("its files are: "+strings.Join(names, ", "), "name the daemon's binary in the release: --release %s/%s/FILE", project, version)
 }
 
-// inFlight returns the id that was given, or else that of the deployment in flight.
+// inFlight returns the deployment ID from the arguments, or else the ID of the deployment that is in progress.
 func (a *app) inFlight(ctx context.Context, given []string) (string, error) {
 	if len(given) > 0 {
 		return given[0], nil
@@ -228,7 +228,7 @@ func drawRolling(p *shell.Painter, t deploy.Target) {
 	p.Table([]shell.Column{{Head: "NODE"}, {Head: "OUTCOME"}, {Head: "PREVIOUS IMAGE", Drop: 1}, {Head: "TOOK"}}, rows)
 }
 
-// drawImages lists the daemons' images, which they report once a provider is configured.
+// drawImages lists the binary that each daemon runs. Daemons report it only if a provider is configured.
 func drawImages(p *shell.Painter, d deploy.StatusDocument) {
 	var rows [][]shell.Cell
 	for _, n := range d.Nodes {

@@ -50,7 +50,7 @@ func outcomesOf(b model.Build) (all []service.Outcome) {
 
 func failedRollout(r model.Rollout) bool { return r.Fate.Bad() && !r.Retried }
 
-// rolloutToCome returns a rollout that --live still waits for. After one has failed, it waits for none.
+// rolloutToCome returns a pending rollout of the build that --live should wait for. It returns none once any rollout has failed.
 func rolloutToCome(b model.Build) (model.Rollout, bool) {
 	i := slices.IndexFunc(b.Rollouts, func(r model.Rollout) bool { return r.Expected || r.Retried || r.Fate == service.FateDeploying })
 	if i < 0 || slices.ContainsFunc(b.Rollouts, failedRollout) {

@@ -59,7 +59,7 @@ func DrawNextPage(p *shell.Painter, next string) {
 }
 
 func Since(t time.Time) string {
-	if ahead := time.Until(t); ahead > time.Minute { // a clock is or was wrong
+	if ahead := time.Until(t); ahead > time.Minute { // A time in the future means that some clock is or was wrong.
 		return shell.Span(ahead.Milliseconds()) + " in the future"
 	}
 	return shell.Ago(max(0, time.Since(t).Milliseconds()))

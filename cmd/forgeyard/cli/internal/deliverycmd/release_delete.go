@@ -104,7 +104,7 @@ func (a *app) prune(ctx context.Context, in model.PruneRequest, sum *model.Delet
 	}
 }
 
-// pruneConfirmed asks, and then deletes only the versions that a dry run has listed.
+// pruneConfirmed asks for confirmation, and then deletes only the versions that the dry run has listed.
 func (a *app) pruneConfirmed(ctx context.Context, in model.PruneRequest, versions []string) (d model.Deletion, err error) {
 	const shown, perRequest = 100, 400
 	list := strings.Join(versions[:min(len(versions), shown)], ", ")

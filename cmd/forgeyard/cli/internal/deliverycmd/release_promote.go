@@ -59,7 +59,7 @@ func (a *app) sendPromotion(c *cobra.Command, f promotionFlags, send shell.Metho
 	return err
 }
 
-// followPromotion polls until done. It outlasts a failover; only an explicit --timeout ends it early.
+// followPromotion polls the promotion until the function done returns true. It keeps polling through a failover, and only an explicit --timeout ends it early.
 func (a *app) followPromotion(c *cobra.Command, p model.Promotion, done func(model.Promotion) bool) (model.Promotion, error) {
 	ctx := c.Context()
 	if c.Flags().Changed("timeout") {
@@ -131,7 +131,7 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 	return c
 }
 
-// promotionVerb returns a command that sends the request that its one argument gives.
+// promotionVerb returns a command that takes one argument, and sends the promotion request that is built from it.
 func (a *app) promotionVerb(
 	f *promotionFlags, verb, takes string, request func(string) (shell.Method[model.Promotion], error), short, long string,
 ) *cobra.Command {

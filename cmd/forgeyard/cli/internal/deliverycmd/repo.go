@@ -66,7 +66,8 @@ func (a *app) repoAddCommand() *cobra.Command {
 	return c
 }
 
-// awaitFirstPoll waits up to --timeout for the refs to be read. A branch pushed before that would count as an old one.
+// awaitFirstPoll waits up to --timeout until the fleet has read the new repository's refs. A branch that is pushed before
+// then would count as already existing, and would not be built.
 func (a *app) awaitFirstPoll(ctx context.Context, r model.Repository) model.Repository {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()

@@ -21,7 +21,7 @@ import (
 // ErrAmbiguous means that the command cannot tell which fleet the user means.
 var ErrAmbiguous = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-CLI-008", Message: "it is unclear which fleet is meant"}
 
-// Source is something that can name a fleet. Its value describes it in messages.
+// Source is a place from which a command can learn which fleet to use, such as a flag. Its string value describes it in messages.
 type Source string
 
 // These are the sources.
@@ -110,7 +110,7 @@ type Command struct {
 // Choice is the result of Choose.
 type Choice struct {
 	Fleet
-	// Overruled is another fleet that a changing command would have called without the variables, or the zero Fleet.
+	// Overruled is the other fleet that a modifying command would have called if the shell's variables were not set. It is zero if there is none.
 	Overruled Fleet
 }
 
@@ -123,7 +123,8 @@ func Choose(c Command, s Sources) (Choice, error) {
 	return chooseAPI(c.Changes, s)
 }
 
-// chooseAPI never chooses the working directory, because a command for a development fleet would then reach the installed one.
+// chooseAPI chooses the fleet for an API command. It ignores a fleet folder in the working directory, or a command meant
+// for a development fleet could reach the installed one.
 func chooseAPI(changes bool, s Sources) (Choice, error) {
 	choice := Choice{Fleet: s.of(EndpointFlag, Variables, ThisMachine, Remembered).first()}
 	if !changes || choice.Source == EndpointFlag || choice.Cluster == "" {
@@ -135,7 +136,7 @@ func chooseAPI(changes bool, s Sources) (Choice, error) {
 		case choice.Source != Variables:
 			return Choice{}, disagreement(choice.Fleet, other).Hinted("for the first, %s; for the second, %s", howToCall(choice.Fleet), howToCall(other))
 		case other.Source != WorkingDirectory:
-			// This is no refusal, because the variables are the only way to point a script, such as a recipe's, at a second fleet.
+			// Only note the conflict instead of refusing, because the variables are the only way to point a script, such as a recipe's, at a second fleet.
 			choice.Overruled = other
 		}
 	}
@@ -146,7 +147,7 @@ func chooseFolder(changes bool, s Sources) (Fleet, error) {
 	named := s.of(DirFlag, EndpointFlag, Variables, WorkingDirectory, Remembered)
 	winner := named.first()
 	if winner.Source == EndpointFlag || winner.Source == Variables || winner.ByName {
-		// Of two copies of one folder, the user edits the one in the working directory.
+		// Prefer the working directory: if there are two copies of a fleet's folder, that is the one that the user edits.
 		folders := s.of(WorkingDirectory, EndpointFlag, Variables, Remembered)
 		i := slices.IndexFunc(folders, func(f Fleet) bool { return f.Dir != "" && winner.Same(f) })
 		if i < 0 {

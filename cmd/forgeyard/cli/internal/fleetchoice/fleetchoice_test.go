@@ -1,4 +1,4 @@
-// This file has the table of which fleet a command acts on.
+// This file tests, with a table, which fleet a command acts on.
 
 package fleetchoice
 

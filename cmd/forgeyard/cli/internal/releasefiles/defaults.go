@@ -14,7 +14,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// withDefaults adds those fields of a process that the file does not set. place lists the keys that lead to the process.
+// withDefaults returns the service file with the fields of process added where the file does not set them. place is the path of YAML keys to that process.
 func withDefaults(text []byte, place []string, process service.Process) ([]byte, error) {
 	var doc, defaults yaml.Node
 	encoded, err := json.Marshal(process)
@@ -55,8 +55,7 @@ func fill(target, defaults *yaml.Node) {
 	}
 }
 
-// ownField returns the value of a key for editing, and adds the key if it is missing. A value that comes from a
-// merge is copied first.
+// ownField returns the value of a key for editing, and adds the key if it is missing. A value that comes from a YAML merge key is copied first.
 func ownField(mapping *yaml.Node, key string) *yaml.Node {
 	for pair := range slices.Chunk(mapping.Content, 2) {
 		if pair[0].Value == key {

@@ -22,11 +22,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// File is an entry of a release, with the place of its bytes.
+// File is an entry of a release, together with the source from which its content is read.
 type File struct {
 	model.File
 	path    string      // the path of a local file
-	content io.ReaderAt // if there is no path; nil for a layer that only the fleet has
+	content io.ReaderAt // the content, if path is empty; nil for an image layer that only the fleet has
 }
 
 func inMemory(name string, text []byte) File {
@@ -86,7 +86,7 @@ func FromFlags(a *shell.App, flags []string) (files []File, err error) {
 	return files, nil
 }
 
-// find lists the files of one PATH[=NAME]. A link to a file counts as that file.
+// find lists the files for one value of --file, which has the form PATH[=NAME]. A symlink to a file counts as that file.
 func find(flag string) (found []File, leftOut []string, err error) {
 	root, name := flag, ""
 	if _, err := os.Lstat(flag); err != nil {

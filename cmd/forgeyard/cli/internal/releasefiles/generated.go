@@ -15,7 +15,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// HasGeneratedService reports whether a release was shipped without a service's file.
+// HasGeneratedService reports whether a release was shipped without a service.yaml, so that one was generated.
 func HasGeneratedService(r model.Release) bool {
 	return slices.ContainsFunc(r.Files, func(f model.File) bool { return f.Name == service.GeneratedMarker })
 }
@@ -30,7 +30,7 @@ func (s *Shipment) note(format string, args ...any) {
 	s.Notes = append(s.Notes, fmt.Sprintf(format, args...))
 }
 
-// complete returns the service's file with the fields that it omits, once the image has been read.
+// complete returns the service file with its omitted port and health check filled in. The image must have been read already.
 func (s *Shipment) complete(text []byte, described service.Service, from Sources, settings service.Settings) (_ []byte, err error) {
 	web, place := service.Process{Port: described.Port, Health: described.Health}, []string(nil)
 	if len(described.Processes) > 0 {
@@ -42,14 +42,14 @@ func (s *Shipment) complete(text []byte, described service.Service, from Sources
 	web.Protocol = cmp.Or(web.Protocol, described.Protocol)
 	live := cmp.Or(s.To.Plan.Live, &model.LiveService{})
 	var added service.Process
-	// A service that is live on $PORT stays there. Its EXPOSE may come from a base image, and name a port that it cannot open.
+	// If the live service listens on $PORT, keep that. The image's EXPOSE may come from a base image, and name a port that the service cannot open.
 	onAssignedPort := live.Image != "" && live.Port == 0
 	if web.Port == 0 && (from.Generate || settings.Public() && !onAssignedPort) {
 		if added.Port, err = s.choosePort(from, live.Port, web.Protocol); err != nil {
 			return nil, err
 		}
 	}
-	// A first service.yaml must not drop the check that the generated file had.
+	// When a user's first service.yaml replaces a generated one, keep the generated file's health check.
 	omitted := web.Health.HTTP == "" && web.Health.Command == nil && web.Health.FrontPage == nil
 	if from.Generate || omitted && (live.Health.Command != nil || live.Health.ChecksFrontPage()) {
 		offered := s.healthcheck.health()
@@ -70,7 +70,7 @@ func (s *Shipment) complete(text []byte, described service.Service, from Sources
 	return withDefaults(text, place, added)
 }
 
-// chooseHealth prefers the offered command to the front page.
+// chooseHealth chooses a health check. It prefers the given check's command to an HTTP request for the front page.
 func (s *Shipment) chooseHealth(offered service.Health, hasPages bool) service.Health {
 	switch {
 	case offered.Command == nil && !hasPages:
@@ -86,7 +86,7 @@ func (s *Shipment) chooseHealth(offered service.Health, hasPages bool) service.H
 	return service.Health{}
 }
 
-// choosePort returns 0 if the process of a written file must listen on $PORT.
+// choosePort returns the port on which the service listens, or 0 if a user-written service file must use $PORT.
 func (s *Shipment) choosePort(from Sources, live int, protocol service.Protocol) (int, error) {
 	const addPort = "add --port NUMBER, the port on which the application listens for HTTP"
 	candidates := s.exposed
@@ -145,11 +145,11 @@ func readHealthcheck(config File) (healthcheck, error) {
 	return image.Config, err
 }
 
-// health returns the zero value for an image without a check. The image's times only extend the defaults.
+// health converts the image's HEALTHCHECK, and returns the zero value if there is none. The image's timings can only lengthen the defaults.
 func (c healthcheck) health() (h service.Health) {
 	check := c.Healthcheck
 	switch {
-	case len(check.Test) < 2: // This includes NONE.
+	case len(check.Test) < 2: // There is no command to run, as with HEALTHCHECK NONE.
 		return h
 	case check.Test[0] != "CMD-SHELL":
 		h.Command = new(check.Test[1:])

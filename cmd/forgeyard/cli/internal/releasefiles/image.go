@@ -23,8 +23,8 @@ import (
 
 const maxManifestSize = 4 << 20
 
-// layout collects the files of an OCI layout that its index leads to. A folder that is written again and again also has
-// the blobs of earlier images.
+// layout collects the files of an OCI layout that are reachable from its index. A folder that was written repeatedly also
+// contains stale blobs of earlier images.
 type layout struct {
 	dir   string
 	files []File
@@ -73,7 +73,7 @@ func (l *layout) visit(f File) error {
 		}
 		return nil
 	}
-	// A host runs the first image that fits its architecture, which among several tags may be an old one.
+	// Several tags are ambiguous: a host runs the first image that fits its architecture, which may be an old one.
 	other := func(d v1.Descriptor) bool {
 		return slices.ContainsFunc(doc.Manifests, func(e v1.Descriptor) bool { return compete(d, e) })
 	}
@@ -85,7 +85,8 @@ func (l *layout) visit(f File) error {
 		if added {
 			err = l.visit(l.files[len(l.files)-1])
 		}
-		unsaved := errors.Is(err, os.ErrNotExist) && !added && d.Platform != nil && len(doc.Manifests) > 1 // Docker saves only its own platform
+		// `docker save` omits the blobs of other platforms.
+		unsaved := errors.Is(err, os.ErrNotExist) && !added && d.Platform != nil && len(doc.Manifests) > 1
 		if err != nil && !unsaved {
 			return err
 		}
@@ -93,7 +94,7 @@ func (l *layout) visit(f File) error {
 	return nil
 }
 
-// compete reports whether a host could take either of two different images. An attestation has the architecture "unknown".
+// compete reports whether a and b are different images for the same platform, so that a host could run either. An attestation has the architecture "unknown".
 func compete(a, b v1.Descriptor) bool {
 	switch p, q := a.Platform, b.Platform; {
 	case a.Digest == b.Digest, p != nil && p.Architecture == "unknown", q != nil && q.Architecture == "unknown":
@@ -127,7 +128,7 @@ func (l *layout) add(d v1.Descriptor) (bool, error) {
 	return true, nil
 }
 
-// spool holds the blobs of an archive, and compressed layers. Its file has no name, so a process that is killed leaves nothing behind.
+// spool is a temporary file for the blobs of an archive and for compressed layers. The file is unlinked, so a killed process leaves nothing behind.
 type spool struct {
 	file    *os.File
 	archive *os.File // a regular file whose blobs are read in place, or nil
@@ -151,7 +152,7 @@ func (s *spool) close() {
 	}
 }
 
-// write adds the blob that produce writes.
+// write appends the blob that the function produce writes.
 func (s *spool) write(produce func(io.Writer) error) (f model.File, err error) {
 	if s.file == nil {
 		if s.file, err = os.CreateTemp(scratchDir(), "forgeyard-image"); err != nil {
@@ -181,7 +182,7 @@ func (s *spool) put(r io.Reader) (model.File, error) {
 	return s.write(func(w io.Writer) error { _, err := io.Copy(w, r); return err })
 }
 
-// files adds to each entry the content that the spool has of it.
+// files returns the entries as Files, each with a reader for its content in the spool.
 func (s *spool) files(entries []model.File) (files []File) {
 	for _, entry := range entries {
 		files = append(files, File{File: entry, content: s.blobs[entry.Digest]})

@@ -1,4 +1,4 @@
-// This file recognizes an old image that the command line has not asked for.
+// This file detects that ship would deploy an outdated image which only the service file names.
 
 package releasefiles
 
@@ -12,12 +12,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// ImpliedImage is an image that only the service's file names.
+// ImpliedImage is an image that the service file names, but the command line does not.
 type ImpliedImage struct {
 	Source  string    // the value of --image that names it
 	Pulled  bool      // whether the hosts pull it from a registry
 	id      string    // the image's id, in the form of model.DeployedImage
-	written time.Time // when its archive or layout was written, or else the file that has its name; zero if that is not known
+	written time.Time // the modification time of the image's archive or layout, or else of the file that names the image; zero if unknown
 }
 
 // impliedImage returns nil if --image names the image, or if its ID is not known. source is where it was read from.
@@ -44,8 +44,8 @@ func writtenAt(path string) time.Time {
 	return info.ModTime()
 }
 
-// ReplacedBy returns the live version if its image is newer than this one, and otherwise "". The order of the deployments
-// decides. If they lack this image, as after its release was pruned, the time of its file decides.
+// ReplacedBy returns the live version if its image is newer than this one, and otherwise "". It decides by the order of past deployments. If this
+// image is not among them, for example because its release was pruned, it uses the modification time of the image's file.
 func (i ImpliedImage) ReplacedBy(deployed []model.DeployedImage) string {
 	live := slices.IndexFunc(deployed, func(d model.DeployedImage) bool { return d.Live })
 	if live < 0 || strings.HasPrefix(deployed[live].ID, i.id+"@") { // --keep-image adds the digest to a registry's name.

@@ -10,14 +10,14 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// KeptImage is the image of the live release.
+// KeptImage is the live release's image, which --keep-image reuses.
 type KeptImage struct {
 	Release model.Release
 	Image   string // a folder of the release, or a registry's name with its digest
 	Pulled  bool
 }
 
-// keepFiles adds the files of the kept image, which need no upload. The release's other files stay too, unless --file names new ones.
+// keepFiles adds the files of the reused image, which need no upload. The earlier release's other files are kept too, unless --file names new ones.
 func (s *Shipment) keepFiles(kept KeptImage) {
 	folder, keepOthers := path.Clean(kept.Image), len(s.Files) == 0
 	if kept.Pulled {

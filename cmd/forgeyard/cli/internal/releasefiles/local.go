@@ -55,7 +55,7 @@ func inspect(ctx context.Context, program Origin, name string) (localImage, erro
 	return found[0], nil
 }
 
-// findLocal returns the image of the one program among programs that has it.
+// findLocal looks for an image in the stores of the given container runtimes, and returns it from the one runtime that has it.
 func findLocal(ctx context.Context, name string, programs []Origin) (image localImage, err error) {
 	found, failures := make([]localImage, len(programs)), make([]error, len(programs))
 	var asking sync.WaitGroup
@@ -98,7 +98,8 @@ func pull(ctx context.Context, name string, chosen Origin) (Origin, error) {
 		"%s cannot be pulled: %s", name, strings.Join(refusals, "; "))
 }
 
-// readLocal has the runtime push the image, which skips the layers that the fleet has. If that fails, the runtime saves the image.
+// readLocal reads an image from Podman or Docker. It first has the runtime push to a local registry, which skips the
+// layers that the fleet already has. If that fails, it has the runtime save the image as an archive.
 func (s *Shipment) readLocal(ctx context.Context, a *shell.App, name string, programs ...Origin) ([]File, error) {
 	image, err := findLocal(ctx, name, programs)
 	if err != nil {

@@ -16,7 +16,7 @@ const (
 	logInterval    = 5 * time.Second
 )
 
-// Meter counts the bytes of concurrent uploads, and shows them between expect and erase.
+// Meter counts the bytes of concurrent uploads, and displays the progress from a call of expect until a call of erase.
 type Meter struct {
 	App *shell.App
 

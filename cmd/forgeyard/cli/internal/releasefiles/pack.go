@@ -1,4 +1,4 @@
-// This file chooses the bytes of each layer: those that the fleet has already, or else compressed ones.
+// This file decides in which form each image layer is shipped. It reuses the form that the fleet already has, and otherwise compresses the layer.
 
 package releasefiles
 
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// Pack gives Files their final form. It uploads the layers that it compresses while it compresses them.
+// Pack compresses the image's layers and finalizes Files. It uploads each layer while compressing it.
 func (s *Shipment) Pack(ctx context.Context) error {
 	if s.platforms != nil {
 		if err := s.packImage(ctx); err != nil {
@@ -36,7 +36,8 @@ func (s *Shipment) packImage(ctx context.Context) (err error) {
 	s.To.Meter.expect(0)
 	defer s.To.Meter.erase()
 	defer s.To.endStreams()
-	rewrite := s.pushedBy != "" || len(s.platforms) > 1 // not every host's runtime reads Docker's manifests, or every kind of index
+	// Rewrite the manifest, because some hosts' runtimes cannot read Docker's manifests or every kind of index.
+	rewrite := s.pushedBy != "" || len(s.platforms) > 1
 	chosen := map[model.Layer]model.Layer{}
 	for _, p := range s.platforms {
 		for i, given := range p.Layers {
@@ -73,13 +74,14 @@ func withDigest(files []File, d artifact.Digest) File {
 func (s *Shipment) chooseLayer(ctx context.Context, given model.Layer) (model.Layer, error) {
 	stored, known := s.To.layerWith(given.DiffID)
 	switch compressed := given.Digest != given.DiffID; {
-	case compressed && s.pushedBy == Docker: // Docker asks only for its own bytes, and would otherwise compress the layer in every push
+	// Keep Docker's compressed form. Docker checks only for its own digest, and would otherwise compress the layer again at every push.
+	case compressed && s.pushedBy == Docker:
 		return given, nil
 	case compressed && (!known || s.To.has(given.Digest)):
 		return given, nil
 	case known:
 		return stored, nil
-	case s.To.has(given.Digest): // an older ship has uploaded it
+	case s.To.has(given.Digest): // An older version of ship has uploaded the layer in this form.
 		return given, nil
 	}
 	return s.compress(ctx, withDigest(s.Files, given.Digest))

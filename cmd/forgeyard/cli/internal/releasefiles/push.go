@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// contactTimeout ends a push that has not reached the registry. An engine in another network may try for minutes.
+// contactTimeout is how long the runtime may take to connect to the local registry. Without it, an engine in another network namespace may try for minutes.
 const contactTimeout = 15 * time.Second
 
 // pushObstacle returns why a push is not worth trying, or nil.
@@ -47,10 +47,10 @@ func (s *Shipment) push(ctx context.Context, image localImage, name, configDir s
 		return err
 	}
 	_, err := run(ctx, Docker, "--config", configDir, "push", name)
-	s.untagging.Go(func() { // during the upload; Docker does not mind that configDir is gone by then
+	s.untagging.Go(func() { // Remove the temporary tag during the upload. Docker does not mind that configDir is gone by then.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), contactTimeout)
 		defer cancel()
-		_, _ = run(ctx, Docker, "--config", configDir, "rmi", "--no-prune", name) // the next ship reuses a tag that stays
+		_, _ = run(ctx, Docker, "--config", configDir, "rmi", "--no-prune", name) // If this fails, the next ship reuses the leftover tag.
 	})
 	return err
 }
@@ -96,8 +96,8 @@ func blobEntry(d artifact.Digest, size int64) model.File {
 	return model.File{Name: v1.ImageBlobsDir + "/sha256/" + d.Hex(), Size: size, Digest: d, Mode: model.Regular}
 }
 
-// Claim accepts the fleet's layers. Podman first asks for the uncompressed digest, so it skips a layer even on a new
-// runner, where it remembers no push. Pack then names the stored layer in its place.
+// Claim tells the pushing runtime to skip a layer that the fleet already has. Podman first asks by the uncompressed digest, so this
+// works even on a fresh CI runner with no record of earlier pushes. Pack later substitutes the stored layer.
 func (r *receiver) Claim(_ context.Context, asked digest.Digest) (int64, bool, error) {
 	r.silence.Stop()
 	d, err := artifact.ParseDigest(asked.String())
@@ -112,7 +112,7 @@ func (r *receiver) Claim(_ context.Context, asked digest.Digest) (int64, bool, e
 	return 0, false, err
 }
 
-// Put keeps the file open, because the registry removes its name.
+// Put takes over a pushed blob. It keeps the file open, because the registry then deletes it.
 func (r *receiver) Put(_ context.Context, pushed digest.Digest, size int64, file string) error {
 	d, err := artifact.ParseDigest(pushed.String())
 	if err != nil {
@@ -128,14 +128,14 @@ func (r *receiver) Put(_ context.Context, pushed digest.Digest, size int64, file
 	return nil
 }
 
-// ScratchDir keeps the pushed blobs out of memory.
+// ScratchDir returns a directory on disk for the pushed blobs, so that they do not fill a tmpfs.
 func (r *receiver) ScratchDir() string { return scratchDir() }
 
 // Get fails, because a push downloads nothing.
 func (r *receiver) Get(context.Context, digest.Digest, io.Writer) error { return errors.ErrUnsupported }
 
-// Tee uploads a blob while the runtime compresses it, unless the fleet may have the blob. On a new runner Docker pushes
-// every layer, and a layer can be recognised only at its end.
+// Tee uploads a blob while the runtime compresses it, unless the fleet may have the blob. On a fresh CI runner Docker
+// pushes every layer, and a layer's digest is known only after its last byte.
 func (r *receiver) Tee() io.WriteCloser {
 	r.silence.Stop()
 	if r.to.Client == nil || len(r.image.RootFS.Layers) == 0 {

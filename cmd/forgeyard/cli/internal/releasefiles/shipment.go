@@ -1,5 +1,4 @@
-// This file builds what forgeyard ship sends: a service's file with its image or its files, and the version that
-// follows from them.
+// This file builds what forgeyard ship sends: the service file with its image or other files, and the version that is derived from them.
 
 package releasefiles
 
@@ -40,21 +39,21 @@ const (
 	Docker   Origin = "docker"
 )
 
-// imageFolder has the image in a release, unless the service's file names another folder.
+// imageFolder is the folder in a release that contains the image, unless the service file names another one.
 const imageFolder = "image"
 
-// Sources are what the command line names.
+// Sources lists the inputs of a shipment, as given on the command line.
 type Sources struct {
-	Service string // the service's file; "": the environment's name for it, in the working directory
-	Image   string // "": as the service's file says
+	Service string // the path of the service file; if empty, the file name from the environment's settings, in the working directory
+	Image   string // the value of --image; if empty, the service file's image is used
 	From    Origin
 	Files   []string // the values of --file
 
 	Generate bool // the service's file is generated from the image
-	Port     int  // for a generated file; 0 stands for the live port, or else the exposed one
+	Port     int  // the port for a generated service file; 0 means the live service's port, or else the image's exposed port
 
 	Pull bool       // a registry's image is fetched on this machine, and uploaded
-	Keep *KeptImage // takes the place of Image; it may be nil
+	Keep *KeptImage // an earlier release's image to reuse instead of Image; may be nil
 }
 
 // Shipment is the content of a release. Set To, call Gather and Pack, upload Files, and then call Close.
@@ -63,7 +62,7 @@ type Shipment struct {
 	Files []File // sorted by name
 	// Pulled is the name of an image that the hosts pull from a registry, or "".
 	Pulled string
-	// ImageFolder has the layout of the image that was read, or is "".
+	// ImageFolder is the folder in the release that holds the image's OCI layout, or "" if no image was read.
 	ImageFolder string
 	// Notes tell the user what was added to the service's file.
 	Notes []string
@@ -73,7 +72,7 @@ type Shipment struct {
 	exposed     []int
 	healthcheck healthcheck
 	imageID     *artifact.Digest       // nil if the fleet records none for this image
-	platforms   release.ImagePlatforms // nil without such an image, and for a fleet that cannot describe images yet
+	platforms   release.ImagePlatforms // the image's platforms; nil if no image is uploaded, or if the fleet is too old to record them
 	pushedBy    Origin
 	received    []*os.File // the blobs that were pushed
 	untagging   sync.WaitGroup
@@ -150,7 +149,7 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 	if from.Keep != nil {
 		s.keepFiles(*from.Keep)
 	}
-	s.remove(name) // a folder of --file may have it too
+	s.remove(name) // Remove any earlier entry, because a folder given with --file may contain the service file too.
 	image, source, err := s.locateImage(from, described.Image)
 	if err != nil {
 		return imageError(err)
@@ -170,7 +169,7 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 		if i := slices.IndexFunc(s.Files, func(f File) bool { return strings.HasPrefix(f.Name+"/", s.ImageFolder+"/") }); i >= 0 {
 			return shell.Usagef("name another folder in the field image of "+from.Service, "the file %s is in the place of the image", s.Files[i].Name)
 		}
-		s.setImage([]File{inMemory("index.json", nil)}) // a placeholder for the checks, because reading a local image begins its upload
+		s.setImage([]File{inMemory("index.json", nil)}) // Use a placeholder for the checks, because reading a local image would already start its upload.
 	}
 	if err := model.CheckFiles(Entries(s.Files)); err != nil {
 		return err
@@ -232,8 +231,8 @@ func (s *Shipment) remove(name string) {
 	s.Files = slices.DeleteFunc(s.Files, func(f File) bool { return f.Name == name || strings.HasPrefix(f.Name, name+"/") })
 }
 
-// locateImage returns the value that the field image of the service's file must have in place of written, and the path or
-// the local name from which the image must be read, if any.
+// locateImage resolves the service file's `image` field, whose current value is the parameter written. It returns the value that
+// the field must have in the release, and the path or local name from which to read the image, if any.
 func (s *Shipment) locateImage(from Sources, written string) (field, source string, err error) {
 	folder, source := path.Clean(written), from.Image
 	isFolder := fs.ValidPath(folder) && folder != "." && !strings.ContainsAny(folder, ":@")

@@ -36,7 +36,7 @@ func descriptor(text string) string {
 	return fmt.Sprintf(`{"digest": %q, "size": %d}`, artifact.DigestOf([]byte(text)).String(), len(text))
 }
 
-// project has one image as a layout with a stale blob, and one as an archive.
+// project returns test files with two images: an OCI layout with a stale blob, and an archive.
 func project(t *testing.T) tree {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
@@ -74,7 +74,7 @@ func TestImageIsFoundThroughFlagsOrTheServiceFile(t *testing.T) {
 	for name, c := range map[string]struct {
 		service string
 		from    Sources
-		want    string // the field image
+		want    string // the expected value of the service file's `image` field
 	}{
 		"a layout":                   {"port: 80", Sources{Image: "layout"}, "image"},
 		"an archive":                 {"port: 80", Sources{Image: "shop.tar"}, "image"},

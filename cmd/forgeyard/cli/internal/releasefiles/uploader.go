@@ -19,7 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Concurrent uploads hide the round trips to the daemon and to its store. The limits leave most of a daemon's slots to others.
+// These constants limit concurrent uploads. Concurrency hides the latency of the daemon and its store, and the limits
+// leave most of a daemon's upload slots to other clients.
 const (
 	smallFile   = 1 << 20 // bytes
 	smallAtOnce = 32
@@ -37,7 +38,7 @@ const awaitedUpload = "the daemon to write the uploaded files to the artifact st
 
 // Uploader sends the files of one shipment.
 type Uploader struct {
-	Client *client.Client // nil: nothing may be sent
+	Client *client.Client // If Client is nil, nothing may be uploaded.
 	Plan   model.ShipmentPlan
 	Meter  *Meter
 
@@ -60,7 +61,7 @@ func (u *Uploader) markSent(d artifact.Digest) {
 	u.sent, u.lastSent = append(u.sent, d), time.Now()
 }
 
-// stalled reports whether an upload that began at a time has waited in vain for a busy daemon.
+// stalled reports whether an upload that started at the given time has waited too long for a busy daemon.
 func (u *Uploader) stalled(began time.Time) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -143,7 +144,7 @@ func (u *Uploader) Upload(ctx context.Context, files []File) error {
 	return u.Meter.Awaiting(awaitedUpload, uploads.Wait)
 }
 
-// send uploads one file. It waits for a busy daemon, because one before 0.9.0 has fewer slots than this client uses.
+// send uploads one file. It retries while the daemon is busy, because a daemon before 0.9.0 has fewer upload slots than this client uses.
 func (u *Uploader) send(ctx context.Context, f File) error {
 	var counted atomic.Int64
 	pause := backoff.Pause{First: 50 * time.Millisecond, Limit: time.Second}

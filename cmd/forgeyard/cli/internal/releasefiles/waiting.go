@@ -12,7 +12,7 @@ const (
 	noticeEvery      = 30 * time.Second
 )
 
-// Awaiting calls wait. Whenever no bytes have been uploaded for a while, it prints what the command is waiting for.
+// Awaiting calls the function wait. Whenever no bytes have been uploaded for a while, it prints what the command is waiting for.
 func (m *Meter) Awaiting(what string, wait func() error) error {
 	done := make(chan struct{})
 	var watching sync.WaitGroup
@@ -37,7 +37,7 @@ func (m *Meter) Awaiting(what string, wait func() error) error {
 	return wait()
 }
 
-// note prints a line in place of the meter, which the next bytes draw again.
+// note replaces the progress line by a message. The progress line reappears when more bytes are sent.
 func (m *Meter) note(text string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -42,7 +42,7 @@ func YAML(w io.Writer, doc any) error {
 
 var notInYAML = regexp.MustCompile(`[\x{7f}-\x{9f}\x{feff}\x{fffe}\x{ffff}]`)
 
-// leadingSpace must stay quoted: the encoder loses it in a block scalar.
+// leadingSpace matches strings that begin with white space. They must stay quoted, because the YAML encoder loses that space in a block scalar.
 var leadingSpace = regexp.MustCompile(`^[\s\x{2028}\x{2029}]`)
 
 // block turns JSON's flow style into the usual YAML; empty lists and maps stay [] and {}.

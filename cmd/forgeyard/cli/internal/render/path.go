@@ -9,7 +9,7 @@ import (
 
 var plainPath = regexp.MustCompile(`^[\w./][\w./-]*$`)
 
-// Path returns a path as one word of a shell, which no command takes for a flag.
+// Path quotes a path as a single shell word, in a form that cannot be mistaken for a flag.
 func Path(path string) string {
 	if plainPath.MatchString(path) {
 		return path

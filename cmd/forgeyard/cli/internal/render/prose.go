@@ -48,11 +48,11 @@ func Prose(text string, width int) string { return Wrap(text, width, len(label.F
 // SGR matches an escape sequence that sets a colour or a style.
 var SGR = regexp.MustCompile("\x1b\\[[0-9;:]*m")
 
-// colourCompanions removes the sequences that grep, gcc and tput send with each colour, and that change no text.
+// colourCompanions removes the harmless escape sequences that grep, gcc and tput emit together with each colour code.
 var colourCompanions = strings.NewReplacer("\x1b[K", "", "\x1b[0K", "", "\x1b(B", "")
 
-// CleanLog cleans a line that a job or a service has written. It keeps tabs, and with colour the sequences that set a colour or a
-// style, which then end with the line.
+// CleanLog sanitizes a line of a job's or a service's output. It keeps tabs. If colour is true, it also keeps colour and
+// style codes, and resets them at the end of the line.
 func CleanLog(line string, colour bool) string {
 	var out strings.Builder
 	line = colourCompanions.Replace(line)

@@ -14,7 +14,7 @@ type Style struct {
 	Colour bool
 }
 
-// Column is one column of a table. If the table is too wide, columns with the highest Drop go first; 0 always stays.
+// Column is one column of a table. If the table is too wide, the columns with the highest Drop are hidden first. A column with Drop 0 is always shown.
 type Column struct {
 	Head string
 	Drop int

@@ -126,7 +126,7 @@ func drawAgent(p *shell.Painter, x runner.AgentInfo, node string) {
 	}, rows)
 }
 
-// agentActCommand makes a command that changes an agent. Each may be repeated without harm.
+// agentActCommand makes a command that changes an agent. Each such request is idempotent.
 func (a *app) agentActCommand(act, short string, needsReason bool, send shell.Method2[string, runner.AgentRequest, runner.AgentDocument]) *cobra.Command {
 	var reason string
 	use := "AGENT"

@@ -33,7 +33,7 @@ type Event struct {
 	Data       json.RawMessage `json:"data,omitempty"`
 }
 
-// resyncEvent stands for events that are no longer there.
+// resyncEvent is the kind of event that marks a gap, because older events are no longer stored.
 const resyncEvent = "resync"
 
 // errEventsMissing means that a daemon stopped responding before it had sent all past events.
@@ -90,7 +90,7 @@ func (a *app) events(ctx context.Context, path, after, run string, follow bool) 
 	return err
 }
 
-// errRunEnded ends the following of a run.
+// errRunEnded stops the event stream when the followed run has finished.
 var errRunEnded = errors.New("the run has ended")
 
 // followEvents prints events as they arrive. For a run, it stops once the run has finished and its remaining events are
@@ -121,7 +121,7 @@ func (a *app) followEvents(ctx context.Context, c *client.Client, path, after, r
 func (a *app) pastEvents(ctx context.Context, c *client.Client, path, after string) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	var idle *time.Timer // It starts with the first response. Before that, the client's own errors are more precise.
+	var idle *time.Timer // The idle timer starts with the first response. Before that, the client's own errors are more precise.
 	opened := func() error {
 		if idle == nil {
 			idle = time.AfterFunc(a.Timeout, func() { stop(errEventsMissing) })
@@ -180,7 +180,7 @@ func eventKindCell(p *shell.Painter, kind string) shell.Cell {
 	return shell.Plain(kind)
 }
 
-// facts writes what an event carries as name=value, sorted; the job's name comes first.
+// facts formats an event's data as name=value pairs. They are sorted, except that the job's name comes first.
 func facts(data json.RawMessage) string {
 	var m map[string]any
 	if len(data) == 0 || json.Unmarshal(data, &m) != nil {

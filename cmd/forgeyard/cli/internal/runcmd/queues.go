@@ -1,4 +1,4 @@
-// This file implements forgeyard queues: how much waits, how long, and for which labels.
+// This file implements forgeyard queues, which shows how many jobs wait, for how long, and for which labels.
 
 package runcmd
 
@@ -71,7 +71,7 @@ func queuesResult(d scheduler.QueuesDocument) shell.Result {
 	}}
 }
 
-// drawRest tells what a list leaves out.
+// drawRest prints a summary of the entries that were omitted from a list.
 func drawRest(p *shell.Painter, r *scheduler.Rest, what string) {
 	if r == nil {
 		return

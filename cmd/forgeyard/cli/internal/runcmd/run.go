@@ -1,4 +1,4 @@
-// This file implements forgeyard run: the group, finding a run by what people type, and run list.
+// This file defines the command group forgeyard run and its subcommand list, and finds a run by its name or ID.
 
 package runcmd
 
@@ -67,7 +67,7 @@ func (a *app) runListCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			// A daemon before 0.3.0 ignores the name.
+			// Filter by name here too, because a daemon before 0.3.0 ignores that parameter.
 			named := regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(strings.ToValidUTF8(cmp.Or(name, "*"), "?")), `\*`, ".*") + "$")
 			l.Runs = slices.DeleteFunc(l.Runs, func(r runner.Run) bool { return !named.MatchString(r.Name) })
 			var names []string
@@ -92,7 +92,7 @@ func (a *app) runListCommand() *cobra.Command {
 	return c
 }
 
-// commandLine is a command with the flags of its own that were given, for the next page.
+// commandLine returns the current command with its own flags as given, for the hint on how to get the next page.
 func commandLine(c *cobra.Command) string {
 	line := c.CommandPath()
 	for _, name := range []string{"limit", "state", "queue", "name"} {

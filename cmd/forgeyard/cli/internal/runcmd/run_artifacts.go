@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// Fetched is an output that was downloaded, and where it went.
+// Fetched describes a downloaded job output, and the path to which it was written.
 type Fetched struct {
 	runner.Artifact
 	To string `json:"to"`
@@ -146,7 +146,7 @@ func fetchedResult(d FetchedDocument) shell.Result {
 	}}
 }
 
-// fetch downloads outputs, each verified before anything of it is put in place.
+// fetch downloads job outputs. It verifies each one before writing any of it to the destination.
 func (a *app) fetch(ctx context.Context, run string, l runner.ArtifactListDocument, dir func(runner.Artifact) string, file string) (FetchedDocument, error) {
 	doc := FetchedDocument{APIVersion: shell.APIVersion, Kind: "ArtifactDownload", Run: run, Artifacts: []Fetched{}}
 	c, err := a.Client(ctx)
@@ -210,7 +210,8 @@ func download(ctx context.Context, c *client.Client, run string, x runner.Artifa
 		if err := f.Truncate(0); err != nil {
 			return err
 		}
-		if x.Image { // the daemon packs it now and verifies each blob, and it aborts the connection if one is damaged
+		// An image has no digest to check here. The daemon verifies each blob while it packs the image, and aborts the connection if one is damaged.
+		if x.Image {
 			_, err := io.Copy(f, r)
 			return err
 		}

@@ -1,4 +1,4 @@
-// This file implements forgeyard run cancel: ask for the end of a run or of one of its jobs.
+// This file implements forgeyard run cancel, which cancels a run or one of its jobs.
 
 package runcmd
 

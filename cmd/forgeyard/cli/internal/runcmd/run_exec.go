@@ -115,7 +115,7 @@ func (a *app) submitUnlessPressed(
 	return d, pressed, err
 }
 
-// execVerdict returns the remote command's exit status as a verdict.
+// execVerdict returns an error that makes this process exit with the remote command's exit status.
 func (a *app) execVerdict(d runner.RunDocument, interrupted bool) error {
 	if d.State == runner.RunSucceeded {
 		return nil
@@ -159,8 +159,8 @@ func (a *app) presses(ctx context.Context) (<-chan os.Signal, func()) {
 	return ch, func() { close(done); once.Wait() }
 }
 
-// onPress cancels the run at the first Ctrl-C, or at once if early is set, and detaches at the second. Once work is
-// done, the returned function waits for the goroutine and reports whether Ctrl-C was pressed.
+// onPress starts a goroutine that cancels the run at the first Ctrl-C, or immediately if early is set, and stops following it at the second.
+// After the context work is done, the returned function waits for the goroutine, and reports whether Ctrl-C was pressed.
 func (a *app) onPress(work context.Context, presses <-chan os.Signal, early bool, run string, leave context.CancelCauseFunc) func() bool {
 	var pressed bool
 	var wg sync.WaitGroup

@@ -46,7 +46,7 @@ func (p *progress) tell(ctx context.Context, d runner.RunDocument) {
 	}
 }
 
-// waitsFor is the first reason of the first job that waits; "" when it is not known.
+// waitsFor returns the first reason why the run's first waiting job has not started, or "" if that is unknown.
 func (a *app) waitsFor(ctx context.Context, run string) string {
 	w, err := shell.Call1(ctx, a.App, (*client.Client).WhyRun, run)
 	if err != nil {
@@ -120,8 +120,7 @@ func ended(d runner.RunDocument) string {
 	return text
 }
 
-// followLogs shows the logs of a whole run as they come, then how it ended, on
-// standard error; with documents, on standard output.
+// followLogs streams the logs of a run, and then prints its result. The result goes to standard error, or to standard output for JSON and YAML.
 func (a *app) followLogs(ctx context.Context, d runner.RunDocument, jobs []string) error {
 	c, err := a.Client(ctx)
 	if err != nil {
@@ -142,7 +141,7 @@ func (a *app) followLogs(ctx context.Context, d runner.RunDocument, jobs []strin
 		p := a.Painter()
 		p.Colour, p.Width = p.Colour && a.IO.ErrWidth > 0, a.IO.ErrWidth // Standard error has a width only if it is a terminal.
 		drawRun(p, d.Run)
-		if len(d.Jobs) > 1 { // The failed jobs' lines were interleaved with those of others.
+		if len(d.Jobs) > 1 { // Repeat the failed jobs' last lines, because they were interleaved with the output of other jobs.
 			drawFailures(p, d.Run)
 		}
 		_, err = fmt.Fprint(a.IO.Err, strings.TrimRight(p.String(), "\n")+"\n")

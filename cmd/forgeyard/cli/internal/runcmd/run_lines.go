@@ -44,17 +44,17 @@ func (a *app) newLogPrinter(run string, jobs []string) *logPrinter {
 	return p
 }
 
-// verbatim tells whether bytes go out just as they came.
+// verbatim reports whether the log's bytes are written unchanged.
 func (p *logPrinter) verbatim() bool {
 	return p.width == 0 && !p.app.IO.OutTTY && !p.app.Structured()
 }
 
-// log is where the log of one attempt is written. Close ends its last line.
+// log returns the writer for one attempt's log. Closing it terminates an unfinished last line.
 func (p *logPrinter) log(job string, attempt int) io.WriteCloser {
 	return &logLines{p: p, job: job, attempt: attempt}
 }
 
-// logLines cuts one log into lines.
+// logLines is a writer that splits one log into lines.
 type logLines struct {
 	p       *logPrinter
 	job     string
@@ -134,7 +134,7 @@ func (l *logLines) line(raw []byte) error {
 	return err
 }
 
-// document writes one of several documents: JSON one per line, YAML one after a ---.
+// document writes one document of a stream. JSON has one document per line, and YAML separates them with ---.
 func (a *app) document(doc any) error {
 	if a.Format == shell.FormatYAML {
 		if _, err := io.WriteString(a.IO.Out, "---\n"); err != nil {

@@ -1,4 +1,4 @@
-// This file implements forgeyard run logs: what the jobs of a run wrote, to its end or as it comes.
+// This file implements forgeyard run logs, which prints or follows the output of a run's jobs.
 
 package runcmd
 
@@ -113,7 +113,7 @@ func (a *app) tailStarts(ctx context.Context, run string, jobs []runner.Job, att
 	return starts, nil
 }
 
-// lastLines returns the offset of the last n lines of a log of this size. It reads ever more of the log's end.
+// lastLines returns the offset of the last n lines of a log of this size. It reads increasingly large parts of the log's end until it has enough lines.
 func lastLines(ctx context.Context, c *client.Client, l client.Log, size int64, n int) (int64, error) {
 	if n == 0 || size == 0 {
 		return size, nil
@@ -136,7 +136,7 @@ func lastLines(ctx context.Context, c *client.Client, l client.Log, size int64, 
 	}
 }
 
-// showLogs prints the logs one after the other. Follow waits for the end of each.
+// showLogs prints the logs one after the other. If follow is set, it waits for each log to end.
 func (a *app) showLogs(ctx context.Context, run string, jobs []runner.Job, attempt int, follow bool, starts map[attemptOf]int64) error {
 	c, err := a.Client(ctx)
 	if err != nil {
@@ -180,7 +180,7 @@ func (a *app) tailLogs(ctx context.Context, d runner.RunDocument, jobs []runner.
 	if d, err = f.toEnd(ctx, d); err != nil || a.Structured() {
 		return err
 	}
-	if d.State == runner.RunRunning { // the one job has ended, others have not
+	if d.State == runner.RunRunning { // The selected job has ended, but others in the run have not.
 		j, err := jobOf(d, f.job)
 		if err == nil {
 			a.Note("job %s of run %s %s; the run continues", j.Name, d.ID, j.State)
@@ -191,5 +191,5 @@ func (a *app) tailLogs(ctx context.Context, d runner.RunDocument, jobs []runner.
 	return nil
 }
 
-// LogsCommand returns a "logs" command of its own, for another group to adapt.
+// LogsCommand returns a new instance of the "logs" command, which another command group can adapt.
 func LogsCommand(a *shell.App) *cobra.Command { return (&app{App: a}).logsCommand() }

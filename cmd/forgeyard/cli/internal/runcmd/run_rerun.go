@@ -1,4 +1,4 @@
-// This file implements forgeyard run rerun: a finished run again, or only some of its jobs.
+// This file implements forgeyard run rerun, which repeats a finished run or some of its jobs.
 
 package runcmd
 
@@ -32,7 +32,7 @@ func (a *app) rerunCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			key := cmp.Or(key, ulid.Make().String()) // a retry at another daemon must not run the work twice
+			key := cmp.Or(key, ulid.Make().String()) // Always use an idempotency key, so that a retry at another daemon does not run the jobs twice.
 			d, err := shell.Call(c.Context(), a.App, func(fleet *client.Client, ctx context.Context) (runner.RunDocument, error) {
 				return fleet.RerunRun(ctx, key, id, which)
 			})

@@ -1,4 +1,4 @@
-// This file implements forgeyard run show: a run, its jobs, their attempts and what they left behind.
+// This file implements forgeyard run show: a run, its jobs, their attempts and their outputs.
 
 package runcmd
 
@@ -162,7 +162,7 @@ func command(steps []runner.Step) string {
 	return strings.Join(all, "; ")
 }
 
-// drawAttempts shows every attempt of the jobs that needed more than one; with -o wide of all.
+// drawAttempts lists the attempts of each job that needed more than one. With -o wide it lists those of all jobs.
 func drawAttempts(p *shell.Painter, jobs []runner.Job) {
 	cols := []shell.Column{
 		{Head: "ATTEMPT OF"}, {Head: "NO"}, {Head: "AGENT"}, {Head: "OUTCOME"}, {Head: "EXIT", Drop: 3}, {Head: "TOOK", Drop: 4},
@@ -193,7 +193,7 @@ func drawAttempts(p *shell.Painter, jobs []runner.Job) {
 	}
 }
 
-// drawOutputs lists the outputs of attempts that succeeded, and those that a failed job keeps always.
+// drawOutputs lists the outputs of attempts that succeeded, and a failed job's outputs with `when: always`.
 func drawOutputs(p *shell.Painter, r runner.Run) {
 	var rows [][]shell.Cell
 	jobs := slices.Clone(r.Jobs)

@@ -36,7 +36,7 @@ func (a *app) uploadSource(ctx context.Context, c *client.Client, flags runFlags
 	}
 	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
 	hash := sha256.New()
-	packed, err := shell.UntilInterrupted(ctx, func() (artifact.Packed, error) { // the directory may hang
+	packed, err := shell.UntilInterrupted(ctx, func() (artifact.Packed, error) { // Pack in an interruptible way, because reading the directory may hang.
 		return artifact.PackTree(ctx, dir, options, io.MultiWriter(&SourceLimit{Left: runner.MaxSource}, f, hash))
 	})
 	if err != nil {
@@ -62,7 +62,7 @@ func (a *app) uploadSource(ctx context.Context, c *client.Client, flags runFlags
 	return doc.Digest, nil
 }
 
-// SourceLimit stops the packing as soon as the archive is too large to upload.
+// SourceLimit is a writer that fails as soon as the source archive is too large to upload, which stops the packing.
 type SourceLimit struct{ Left int64 }
 
 func (l *SourceLimit) Write(p []byte) (int, error) {

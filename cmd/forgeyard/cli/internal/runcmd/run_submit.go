@@ -119,7 +119,7 @@ func (s afterSubmission) check() error {
 	return nil
 }
 
-// submitted reports a new run, in which the named jobs will run, or follows it.
+// submitted prints a new run, or waits for it or follows its logs, as s says. jobs names the jobs that will run.
 func (a *app) submitted(ctx context.Context, d runner.RunDocument, jobs []string, s afterSubmission) error {
 	switch {
 	case s.follow:
@@ -146,7 +146,7 @@ func (a *app) submit(ctx context.Context, c *client.Client, spec runner.RunSpec,
 	}
 	key := f.key
 	if key == "" {
-		key = ulid.Make().String() // a retry at another daemon must not run the work twice
+		key = ulid.Make().String() // Always use an idempotency key, so that a retry at another daemon does not run the jobs twice.
 	}
 	bounded, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
@@ -220,7 +220,7 @@ func (a *app) complete(c *cobra.Command, spec *runner.RunSpec, f runFlags) error
 		return shell.Usagef("for the limits of a run, see: forgeyard run submit --help", "%s", err.Error())
 	}
 	for i, j := range spec.Jobs {
-		spec.Jobs[i] = j.Expanded() // daemons before 0.2.0 know only that form
+		spec.Jobs[i] = j.Expanded() // Expand shorthand forms here, because daemons before 0.2.0 do not support them.
 	}
 	return nil
 }

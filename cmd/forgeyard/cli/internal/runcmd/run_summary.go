@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// Bounds of what is shown; -o wide, -o json and run logs have the rest.
+// These constants limit the summary. -o wide, -o json and `run logs` show everything.
 const (
 	allRowsUpTo = 30 // Up to this many jobs or outputs are listed in full.
 	maxRows     = 15 // A larger run gets at most this many rows.
@@ -30,7 +30,7 @@ func urgency(j runner.Job) int {
 	return slices.Index([]runner.JobState{runner.JobFailed, "", runner.JobLeased, runner.JobBackoff, runner.JobCancelled}, j.State)
 }
 
-// shownJobs returns every job of a small run, and of a large one those that failed, run or were cancelled.
+// shownJobs returns every job of a small run, and of a large one those that have failed, are running or were cancelled.
 func shownJobs(p *shell.Painter, jobs []runner.Job) []runner.Job {
 	if p.Wide || len(jobs) <= allRowsUpTo {
 		return jobs
@@ -40,7 +40,7 @@ func shownJobs(p *shell.Painter, jobs []runner.Job) []runner.Job {
 	return shown[:min(len(shown), maxRows)]
 }
 
-// countsText is "500 jobs: 497 succeeded, 2 failed, 1 skipped".
+// countsText formats a run's job counts, for example "500 jobs: 497 succeeded, 2 failed, 1 skipped".
 func countsText(c runner.Counts) string {
 	var parts []string
 	for _, n := range []struct {

@@ -16,7 +16,7 @@ import (
 
 const (
 	maxTails = 32 // logs that are followed at a time
-	// lostLog is how long the log of an attempt is waited for once a later attempt exists.
+	// lostLog is how long to keep waiting for an attempt's log after the job's next attempt has started.
 	lostLog = 3 * time.Second
 )
 
@@ -37,7 +37,7 @@ type follower struct {
 	job     string              // "" for every job
 	newest  bool                // begin with the newest attempt of each job, not the first
 	strict  bool                // fail if a log cannot be read, instead of continuing without it
-	starts  map[attemptOf]int64 // where a log begins to be shown, if not at 0
+	starts  map[attemptOf]int64 // the offset from which each attempt's log is shown, if it is not 0
 	printer *logPrinter
 	note    func(format string, args ...any) // for people, on standard error
 	watch   func(ctx context.Context, d runner.RunDocument)
@@ -87,7 +87,7 @@ func (f *follower) toEnd(ctx context.Context, d runner.RunDocument) (runner.RunD
 	}
 }
 
-// await waits until a tail finishes or the run has been polled again.
+// await waits until one of the followed logs ends, or until the run has been polled again.
 func (f *follower) await(ctx context.Context, p *shell.Pace) (*runner.RunDocument, error) {
 	t := time.NewTimer(p.Next)
 	defer t.Stop()
@@ -98,7 +98,7 @@ func (f *follower) await(ctx context.Context, p *shell.Pace) (*runner.RunDocumen
 		f.running--
 		ended.busy = false
 		if f.running == 0 {
-			p.Next = 0 // the run has probably ended with its last log
+			p.Next = 0 // Poll at once, because the run has probably ended together with its last log.
 		}
 		var failed *client.Error
 		if f.strict || !errors.As(ended.err, &failed) {
@@ -120,7 +120,7 @@ func (f *follower) await(ctx context.Context, p *shell.Pace) (*runner.RunDocumen
 func (f *follower) wanted(d runner.RunDocument) []runner.Job {
 	if f.job == "" && f.newest {
 		return d.Jobs
-	} else if f.job == "" { // the submitter of a rerun has seen the logs that it reuses
+	} else if f.job == "" { // When following a whole rerun, skip the logs of reused jobs, which the user has already seen.
 		return slices.DeleteFunc(slices.Clone(d.Jobs), func(j runner.Job) bool { return j.ReusedFrom != "" })
 	}
 	return slices.DeleteFunc(slices.Clone(d.Jobs), func(j runner.Job) bool { return j.Name != f.job })
@@ -141,7 +141,7 @@ func (f *follower) over(d runner.RunDocument) bool {
 	return true
 }
 
-// missed gives the last output of the jobs whose logs could not be read, as their agents reported it.
+// missed prints the output tail that the agent reported for each job whose log could not be read.
 func (f *follower) missed(d runner.RunDocument) error {
 	for _, j := range f.wanted(d) {
 		if t := f.tails[j.Name]; t == nil || !t.unread || len(j.Leases) == 0 {
@@ -156,7 +156,7 @@ func (f *follower) missed(d runner.RunDocument) error {
 	return nil
 }
 
-// advance starts the tails that have a log to show, and stops waiting for attempts that have been superseded.
+// advance starts following each job that has a new log, and stops waiting for attempts that have been superseded.
 func (f *follower) advance(ctx context.Context, d runner.RunDocument) {
 	for _, j := range f.wanted(d) {
 		t := f.tails[j.Name]
@@ -191,7 +191,7 @@ func (f *follower) begin(ctx context.Context, t *tail) {
 	}()
 }
 
-// show follows one attempt's log while waiting lasts, and then reads what is left of it.
+// show follows one attempt's log until the context waiting is done, and then reads the rest of what is stored.
 func (f *follower) show(ctx, waiting context.Context, job string, attempt int) error {
 	if attempt > 1 {
 		f.note("%s: attempt %d", job, attempt)

@@ -1,5 +1,4 @@
-// This file implements forgeyard run why: the chain from submission to a running process, with the links that hold a
-// job up.
+// This file implements forgeyard run why. It lists the conditions between submission and a running process, and marks those that block a job.
 
 package runcmd
 
@@ -38,7 +37,7 @@ func (a *app) whyCommand() *cobra.Command {
 	}
 }
 
-// whyJob narrows the answer to one job. One that has ended is no longer in it.
+// whyJob prints the explanation for a single job. The daemon's response omits jobs that have ended.
 func (a *app) whyJob(c *cobra.Command, d scheduler.WhyDocument, name string) error {
 	run, err := a.run(c.Context(), d.Run)
 	if err != nil {
@@ -85,7 +84,7 @@ func whyResult(d scheduler.WhyDocument) shell.Result {
 	}}
 }
 
-// link is one condition on the way to a running process.
+// link is one of the conditions that must hold before a job can start.
 type link struct {
 	name string
 	code scheduler.ReasonCode
@@ -111,7 +110,7 @@ func links(s scheduler.RoleState) []link {
 	}
 }
 
-// drawWhy draws one job's chain.
+// drawWhy prints the conditions for one job to start, and whether each holds.
 func drawWhy(p *shell.Painter, j scheduler.JobWhy, s scheduler.RoleState) {
 	if len(j.Reasons) == 0 {
 		p.Line("job %s runs (%s)", j.Job, j.State)

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret/model"
 )
 
-// singleValue returns the value that a file or a pipe holds. Only a byte order mark makes it decode the text.
+// singleValue returns the value that a file or a pipe holds. It converts the encoding only if the text begins with a byte order mark.
 func singleValue(raw []byte) string {
 	for _, mark := range []string{"\ufeff", "\xff\xfe", "\xfe\xff"} {
 		if bytes.HasPrefix(raw, []byte(mark)) {
@@ -30,7 +30,7 @@ var (
 	escapes    = strings.NewReplacer(`\n`, "\n", `\r`, "\r", `\t`, "\t", `\"`, `"`, `\\`, `\`, `\$`, `$`)
 )
 
-// dotenv is what a file assigns.
+// dotenv holds the variables that a .env file assigns.
 type dotenv struct {
 	values   map[string]string
 	warnings []string
@@ -109,10 +109,10 @@ func expansionIn(written string, quote byte) string {
 	case "$(":
 		return "$(…)"
 	}
-	return "$NAME" // the name itself may be a part of a password
+	return "$NAME" // Return a placeholder, because the real name may be part of a password.
 }
 
-// cutValue reads what follows "=", up to and with the end of its last line. quote is 0 for a bare value.
+// cutValue parses the value after "=", including the newline that ends it. quote is 0 for an unquoted value.
 func cutValue(text string) (value string, quote byte, rest, problem string) {
 	quoted := strings.TrimLeft(text, " \t")
 	if quoted == "" || !strings.ContainsRune("'\"`", rune(quoted[0])) {
@@ -141,8 +141,8 @@ func cutValue(text string) (value string, quote byte, rest, problem string) {
 
 var plainInShell = regexp.MustCompile(`^[\w@%+=:,./-]*$`)
 
-// shellWarnings checks a file with the password of a backup. The manual's recipe for plain restic lets a shell read that file, and a
-// difference would show only on the day when the fleet is gone.
+// shellWarnings warns if a shell would read the backup's password in a .env file differently. The manual's instructions for restoring
+// with plain restic have a shell read that file, so the difference would show only after the fleet is lost.
 func shellWarnings(raw []byte, values map[string]string) []string {
 	if values["RESTIC_PASSWORD"]+values["BACKUP_RESTIC_PASSWORD"] == "" {
 		return nil

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret/model"
 )
 
-// app lets this package add methods to the invocation.
+// app wraps the state of one CLI invocation, so that this package can add methods to it.
 type app struct{ *shell.App }
 
 // Command returns "forgeyard secret".
@@ -113,7 +113,8 @@ func (a *app) removeCommand() *cobra.Command {
 			}
 			defer a.warn(change.Warnings)
 			if err := a.awaitPassword(c.Context(), change, absent); err != nil {
-				faultOf(err).Hint = "the hosts catch up when they connect; see: forgeyard env status " + in.Scope.Environment // A removal cannot be repeated.
+				// Do not advise a retry, because a removal cannot be repeated.
+				faultOf(err).Hint = "the hosts catch up when they connect; see: forgeyard env status " + in.Scope.Environment
 				return err
 			}
 			return a.Print(shell.Result{Doc: change, Names: namesOf(change.Secrets), Draw: func(p *shell.Painter) {

@@ -168,7 +168,7 @@ func (a *app) prompt(ctx context.Context, name string) ([]byte, error) {
 	if a.NoInput || !ok {
 		return nil, shell.Usagef("pipe it in, or read it from a file with < FILE", "no value is given for %s", name)
 	}
-	// A terminal's own line editing would cut a long value short, and leave all but the first line of a paste to the shell.
+	// Use raw mode. The terminal's own line editing would truncate a long value, and would leave all but the first line of a paste for the shell to execute.
 	before, err := term.MakeRaw(int(terminal.Fd()))
 	if err != nil {
 		return nil, err
@@ -251,7 +251,7 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 	return err
 }
 
-// awaitPassword waits for the hosts if one of the secrets is the password of a site.
+// awaitPassword waits until the hosts enforce the new value, if one of the changed secrets is a site's password.
 func (a *app) awaitPassword(ctx context.Context, change model.Change, absent uint) error {
 	for _, x := range change.Secrets {
 		if slices.Contains(x.UsedBy, model.UsedByAccess) {

@@ -11,15 +11,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret/model"
 )
 
-// A backup's keys and a site's password are often stored before the settings name them, so only their names identify them.
+// These patterns recognize backup keys and site passwords by their names, because they are often stored before any setting refers to them.
 var (
 	backupKey    = regexp.MustCompile(`^(RESTIC|BACKUP)_`)
 	storageKey   = regexp.MustCompile(`^(AWS|B2|AZURE|OS|ST)_`)
 	sitePassword = regexp.MustCompile(`(?i)(^|_)(SITE|ACCESS|STAGING|PREVIEW|VISITOR|BASIC_?AUTH|HTTP_?AUTH)_?(PASSWORD|PASSWD|PASS|PW)$`)
 )
 
-// notesOnUnused says which secrets of an environment no process will get. It leaves out those that are evidently for a backup,
-// and its command passes none that might be for a backup or an access rule.
+// notesOnUnused returns notes about the secrets of an environment that no process receives. It omits those that are clearly for a
+// backup. The command that it suggests never passes a possible backup key or site password to the application.
 func notesOnUnused(environment string, secrets []model.Secret) []string {
 	var unused []string
 	for _, x := range secrets {

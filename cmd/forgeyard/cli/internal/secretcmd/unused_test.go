@@ -1,4 +1,4 @@
-// This file tests which unused secrets the advice passes to the application.
+// This file tests which unused secrets the CLI suggests passing to the application.
 
 package secretcmd
 

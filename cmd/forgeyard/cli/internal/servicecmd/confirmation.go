@@ -1,4 +1,4 @@
-// This file waits until the hosts have confirmed a change that needs no rollout: a rule, a password or a certificate.
+// This file waits until the hosts have confirmed a change that needs no rollout: an access rule, a password or a certificate.
 
 package servicecmd
 
@@ -28,8 +28,8 @@ func AbsentFlag(c *cobra.Command, allowed *uint) *cobra.Command {
 	return c
 }
 
-// awaitConfirmation reads an environment until pending names no host, apart from the allowed number of absent ones.
-// change names what the hosts must confirm.
+// awaitConfirmation polls an environment until the function pending returns no hosts, except for the allowed number of
+// disconnected ones. change describes what the hosts must confirm.
 func (a *app) awaitConfirmation(
 	ctx context.Context, name, change string, allowed uint, pending func(model.Environment) []string,
 ) (e model.Environment, err error) {
@@ -58,7 +58,7 @@ func (a *app) awaitConfirmation(
 	return e, err
 }
 
-// splitByPresence counts a stopping host as absent.
+// splitByPresence splits hosts into connected and disconnected ones. A host that is shutting down counts as disconnected.
 func splitByPresence(e model.Environment, hosts []string) (connected, absent []string) {
 	for _, name := range hosts {
 		if slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return h.Name == name && h.Present && !h.Stopping }) {
@@ -72,7 +72,8 @@ func splitByPresence(e model.Environment, hosts []string) (connected, absent []s
 
 func awaitingRules(e model.Environment) []string { return e.AwaitingRules }
 
-// printOnceEnforced waits for the hosts, so that a script can rely on a change of the rules when the command has succeeded.
+// printOnceEnforced waits until the hosts enforce the changed access rules, and then prints the environment. So a script
+// can rely on the change once the command has succeeded.
 func (a *app) printOnceEnforced(ctx context.Context, e model.Environment, absent uint) (err error) {
 	if len(e.AwaitingRules) > 0 {
 		if e, err = a.awaitConfirmation(ctx, e.Name, "the change", absent, awaitingRules); err != nil {

@@ -1,4 +1,4 @@
-// This file tests which hosts a change of the rules waits for.
+// This file tests which hosts a command waits for after it has changed an access rule.
 
 package servicecmd
 

@@ -180,7 +180,7 @@ func environmentResult(e model.Environment) shell.Result {
 		}
 		facts = append(facts, dataFacts(e.Data)...)
 		switch {
-		case outage != nil: // its fix is the next step
+		case outage != nil: // During an outage, the next step to suggest is the outage's fix.
 		case len(e.Hosts) == 0 && (e.Data == nil || e.Data.Home == ""):
 			facts = append(facts, [2]string{
 				"next", "no host has these labels; give them with: forgeyard host label HOST " + strings.Join(e.Settings.Hosts, " "),

@@ -71,8 +71,8 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 	return c
 }
 
-// storeBackupSecrets accepts a variable under its secret's name, or under the name by which restic knows it.
-// Once the repository has a snapshot, it keeps the stored password, which may be the only copy of the one that opens it.
+// storeBackupSecrets stores the backup's secrets from a .env file. It accepts each variable under the secret's name or under restic's name
+// for it. Once the repository has a snapshot, it never replaces the stored password, which may be the only copy.
 func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read VariablesReader) error {
 	variables, err := read(ctx, a.App, file)
 	if err != nil {
@@ -106,7 +106,7 @@ func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read Va
 	return err
 }
 
-// prepareBackup runs a task that comes before the backup. failure begins the error if the task fails.
+// prepareBackup runs a task that must precede the backup. If the task fails, the error message begins with the text in failure.
 func (a *app) prepareBackup(ctx context.Context, name, task, failure string) error {
 	c, err := shell.Call3(ctx, a.App, (*client.Client).RunTask, "", name, task)
 	if err == nil {
@@ -163,7 +163,8 @@ func (f *restoreFlags) add(c *cobra.Command) {
 	c.Flags().StringVar(&f.key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
 }
 
-// confirmingOldHome makes a request, and repeats it with the confirmation if the old home is absent.
+// confirmingOldHome calls the function request. If the host that holds the data is disconnected, it asks the user to
+// confirm that this host is off, and repeats the request.
 func confirmingOldHome[T any](ctx context.Context, a *app, yes bool, request func(off bool) (T, error)) (T, error) {
 	answer, err := request(false)
 	if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Problem.Code == model.ErrOldHome.Code {
@@ -276,9 +277,9 @@ func (a *app) envHomeCommand() *cobra.Command {
 	return c
 }
 
-// awaitHome returns the environment once the coordinator has stored its new home.
+// awaitHome waits until the coordinator has recorded the new home, the host that holds the data, and returns the environment.
 func (a *app) awaitHome(ctx context.Context, e model.Environment, host string) (model.Environment, error) {
-	const patience = 30 * time.Second // outlasts a failover
+	const patience = 30 * time.Second // This is longer than a failover takes.
 	for began, name := time.Now(), e.Name; e.Data == nil || e.Data.Home != host; {
 		if time.Since(began) > patience {
 			return e, model.ErrState.Because("%s has not become the home within %s", host, patience).Hinted("see: forgeyard env status %s", name)
@@ -297,7 +298,7 @@ func (a *app) awaitHome(ctx context.Context, e model.Environment, host string) (
 	return e, nil
 }
 
-// awaitServing returns the environment once its new home runs the live version, if there is one to run.
+// awaitServing waits until the new home host runs the live version, if there is one, and returns the environment.
 func (a *app) awaitServing(ctx context.Context, name, home string) (e model.Environment, err error) {
 	began := time.Now()
 	err = a.poll(ctx, name, func() (done bool, status string, err error) {
@@ -338,7 +339,7 @@ func dataFacts(d *model.Data) (facts [][2]string) {
 	return facts
 }
 
-// volumesStay says what deleting an environment leaves behind; "" if it has no volumes.
+// volumesStay returns a note that deleting the environment leaves its volumes on the hosts, or "" if it has none.
 func volumesStay(e model.Environment) string {
 	if e.Data == nil || len(e.Data.Volumes) == 0 {
 		return ""

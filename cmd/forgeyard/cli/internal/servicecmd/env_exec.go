@@ -82,7 +82,7 @@ type session struct {
 	*app
 	api *client.Client
 	model.Command
-	muchInput *atomic.Bool // set when the input is large enough to be sent in transfers
+	muchInput *atomic.Bool // set once the input is large enough to be sent in bulk transfers
 }
 
 func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRequest) error {
@@ -114,7 +114,7 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 		go s.sendInput(ctx, leave) // a read of standard input cannot be interrupted, so it ends with the process
 	}
 	go s.sendSignals(ctx, interrupts, resized, leave) // ends with ctx
-	brokenPipe := make(chan os.Signal, 1)             // so that a write fails, and does not end this process
+	brokenPipe := make(chan os.Signal, 1)             // Catch SIGPIPE, so that a write to a closed pipe returns an error instead of killing this process.
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
 	ended, err := s.copyOutput(ctx)
@@ -130,7 +130,7 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 	return verdict(a, ended)
 }
 
-// errReaderGone does not wrap EPIPE, which would be taken for a lost daemon.
+// errReaderGone means that the reader of our output has exited. It does not wrap EPIPE, which would be mistaken for a lost daemon.
 var errReaderGone = errors.New("the output pipe was closed")
 
 // stop ends a command whose output nobody reads any more, and returns the status of a program that SIGPIPE has ended.
@@ -192,7 +192,8 @@ func (s session) copyOutput(ctx context.Context) (model.Command, error) {
 		}
 		switch {
 		case out.Ended != nil:
-		case out.Relayed && len(untried) > 0 && (size >= worthTransfer || s.muchInput.Load()): // look for the host's own daemon
+		// The output is being relayed, so try the remaining endpoints to find the daemon to which the host is connected.
+		case out.Relayed && len(untried) > 0 && (size >= worthTransfer || s.muchInput.Load()):
 			s.api.Prefer(untried[0])
 			untried = untried[1:]
 		case size >= worthTransfer:
@@ -250,6 +251,7 @@ func (s session) sendSignals(ctx context.Context, interrupts, resized <-chan os.
 			}
 			in.Serial = serial
 		}
-		go func() { _ = s.send(ctx, in) }() // a host that is away must not block the next Ctrl-C; copyOutput reports errors
+		// Send in the background, so that a disconnected host does not block the next Ctrl-C. copyOutput reports errors.
+		go func() { _ = s.send(ctx, in) }()
 	}
 }

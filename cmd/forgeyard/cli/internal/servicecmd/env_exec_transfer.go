@@ -1,5 +1,4 @@
-// This file moves large amounts of the input and output of env exec. Whatever a transfer has not moved goes the
-// ordinary way.
+// This file sends large input and output of `env exec` in bulk transfers. Data that a transfer fails to move is sent with the ordinary requests.
 
 package servicecmd
 
@@ -14,20 +13,20 @@ import (
 )
 
 const (
-	// worthTransfer is the amount of data from which a transfer is tried.
+	// worthTransfer is the minimum number of bytes for which a bulk transfer is tried.
 	worthTransfer = 16 << 10
 	// transferPause is how long no transfer is tried after one has failed. In a fleet older than 0.5.0, every transfer
 	// fails.
 	transferPause = 5 * time.Second
-	// confirmEvery is how long one transfer of output may last. The host hears from its caller only when a transfer
-	// begins, and drops output after a minute of silence, while a slow reader may need much longer for one transfer.
+	// confirmEvery limits how long one bulk transfer of output may last. The host hears from the client only when a transfer begins, and
+	// drops output after a minute of silence. A slow reader could otherwise make one transfer last longer than that.
 	confirmEvery = 10 * time.Second
 )
 
-// transfers decides when to try a transfer, for one direction.
+// transfers tracks whether bulk transfers are paused after a failure. There is one for input and one for output.
 type transfers struct{ notBefore time.Time }
 
-// try calls move unless transfers are paused. It pauses them if move has failed, or has waited in vain.
+// try calls the function move, unless bulk transfers are paused. It pauses them if move fails, or waits without moving any data.
 func (t *transfers) try(move func() (moved bool, err error)) (moved bool) {
 	began := time.Now()
 	if began.Before(t.notBefore) {
@@ -40,7 +39,8 @@ func (t *transfers) try(move func() (moved bool, err error)) (moved bool) {
 	return moved
 }
 
-// transferOutput writes output for as long as much of it comes, and returns the next after. Only writing can fail.
+// transferOutput copies the command's output in bulk transfers while there is a lot of it, and returns the position from
+// which to continue. Its only errors are write errors.
 func (s session) transferOutput(ctx context.Context, t *transfers, after int64) (_ int64, unwritten error) {
 	for more := true; more && unwritten == nil; {
 		more = t.try(func() (_ bool, err error) {
@@ -49,7 +49,7 @@ func (s session) transferOutput(ctx context.Context, t *transfers, after int64) 
 				size, unwritten = size+len(chunk.Data), s.write(chunk)
 				return unwritten
 			}))
-			if errors.Is(err, errConfirmationDue) { // the next request confirms what was written, and gets the rest again
+			if errors.Is(err, errConfirmationDue) { // The next request acknowledges what was written, and receives the rest again.
 				err = nil
 			}
 			return size >= worthTransfer, err
@@ -60,7 +60,7 @@ func (s session) transferOutput(ctx context.Context, t *transfers, after int64) 
 
 var errConfirmationDue = errors.New("the output must be confirmed")
 
-// untilConfirmationIsDue returns a function that passes chunks to write, and refuses them once confirmEvery has passed.
+// untilConfirmationIsDue returns a function that passes chunks to the function write, and returns errConfirmationDue once confirmEvery has passed.
 func untilConfirmationIsDue(write func(model.Chunk) error) func(model.Chunk) error {
 	began := time.Now()
 	return func(chunk model.Chunk) error {
@@ -151,7 +151,7 @@ func (s *inputSender) sendAll(ctx context.Context, data []byte) error {
 	return nil
 }
 
-// transfer returns how many bytes the command has taken.
+// transfer sends input in a bulk transfer, and returns how many bytes the remote command has accepted.
 func (s *inputSender) transfer(ctx context.Context, data []byte) (n int) {
 	if len(data) < worthTransfer {
 		return 0

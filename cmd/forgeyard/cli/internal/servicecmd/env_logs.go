@@ -26,7 +26,7 @@ import (
 
 const (
 	followEvery = 500 * time.Millisecond
-	// hostsEvery is how often a follower looks for hosts that have joined.
+	// hostsEvery is how often `env logs --follow` checks for new hosts.
 	hostsEvery = 3 * time.Second
 )
 
@@ -67,8 +67,8 @@ func (a *app) envLogsCommand() *cobra.Command {
 	return c
 }
 
-// parsePeriod reads --since and --until. A date is the start of its day, except in an --until of the day on which the
-// period begins, where it is the end.
+// parsePeriod reads --since and --until. A date means the start of that day. But if --until names the day on which the
+// period begins, it means the end of that day.
 func parsePeriod(sinceText, untilText string, now time.Time) (since, until time.Time, err error) {
 	since, err = parseMoment("--since", sinceText, now)
 	if err != nil {
@@ -108,7 +108,7 @@ type logPrinter struct {
 	colour bool
 }
 
-// line keeps tabs, and colours on a terminal. Every other control character is replaced.
+// line prints one log line. It keeps tabs, and on a terminal also colours, and replaces all other control characters.
 func (p *logPrinter) line(l model.LogLine) error {
 	if p.Structured() {
 		return json.NewEncoder(p.out).Encode(l)
@@ -128,7 +128,8 @@ func (p *logPrinter) trouble(h model.HostLog) {
 	}
 }
 
-// showLogs prints the search's lines, and with follow the later ones. byDefault says that nobody has chosen their number.
+// showLogs prints the lines that match the search and, if follow is set, keeps printing new ones. byDefault is true if the
+// user did not choose the number of lines.
 func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byDefault bool) error {
 	api, err := a.Client(ctx)
 	if err != nil {
@@ -143,7 +144,7 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 		a.Note("%d more hosts are left out, because the daemon is too old to list them; name a host to read its log", omitted)
 	}
 	filtered := search.Query != model.LogQuery{}
-	switch wholeHosts := a.Structured() && !filtered; { // the documents that programs written for releases before 0.5.0 read
+	switch wholeHosts := a.Structured() && !filtered; { // Keep the output format that programs written for releases before 0.5.0 expect.
 	case wholeHosts && follow:
 		return p.follow(ctx, api, search, readers, func(h model.HostLog) error { return json.NewEncoder(p.out).Encode(plainHostLog(h)) })
 	case wholeHosts:
@@ -175,11 +176,11 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 	return nil
 }
 
-// explainNoMatch keeps a filter that has matched nothing from looking like a quiet service.
+// explainNoMatch tells the user that the filter matched nothing, so that they do not conclude that the service logged nothing.
 func (a *app) explainNoMatch(ctx context.Context, api *client.Client, search client.LogSearch, follow bool) {
 	var unknown error
 	if search.Query.Process != "" {
-		if e, err := api.Environment(ctx, search.Environment); err == nil { // the search itself has succeeded
+		if e, err := api.Environment(ctx, search.Environment); err == nil { // An error here is ignored, because the search itself has succeeded.
 			unknown = e.CheckLogProcess(search.Query.Process)
 		}
 	}
@@ -201,7 +202,7 @@ func (p *logPrinter) page(h model.HostLog) error {
 	return nil
 }
 
-// plainHostLog returns a page in the form of an answer without pages.
+// plainHostLog converts one page of a host's log to the format of a response without paging.
 func plainHostLog(h model.HostLog) model.HostLog {
 	var text strings.Builder
 	for _, l := range h.Lines() {
@@ -227,7 +228,7 @@ func (a *app) printHostLogs(ctx context.Context, readers []*client.LogReader, om
 	return a.Print(shell.Result{Doc: logs})
 }
 
-// follow shows the readers' pages, and those of hosts that join, until ctx ends or show fails.
+// follow passes new log pages from all hosts to the function show, including hosts that join later, until ctx is done or show fails.
 func (p *logPrinter) follow(
 	ctx context.Context, api *client.Client, search client.LogSearch, readers []*client.LogReader, show func(model.HostLog) error,
 ) error {
@@ -262,7 +263,8 @@ func (p *logPrinter) follow(
 	return err
 }
 
-// followHost shows a host's trouble once, and resumes where it stopped when the host is back. It ends when show fails.
+// followHost follows one host's log. If the host becomes unreachable, it reports that once, and resumes at the same
+// position when the host is back. It returns when the function show fails.
 func followHost(ctx context.Context, r *client.LogReader, show func(model.HostLog) error) {
 	for trouble := r.Trouble(); ctx.Err() == nil; {
 		h, err := r.Next(ctx)

@@ -90,7 +90,7 @@ func readPage(file string) (string, error) {
 	return string(userinput.Text(text)), nil
 }
 
-// maintenanceFacts come first in an environment's status.
+// maintenanceFacts returns the lines about maintenance mode, which are shown first in an environment's status.
 func maintenanceFacts(e model.Environment) [][2]string {
 	m := e.Maintenance
 	if m == nil {

@@ -23,16 +23,16 @@ var (
 	errNotSwitched = &access.Fault{Code: "FY-SVC-011", Message: "the rollout is live, and some host has not switched"}
 )
 
-// These constants say how long --wait gives a host to switch once the rollout is live.
+// These constants say how long --wait gives a host to switch to the new version once the rollout is live.
 const (
 	absentPatience  = 10 * time.Second
 	troublePatience = time.Minute
-	switchPatience  = 5 * time.Minute // a worker's drain and start may take that long
+	switchPatience  = 5 * time.Minute // Draining the old worker and starting the new one may take this long.
 )
 
 const absentUsage = "the number of absent hosts that may be left out; they catch up when they return"
 
-// rolloutCommand returns a command that requests a rollout. in may have been filled by flags.
+// rolloutCommand returns a command that requests a rollout. The command's flags may set fields of the request in.
 func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.RolloutRequest) *cobra.Command {
 	var wait, watched, yes bool
 	var key string
@@ -129,7 +129,7 @@ func (a *app) envAbortCommand() *cobra.Command {
 				return err
 			}
 			var oldest model.Rollout
-			for _, r := range l.Rollouts { // the newest first, so that none begins when the running one ends
+			for _, r := range l.Rollouts { // Abort the newest first, so that no queued rollout starts when the running one ends.
 				if r.State.Final() {
 					continue
 				}
@@ -175,7 +175,7 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 	return nil
 }
 
-// remaining describes the processes that still run on the present hosts after a stop, or returns "".
+// remaining describes the processes that still run on the connected hosts after a stop, or returns "".
 func remaining(r model.Rollout) string {
 	var all []string
 	for _, h := range r.Hosts {
@@ -231,8 +231,8 @@ func hostsBehind(r model.Rollout) (names []string) {
 	return names
 }
 
-// awaitRollout polls until the rollout has ended and its hosts have switched. It outlasts a failover; only an
-// explicit --timeout ends it early.
+// awaitRollout polls until the rollout has ended and its hosts have switched. It keeps polling through a failover, and
+// only an explicit --timeout ends it early.
 func (a *app) awaitRollout(c *cobra.Command, r model.Rollout) (model.Rollout, error) {
 	return a.awaitRolloutAt(c, r, shell.NewPace())
 }
@@ -269,7 +269,7 @@ func (a *app) awaitRolloutAt(c *cobra.Command, r model.Rollout, pace *shell.Pace
 		case ok:
 			r = now
 		case ctx.Err() != nil && c.Context().Err() == nil && remaining(r) != "":
-			return r, nil // The caller names the processes.
+			return r, nil // The caller reports which processes remain.
 		case ctx.Err() != nil && c.Context().Err() == nil:
 			return r, &client.Error{Problem: access.Problem{
 				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
@@ -290,7 +290,7 @@ func (a *app) awaitRolloutAt(c *cobra.Command, r model.Rollout, pace *shell.Pace
 type rolloutView struct {
 	*app
 	said  string
-	drawn int // lines on the terminal
+	drawn int // the number of lines that are currently drawn on the terminal
 }
 
 // maxGridHosts keeps the grid within a terminal's height.

@@ -103,8 +103,8 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 	return s.Print(environmentResult(e))
 }
 
-// readBefore returns the zero value for a new environment. Unless protections must be kept, it does so too if the caller may
-// not read the environment or if its row is damaged, because env set is the way to repair that.
+// readBefore returns the environment as it is before the change, or the zero value for a new one. Unless protections must be kept, it also returns the
+// zero value if the caller may not read the environment or its row is damaged, because `env set` is the way to repair that.
 func (s *settingsSetter) readBefore(ctx context.Context, name string) (model.Environment, error) {
 	e, err := shell.Call1(ctx, s.App, (*client.Client).Environment, name)
 	switch {

@@ -1,4 +1,4 @@
-// This file tests the word with which env status begins.
+// This file tests the state that `env status` shows in its first line.
 
 package servicecmd
 

@@ -119,7 +119,8 @@ func (a *app) varUnsetCommand() *cobra.Command {
 	})
 }
 
-// change only requests and observes. The daemons store the change or take it back, so the command may be killed at any time.
+// change requests a change of variables and waits for the result. The daemons commit or revert the change by themselves,
+// so this command may be killed at any time.
 func (v *variableChanger) change(c *cobra.Command, name string) error {
 	if c.Flags().Changed("absent") {
 		v.in.Absent = new(int(v.absent))

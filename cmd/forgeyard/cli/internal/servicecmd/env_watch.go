@@ -1,4 +1,4 @@
-// This file waits for the end of a rollout's watch, for forgeyard ship and --wait-for-watch.
+// This file waits for the end of the watch, the period after a rollout in which a failing version is rolled back, for forgeyard ship and --wait-for-watch.
 
 package servicecmd
 
@@ -25,14 +25,14 @@ import (
 var errWatch = &access.Fault{Code: "FY-SVC-013", Message: "the version has not passed its watch"}
 
 const (
-	// reportPatience is how long after the watch time a host may take to report the end of its watch.
+	// reportPatience is how long a host may take to report its result after the post-rollout watch period has ended.
 	reportPatience = 2 * time.Minute
-	// rollbackPatience is how long the rollback after a failed watch may take to be decided.
+	// rollbackPatience is how long to wait for the automatic rollback after a version has failed in its watch period.
 	rollbackPatience = 30 * time.Second
 	lastLineCount    = 20
 )
 
-// withinTimeout limits all of do by an explicit --timeout. Its error says when the outcome is unknown.
+// withinTimeout calls the function do, limited by --timeout if that was given. After a timeout, its error says that the outcome is unknown.
 func (a *app) withinTimeout(c *cobra.Command, environment string, do func() error) error {
 	if !c.Flags().Changed("timeout") {
 		return do()
@@ -54,7 +54,7 @@ func unknownOutcome(code, environment, message string) error {
 	}
 }
 
-// poll calls look until that reports done, and outlasts a failover. look says what it waits for, which is shown when it changes.
+// poll calls the function look until it reports done, and keeps polling through a failover. The status that look returns is printed whenever it changes.
 func (a *app) poll(ctx context.Context, environment string, look func() (done bool, status string, err error)) error {
 	shown := ""
 	for pace := shell.NewQuickPace(); ; {
@@ -83,7 +83,7 @@ func (a *app) progress(format string, args ...any) {
 	}
 }
 
-// noteWatch says, after --wait, that a watch continues.
+// noteWatch tells the user after --wait that the rollout is still in its watch period, and may yet be rolled back.
 func (a *app) noteWatch(ctx context.Context, name string) {
 	if a.Structured() {
 		return
@@ -95,8 +95,8 @@ func (a *app) noteWatch(ctx context.Context, name string) {
 	}
 }
 
-// printWatched waits for the end of a rollout and of its watch, and prints the rollout. It returns an error unless the
-// version went live and passed its watch. confirm may be nil; it can object to a watch that has passed.
+// printWatched waits for the end of a rollout and of its watch period, and prints the rollout. It returns an error unless the version went live and
+// passed its watch. If the function confirm is not nil, it is called after a successful watch, and can still fail the command.
 func (a *app) printWatched(c *cobra.Command, r model.Rollout, confirm func() error) error {
 	r, err := a.awaitRolloutAt(c, r, shell.NewHeldPace())
 	if shell.WorthWaiting(err) {
@@ -130,7 +130,7 @@ func (a *app) printWatched(c *cobra.Command, r model.Rollout, confirm func() err
 	return nil
 }
 
-// watcher follows the watch of a rollout that is live.
+// watcher follows a live rollout through its watch period, in which a failure causes a rollback.
 type watcher struct {
 	*app
 	rollout model.Rollout
@@ -151,7 +151,7 @@ func watchHasFailed(r model.Rollout) bool {
 }
 
 func (w *watcher) look(ctx context.Context) (done bool, status string, err error) {
-	// The environment is read first. If a rollback has replaced the rollout, the rollout then says so.
+	// Read the environment before the rollout. If the environment shows a rollback, the rollout that is read afterwards then shows it too.
 	e, err := shell.Call1(ctx, w.App, (*client.Client).Environment, w.rollout.Environment)
 	if err != nil {
 		return false, "", err
@@ -173,13 +173,14 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 		return w.judgeReplaced(ctx, e)
 	}
 	watch, waited := e.Settings.Rollout.WatchTime(), time.Since(w.began)
-	// The hosts' reports decide. The time covers a host that has caught up by itself and so watches nothing.
+	// Normally the hosts report the end of the watch period. The elapsed time is a fallback for a host that caught up later by itself, and so reports no watch.
 	live := max(waited, time.Since(*r.FinishedAt))
 	pending, over := pendingHosts(r), live >= watch
 	passedBefore := w.passed
 	w.passed = over && pending == nil
 	switch {
-	case w.passed: // one answer may have a host's report that its watch is over, and not yet the failure that has ended it
+	// Require success in two consecutive polls, because one response may show that a host's watch has ended, but not yet the failure that ended it.
+	case w.passed:
 		return passedBefore || watch == 0, "", nil
 	case waited < watch+reportPatience && over:
 		return false, "", nil
@@ -193,7 +194,7 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 		fmt.Sprintf("%s is live, but the end of its watch is not confirmed: %s", r.Version, strings.Join(pending, ", ")))
 }
 
-// pendingHosts describes the hosts that have not reported a healthy end of their watch.
+// pendingHosts describes the hosts that have not yet reported that the version stayed healthy for the whole watch period.
 func pendingHosts(r model.Rollout) (pending []string) {
 	if len(r.Hosts) == 0 {
 		return []string{"it has no host"}
@@ -212,7 +213,7 @@ func pendingHosts(r model.Rollout) (pending []string) {
 	return pending
 }
 
-// judgeReplaced judges a rollout that another one has followed.
+// judgeReplaced decides the result of a rollout that a later rollout has replaced.
 func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done bool, status string, err error) {
 	r := w.rollout
 	history, err := shell.Call2(ctx, w.App, (*client.Client).Rollouts, r.Environment, client.Page{})
@@ -228,7 +229,7 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 	if next == nil {
 		return false, "", errWatch.Because("%s went live, and is not live any more", r.Version).Hinted("see: forgeyard env status %s", r.Environment)
 	}
-	if next.Version == r.Version { // a restart, or the same deployment again, whose watch now counts
+	if next.Version == r.Version { // The later rollout is a restart or a redeployment of the same version, so follow its watch period instead.
 		w.rollout, w.began, w.passed = *next, time.Now(), false
 		return false, "", nil
 	}
@@ -239,7 +240,7 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 		return false, "", errWatch.Because("%s went live, but was replaced before it had passed its watch: %s", r.Version, successor).
 			Hinted("see: forgeyard env history %s", r.Environment)
 	}
-	if !w.passed { // the hosts report only about what is live, so a host may never have run the version
+	if !w.passed { // Hosts report only on the live rollout, so it is unknown whether every host ran this version.
 		return false, "", unknownOutcome(errWatch.Code, r.Environment,
 			fmt.Sprintf("%s went live, but was replaced before this command had seen the end of its watch: %s", r.Version, successor))
 	}
@@ -285,7 +286,7 @@ func (w *watcher) explainFailure(ctx context.Context) error {
 	return errWatch.Because("%s", message).Hinted("see: %s%s", logsCommand(r), undoHints(r))
 }
 
-// quoteLastLines formats a candidate's output for an error message, which is printed without colours.
+// quoteLastLines formats the last output of a failed revision for an error message, which is printed without colours.
 func quoteLastLines(lines []string) string {
 	text := "\nthe candidate's last lines:"
 	for _, line := range lines {
@@ -294,12 +295,13 @@ func quoteLastLines(lines []string) string {
 	return text
 }
 
-// lastLines returns nothing if the host does not answer. The failure is reported all the same.
+// lastLines fetches the failed version's last log lines from its host. It returns nothing if the host does not answer, and
+// the failure is then reported without them.
 func (w *watcher) lastLines(ctx context.Context, rollback model.Rollout) []string {
 	if rollback.Receipt != nil {
 		return rollback.Receipt.Log
 	}
-	host := w.rollout.WatchFailureHost // A daemon before 0.9.0 names none, and then answers for all hosts.
+	host := w.rollout.WatchFailureHost // A daemon before 0.9.0 does not name the host. With an empty name, it returns the logs of all hosts.
 	logs, err := shell.Call3(ctx, w.App, (*client.Client).ServiceLogs, w.rollout.Environment, host, lastLineCount)
 	if err != nil || len(logs.Hosts) == 0 || logs.Hosts[0].Text == "" {
 		return nil

@@ -1,4 +1,4 @@
-// This file compares the protective settings of an environment with those of a file.
+// This file compares an environment's protections, such as its access rule, with those in a settings file.
 
 package servicecmd
 
@@ -30,7 +30,7 @@ func missingProtections(file servicefile.EnvironmentFile, e model.Environment) (
 	return omitted, removed
 }
 
-// withProtections adds some protections of the stored settings to those of a file, and refuses a result that is invalid.
+// withProtections copies the protections listed in kept from the stored settings into a file's settings. It returns an error if the result is invalid.
 func withProtections(settings, stored model.Settings, kept []servicefile.Protection) (model.Settings, error) {
 	for _, p := range kept {
 		p.Copy(&settings, stored)
@@ -71,8 +71,8 @@ func hostsKeepAccess(e model.Environment) bool {
 	return slices.ContainsFunc(e.KeptRules, func(k model.KeptRule) bool { return k.Rule == model.AccessRule })
 }
 
-// oldPasswordWarning returns a warning if a rule would replace one that hosts have kept through a restore, and would bring
-// the backup's password with it. Otherwise it returns "".
+// oldPasswordWarning returns a warning if the new access rule would replace one that the hosts kept through a database
+// restore, and would thereby bring back the old password from the backup. Otherwise it returns "".
 func oldPasswordWarning(e model.Environment, rule *model.Access) string {
 	stored := e.Settings.Access
 	if !hostsKeepAccess(e) || e.PasswordMissing || rule == nil || stored == nil || rule.PasswordSecret == "" || rule.PasswordSecret != stored.PasswordSecret {

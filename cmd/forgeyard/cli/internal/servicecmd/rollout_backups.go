@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// backupFacts returns a rollout's lines about its backups. Those of a rollback belong to the version that it leaves.
+// backupFacts returns a rollout's lines about its backups. For a rollback, they are the backups of the version that is being rolled back.
 func backupFacts(r model.Rollout) (facts [][2]string) {
 	if r.Action == model.Rollback {
 		for _, advice := range undoAdvice(r) {

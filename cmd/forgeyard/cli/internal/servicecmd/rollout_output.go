@@ -16,7 +16,7 @@ import (
 // migrationReadTimeout keeps a slow host or a flood of output from delaying the rollout's result.
 const migrationReadTimeout = 3 * time.Second
 
-// migrationLog follows the output of the command `before`.
+// migrationLog follows the output of a service's `before` command, which typically runs database migrations.
 type migrationLog struct {
 	view    *rolloutView
 	cursors map[string]string // by host; nil while no migration is being followed
@@ -30,7 +30,7 @@ func (m *migrationLog) show(ctx context.Context, r model.Rollout) {
 		return
 	}
 	if m.cursors == nil {
-		// In the log, a migration cannot be told from a running service of the same version.
+		// The log does not distinguish the migration's output from that of a running service of the same version.
 		if slices.ContainsFunc(r.Hosts, func(h model.HostStatus) bool { return h.Version == r.Version }) {
 			return
 		}

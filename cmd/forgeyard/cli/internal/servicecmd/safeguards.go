@@ -47,7 +47,7 @@ func whereItRuns(e model.Environment) string {
 	return " (" + where + ")"
 }
 
-// confirmFor is Confirm with a warning that says where the environment runs, if the caller may read that.
+// confirmFor is like Confirm, but its warning also says where the environment runs, if the caller has permission to read that.
 func (a *app) confirmFor(ctx context.Context, environment string, yes bool, warning, question string) error {
 	if yes {
 		return nil
@@ -59,7 +59,7 @@ func (a *app) confirmFor(ctx context.Context, environment string, yes bool, warn
 	return a.Confirm(ctx, false, warning+whereItRuns(e), question)
 }
 
-// confirmReplacedLabels asks before a new value of a label takes an environment's last host away.
+// confirmReplacedLabels asks for confirmation if changing a label's value would leave an environment without any host.
 func (a *app) confirmReplacedLabels(ctx context.Context, host string, in model.LabelRequest) error {
 	list, err := shell.Call(ctx, a.App, (*client.Client).Environments)
 	if err != nil && !refusedAs(err, access.ErrDenied) {
@@ -78,7 +78,7 @@ func (a *app) confirmReplacedLabels(ctx context.Context, host string, in model.L
 	return a.Confirm(ctx, false, "a new value replaces the other values of its key: "+strings.Join(losses, "; "), "Replace the label?")
 }
 
-// replacedLabel returns one of the labels that a request takes away without naming it, or "".
+// replacedLabel returns an existing label that the request would remove by giving its key a new value, or "" if there is none.
 func replacedLabel(labels []string, in model.LabelRequest) string {
 	key := func(label string) string { key, _, _ := strings.Cut(label, "="); return key }
 	for _, label := range labels {

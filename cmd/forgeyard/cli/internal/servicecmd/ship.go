@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// shipper takes one version to one environment. It stores nothing itself: each step first reads what the fleet has, so a
+// shipper deploys one version to one environment. It stores nothing itself: each step first reads what the fleet has, so a
 // repeated command resumes where the last one was killed.
 type shipper struct {
 	*app
@@ -37,7 +37,7 @@ type shipper struct {
 	absent           *int
 	domains          []string                     // the values of --domain
 	fromFile         *servicefile.EnvironmentFile // nil without --settings
-	applied          model.Settings               // what the file has made of an existing environment
+	applied          model.Settings               // the settings that result from applying the settings file to an existing environment
 	flags            *pflag.FlagSet               // for advice that repeats the command
 }
 
@@ -72,7 +72,8 @@ func (a *app) shipCommand() *cobra.Command {
 					"%s takes ENV, %d given", c.CommandPath(), len(rest)+1)
 			case sources.From != "" && !slices.Contains(origins, string(sources.From)):
 				return shell.Usagef("choose one of "+strings.Join(origins, ", "), "--from: unknown origin %q", sources.From)
-			case c.Flags().Changed("image") && sources.Image == "": // an unset variable of the CI job must not ship another image
+			// Refuse an empty --image, or an unset variable in a CI job would ship a different image.
+			case c.Flags().Changed("image") && sources.Image == "":
 				return shell.Usagef("name the image, or leave the flag out", "--image is empty")
 			case c.Flags().Changed("commit") && commit == "":
 				return shell.Usagef("name the commit, or write --commit "+noCommit, "--commit is empty")
@@ -200,13 +201,14 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	return s.awaitDomains(ctx)
 }
 
-// findEnvironment returns nil for an environment that does not exist, if the command may create it.
+// findEnvironment reads the environment. If it does not exist and this command may create it, it returns nil without an error.
 func (s *shipper) findEnvironment(ctx context.Context) (*model.Environment, error) {
 	e, err := s.readEnvironment(ctx)
-	if shell.WorthWaiting(err) { // daemons whose PostgreSQL has just gone silent need a few seconds before they can say so
+	if shell.WorthWaiting(err) { // Retry, because daemons need a few seconds to detect and report that PostgreSQL has stopped responding.
 		e, err = s.readEnvironment(ctx)
 	}
-	if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Status >= 500 { // an endpoint that does not answer at all is more likely a mistake
+	// If the endpoint does not answer at all, the address is probably wrong, so do not keep retrying.
+	if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Status >= 500 {
 		err = s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err })
 	}
 	if missing, ok := errors.AsType[*client.Error](err); ok && missing.Status == http.StatusNotFound {
@@ -227,7 +229,7 @@ func followedChannel(e model.Environment) string {
 	return channel
 }
 
-// persist repeats a step that is safe to repeat while the daemons fail, for longer than a failover takes.
+// persist retries an idempotent step while the daemons are unavailable, for longer than a failover takes.
 func (s *shipper) persist(ctx context.Context, step func() error) error {
 	err := step()
 	if !shell.WorthWaiting(err) {
@@ -238,25 +240,25 @@ func (s *shipper) persist(ctx context.Context, step func() error) error {
 		if err := backoff.Sleep(ctx, pace.Next); err != nil {
 			return err
 		}
-		_, _ = s.readEnvironment(ctx) // a read moves the client on from a daemon that hangs, which a change without a key does not
+		_, _ = s.readEnvironment(ctx) // A read makes the client switch away from a hanging daemon. A write without an idempotency key would not.
 		if ok, err := pace.Look(ctx, step); ok || err != nil {
 			return err
 		}
 	}
 }
 
-// requestKey is the same for all commands that ship this version after the same rollout or promotion, so that two which
-// run at once make one request.
+// requestKey returns an idempotency key that is the same for all commands that ship this version after the same rollout or
+// promotion. So two concurrent commands make only one request.
 func (s *shipper) requestKey(after string) string {
 	return fmt.Sprintf("ship-%.16x", sha256.Sum256([]byte(s.environment+" "+s.version+" "+after)))
 }
 
-// deploy returns the version's rollout, and requests one if there is none to join.
+// deploy returns the rollout of this version. It requests a new one unless an existing one can be used.
 func (s *shipper) deploy(ctx context.Context, created release.Release) (r model.Rollout, err error) {
 	var e model.Environment
 	var history model.RolloutList
 	err = s.persist(ctx, func() (err error) {
-		// In this order, a rollout that goes live between the two reads is seen in one of them.
+		// Read in this order, so that a rollout that goes live between the two reads appears in at least one of them.
 		if history, err = shell.Call2(ctx, s.App, (*client.Client).Rollouts, s.environment, client.Page{}); err == nil {
 			e, err = s.readEnvironment(ctx)
 		}
@@ -292,8 +294,8 @@ func (s *shipper) deploy(ctx context.Context, created release.Release) (r model.
 	return r, err
 }
 
-// rolloutToJoin returns the rollout whose result counts for a release, or nil if it needs a new one. history has the
-// newest first. A release that never went live is tried again, and one that was rolled back is not.
+// rolloutToJoin returns an existing rollout of the release whose result this command should report, or nil if a new rollout is needed.
+// history is sorted newest first. A release that never went live is tried again, but one that was rolled back is not.
 func rolloutToJoin(e model.Environment, history []model.Rollout, of release.Release) *model.Rollout {
 	ofRelease := func(r model.Rollout) bool { return r.Version == of.Version && !r.RequestedAt.Before(of.CreatedAt) }
 	inFlight := slices.IndexFunc(history, func(r model.Rollout) bool { return !r.State.Final() })
@@ -309,8 +311,8 @@ func rolloutToJoin(e model.Environment, history []model.Rollout, of release.Rele
 	return nil
 }
 
-// confirm asks for the outcome that a gate would use. That also knows of a watch which the version has failed in an
-// earlier rollout, if the hosts have come back to the version by a rollback.
+// confirm checks the version's outcome in the same way as a promotion gate would. That also detects that the version
+// failed its watch period in an earlier rollout, if a rollback has since returned the hosts to it.
 func (s *shipper) confirm(ctx context.Context) error {
 	var o model.Outcome
 	if err := s.persist(ctx, func() (err error) { o, err = s.outcome(ctx); return err }); err != nil || o.Fate != model.FateFailed {

@@ -1,5 +1,4 @@
-// This file finds the commit for forgeyard ship in a CI job, and refuses one that was rolled back or has been
-// overtaken.
+// This file finds the commit for forgeyard ship in a CI job, and refuses one that was rolled back or that a newer pipeline has superseded.
 
 package servicecmd
 
@@ -24,7 +23,7 @@ var errOutdated = &access.Fault{Code: "FY-REL-016", Message: "the commit was rol
 // noCommit is the value of --commit that ignores the CI system's variables.
 const noCommit = "none"
 
-// commitOf returns the commit that the flag or else the CI system names, or nil. head returns the commit that is checked out.
+// commitOf returns the commit that the flag or else the CI system names, or nil. The function head returns the commit that is checked out.
 func commitOf(flag string, getenv func(string) string, head func() string) (*release.Commit, error) {
 	var c release.Commit
 	var pipeline string
@@ -34,7 +33,7 @@ func commitOf(flag string, getenv func(string) string, head func() string) (*rel
 		pipeline = getenv("CI_PIPELINE_ID")
 	} else if id := getenv("GITHUB_SHA"); id != "" {
 		c = release.Commit{ID: id, Repository: strings.Trim(getenv("GITHUB_SERVER_URL")+"/"+getenv("GITHUB_REPOSITORY"), "/")}
-		pipeline = getenv("GITHUB_RUN_ID") // a repeated job keeps its number
+		pipeline = getenv("GITHUB_RUN_ID") // This number stays the same when the job is rerun.
 	}
 	if c.ID != "" && flag == "" {
 		built, err := builtCommit(c.ID, getenv, head)
@@ -43,7 +42,7 @@ func commitOf(flag string, getenv func(string) string, head func() string) (*rel
 		}
 		flag = built
 	}
-	c.Pipeline, _ = strconv.ParseInt(pipeline, 10, 64) // without a number the order is not checked
+	c.Pipeline, _ = strconv.ParseInt(pipeline, 10, 64) // If there is no valid number, the order of pipelines is not checked.
 	if flag != "" && flag != c.ID {
 		c.ID, c.Title, c.Author = flag, "", ""
 	}
@@ -57,8 +56,8 @@ func commitOf(flag string, getenv func(string) string, head func() string) (*rel
 	return &c, nil
 }
 
-// builtCommit returns the commit that a job builds. The CI system names the newest commit of the job's branch, also when
-// the job checks out a tag that a person has chosen, so the workspace knows better.
+// builtCommit returns the commit that a CI job builds. It prefers the checked-out commit, because the CI system's variable
+// names the head of the job's branch even if the job has checked out a tag.
 func builtCommit(named string, getenv func(string) string, head func() string) (string, error) {
 	// In these events GITHUB_SHA is the newest commit of the default or base branch, whatever has triggered the job.
 	event := getenv("GITHUB_EVENT_NAME")
@@ -163,7 +162,7 @@ func checkCommit(c *release.Commit, environment string, plan release.ShipmentPla
 	return nil
 }
 
-// recheckCommit notices a rollback or a newer pipeline that has come during the upload, or during the wait for a channel.
+// recheckCommit repeats checkCommit, to detect a rollback or a newer pipeline that appeared during the upload or the wait for a channel.
 func (s *shipper) recheckCommit(ctx context.Context) (err error) {
 	if s.commit != nil {
 		_, err = s.readPlan(ctx)

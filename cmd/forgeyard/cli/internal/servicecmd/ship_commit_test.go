@@ -1,4 +1,4 @@
-// This file tests which commit a job has, and which pipelines may ship.
+// This file tests which commit ship records in a CI job, and which pipelines are too old to ship.
 
 package servicecmd
 

@@ -36,8 +36,8 @@ func readDomains(given []string) (names []string, err error) {
 	return names, nil
 }
 
-// CheckRecords refuses a name that does not exist, because certificate authorities limit failed validations. It ignores any
-// other failure of a lookup, since a CI job may have no name server.
+// CheckRecords returns an error if a domain has no DNS record, because certificate authorities rate-limit failed
+// validations. It ignores other lookup failures, since a CI job may have no name server.
 func CheckRecords(ctx context.Context, names []string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -54,7 +54,7 @@ func CheckRecords(ctx context.Context, names []string) error {
 	return nil
 }
 
-// awaitDomains returns once visitors get an answer at each name of --domain.
+// awaitDomains waits until each domain of --domain can be visited.
 func (s *shipper) awaitDomains(ctx context.Context) error {
 	deadline := time.Now().Add(CertificatePatience)
 	var domains []model.Domain

@@ -38,7 +38,7 @@ func (s *shipper) liveImage(ctx context.Context, live *release.LiveService) (*re
 			return err
 		}
 		r, err := shell.Call1(ctx, s.App, (*client.Client).Rollout, live.Rollout)
-		if r.Receipt != nil { // The receipt has the digest, and the tag may have moved since.
+		if r.Receipt != nil { // Take the image's digest from the receipt, because the registry tag may point to another image by now.
 			kept.Image = cmp.Or(r.Receipt.Image, live.Image)
 		}
 		return err
@@ -101,7 +101,7 @@ func (a *app) envServiceCommand() *cobra.Command {
 }
 
 func (a *app) writeService(environment, file string, live release.LiveService) error {
-	here, err := os.OpenRoot(".") // The name comes from the fleet.
+	here, err := os.OpenRoot(".") // Confine the path to the working directory, because the file name comes from the fleet.
 	if err != nil {
 		return err
 	}

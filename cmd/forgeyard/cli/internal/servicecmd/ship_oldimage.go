@@ -36,7 +36,7 @@ func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []rele
 	if from.Pull {
 		back += " --pull"
 	}
-	if image.Pulled && from.From == "" { // After --image, a short name would mean a local image.
+	if image.Pulled && from.From == "" { // With --image, a short name would mean a local image instead of the registry's.
 		back += " --from " + string(releasefiles.Registry)
 	}
 	return errOldImage.Because("the service's file names %s, which is older than the image of version %s in %s; nothing was changed\n"+

@@ -18,8 +18,8 @@ import (
 
 func limited(p access.Permission, name string) string { return string(p) + ":" + name }
 
-// ShipPermissions returns what forgeyard ship needs for an environment as it is set now. For one that follows a channel
-// they leave out env.deploy, with which a token could bypass the channel's gate and approvals.
+// ShipPermissions returns the permissions that forgeyard ship needs for an environment with its current settings. If the environment
+// follows a channel, they omit env.deploy, which would let a token bypass the channel's gate and approvals.
 func ShipPermissions(ctx context.Context, a *shell.App, environment string) ([]string, error) {
 	if model.CheckName(environment) != nil {
 		return nil, shell.Usagef("for example shop/production; see: forgeyard env list", "--ship: %.140q is not PROJECT/NAME in lower case", environment)
@@ -44,7 +44,7 @@ func ShipPermissions(ctx context.Context, a *shell.App, environment string) ([]s
 	return append(needed, limited(access.ReleasePromote, e.Settings.Follow)), err
 }
 
-// checkPermissions names all the permissions that the caller lacks.
+// checkPermissions returns an error that lists every permission that the caller lacks.
 func (s *shipper) checkPermissions(plan release.ShipmentPlan) error {
 	if plan.Permissions == nil { // a daemon before 0.7.0 does not list them
 		return nil

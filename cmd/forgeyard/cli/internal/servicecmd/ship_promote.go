@@ -29,7 +29,7 @@ func (s *shipper) readChannel(ctx context.Context) (release.History, error) {
 	return h, err
 }
 
-// promote returns the version's rollout, once that has ended.
+// promote promotes the version to the environment's channel, waits for the resulting rollout to end, and returns it.
 func (s *shipper) promote(ctx context.Context) (model.Rollout, error) {
 	p, err := s.requestPromotion(ctx)
 	if err != nil {
@@ -67,7 +67,7 @@ func promotionStatus(p release.Promotion) string {
 // requestPromotion returns the version's promotion, and requests one unless it is in flight or published. It waits for
 // its turn behind another version's promotion.
 func (s *shipper) requestPromotion(ctx context.Context) (p release.Promotion, err error) {
-	refusedBehind := "" // the promotion in flight that has not yielded
+	refusedBehind := "" // the ID of another promotion in progress that has caused this request to be refused
 	err = s.poll(ctx, s.environment, func() (bool, string, error) {
 		h, err := s.readChannel(ctx)
 		if err != nil {
@@ -103,11 +103,11 @@ func (s *shipper) requestPromotion(ctx context.Context) (p release.Promotion, er
 	return p, err
 }
 
-// awaitFollow waits until the environment has deployed the version that was promoted at the given time, or has given up.
+// awaitFollow waits until the environment has deployed the version that was promoted at the given time, or has failed to.
 func (s *shipper) awaitFollow(ctx context.Context, promoted time.Time) (r model.Rollout, err error) {
 	migration := migrationLog{view: &rolloutView{app: s.app}}
 	err = s.poll(ctx, s.environment, func() (bool, string, error) {
-		// The reasons for giving up are read before the rollout, so that they cannot be newer than it.
+		// Read the channel and the environment before the rollout, so that a failure seen in them is never newer than the rollout's state.
 		h, err := s.readChannel(ctx)
 		if err != nil {
 			return false, "", err
@@ -124,7 +124,8 @@ func (s *shipper) awaitFollow(ctx context.Context, promoted time.Time) (r model.
 			return false, "", err
 		}
 		migration.show(ctx, r)
-		settled := e.Live != nil && e.Live.ID == r.ID && (e.Latest == nil || e.Latest.State.Final()) // it was live before, and needs no rollout
+		// The version was already live, so no new rollout will follow.
+		settled := e.Live != nil && e.Live.ID == r.ID && (e.Latest == nil || e.Latest.State.Final())
 		current := o.Rollout != "" && (settled || !r.State.Final() || !r.RequestedAt.Before(promoted))
 		switch {
 		case current && !r.State.Final():

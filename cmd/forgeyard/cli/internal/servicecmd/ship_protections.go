@@ -1,5 +1,5 @@
-// This file orders the changes of protections in forgeyard ship --settings. A new protection is in force before the version
-// is deployed, and one that the file removes stays until the version has passed its watch.
+// This file orders the changes of protections, such as an access rule, in forgeyard ship --settings. A new protection is in force before
+// the version is deployed, and one that the file removes stays until the version has passed its watch period.
 
 package servicecmd
 
@@ -20,7 +20,7 @@ func (s *shipper) protectedSettings(existing *model.Environment) (model.Settings
 	return withProtections(s.fromFile.Settings, existing.Settings, slices.Concat(missingProtections(*s.fromFile, *existing)))
 }
 
-// announceProtections says what becomes of the protections that the file lacks, and reports whether it removes any.
+// announceProtections prints what will happen to each protection that the environment has and the file lacks. It reports whether the file removes any.
 func (s *shipper) announceProtections(existing model.Environment) (removes bool) {
 	omitted, removed := missingProtections(*s.fromFile, existing)
 	s.noteKept(omitted)

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// readPlan asks the fleet about the shipment, and fails if the commit must not be deployed.
+// readPlan asks the fleet what it already has of this shipment, and fails if the commit must not be deployed.
 func (s *shipper) readPlan(ctx context.Context) (plan release.ShipmentPlan, err error) {
 	commit := ""
 	if s.commit != nil && !s.noDeploy {
@@ -62,7 +62,7 @@ func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, set
 func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, from releasefiles.Sources, to model.Settings) (r release.Release, err error) {
 	shipment := releasefiles.Shipment{To: &releasefiles.Uploader{Plan: plan, Meter: &releasefiles.Meter{App: s.App}}}
 	defer shipment.Close()
-	obstacle := s.uploadObstacle(ctx, plan) // it does not concern a job that only joins a rollout
+	obstacle := s.uploadObstacle(ctx, plan) // The obstacle is ignored if the release exists and this command only waits for its rollout.
 	if obstacle == nil {
 		shipment.To.Client, obstacle = s.Client(ctx)
 	}
@@ -94,7 +94,8 @@ func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, fr
 	if obstacle != nil {
 		return r, obstacle
 	}
-	if r, err = s.create(ctx, &shipment); refusedAs(err, release.ErrExists) { // another job may have compressed the same image differently
+	// A concurrent CI job may have created this version from the same image, but compressed differently.
+	if r, err = s.create(ctx, &shipment); refusedAs(err, release.ErrExists) {
 		return s.existingRelease(ctx, &shipment)
 	}
 	return r, err
@@ -126,7 +127,7 @@ func (s *shipper) existingRelease(ctx context.Context, shipment *releasefiles.Sh
 		return r, release.ErrExists.Because("release %s %s exists with other files", s.project, s.version).
 			Hinted("a release never changes; choose a new --version, or leave the flag out")
 	}
-	if s.noDeploy { // No write follows, and only the plan shows that the release has reached PostgreSQL's standby.
+	if s.noDeploy { // No write follows that would wait for PostgreSQL's standby, so read the plan, which confirms that the release has been replicated.
 		if _, err := s.readPlan(ctx); err != nil {
 			return r, err
 		}
@@ -156,7 +157,7 @@ func (s *shipper) create(ctx context.Context, shipment *releasefiles.Shipment) (
 	}
 	s.progress("release %s %s has %s; uploaded %s", s.project, s.version, shell.BytesText(size), shell.BytesText(shipment.To.Meter.Sent()))
 	err = s.persist(ctx, func() (err error) { // creating a release again with the same files succeeds
-		ctx, cancel := context.WithTimeout(ctx, time.Minute+access.StoreTime(size)) // the daemon reads new layers to verify them
+		ctx, cancel := context.WithTimeout(ctx, time.Minute+access.StoreTime(size)) // Allow extra time, because the daemon reads new layers to verify them.
 		defer cancel()
 		return shipment.To.Meter.Awaiting("the daemon to check the release's files in the artifact store", func() (err error) {
 			r, err = shipment.To.Client.CreateRelease(ctx, in)

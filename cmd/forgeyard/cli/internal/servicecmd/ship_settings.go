@@ -20,13 +20,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// servesLabel begins the label that ship gives to hosts which share no other.
+// servesLabel is the prefix of the label that ship adds to the hosts if they have no other label in common.
 const servesLabel = "serves="
 
-// target is the environment as the command line wants it.
+// target is the desired state of the environment, according to the command line.
 type target struct {
 	model.Settings
-	// unlabelled are the hosts that must get the labels of Settings first.
+	// unlabelled lists the hosts that must get the labels in Settings before the environment can select them.
 	unlabelled []string
 }
 
@@ -83,7 +83,8 @@ func (s *shipper) checkHasDomains(settings model.Settings) error {
 	return nil
 }
 
-// onAllHosts selects the hosts by the labels that they share. If they share none, they get one that no other environment uses.
+// onAllHosts returns a target that selects all hosts, by the labels that they have in common. If they have none, they get
+// a label that no other environment uses.
 func onAllHosts(environment string, hosts []model.Host) target {
 	t := target{Settings: model.Settings{Name: environment}}
 	t.Hosts = slices.DeleteFunc(slices.Clone(hosts[0].Labels), func(label string) bool {
@@ -113,9 +114,9 @@ func changedFields(before, after model.Settings) (changed []string) {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return bytes.Equal(old[name], now[name]) })
 }
 
-// applySettings runs once the release exists, so that a wrong image or an overtaken pipeline changes no setting.
+// applySettings stores the environment's settings. It runs only after the release exists, so that a wrong image or a superseded pipeline changes no setting.
 func (s *shipper) applySettings(ctx context.Context, t target) error {
-	existing, err := s.findEnvironment(ctx) // The upload may have taken long.
+	existing, err := s.findEnvironment(ctx) // Read the environment again, because it may have changed during a long upload.
 	if err != nil {
 		return err
 	}
@@ -135,7 +136,7 @@ func (s *shipper) applySettings(ctx context.Context, t target) error {
 			return &shell.Refusal{Message: oldPassword, Hint: "if it has not changed, apply the file once: forgeyard env set FILE --keep-protections --yes"}
 		case len(changed) > 0:
 			done = fmt.Sprintf("changed the settings of %s: %s", s.environment, strings.Join(changed, ", "))
-		case removes: // Storing the same settings finds a missing permission before anything is deployed.
+		case removes: // Store the settings although they are unchanged, so that a missing permission is detected before anything is deployed.
 			done = ""
 		default:
 			return nil
@@ -170,8 +171,8 @@ func (s *shipper) store(ctx context.Context, t target) error {
 	return err
 }
 
-// mayGenerateService reports whether the image's own command and port stand in for a missing service.yaml. They never replace
-// a file that somebody has written, because a command in the wrong directory would then drop the service's volumes and secrets.
+// mayGenerateService reports whether a missing service.yaml may be generated from the image's command and port. A generated file never replaces a
+// file that somebody has written, because a command in the wrong directory would then drop the service's volumes and secrets.
 func (s *shipper) mayGenerateService(ctx context.Context, from releasefiles.Sources, settings model.Settings, existing *model.Environment) (bool, error) {
 	_, err := os.Lstat(model.DefaultServiceFile)
 	switch {

@@ -21,7 +21,8 @@ const siteTimeout = 10 * time.Second
 // reportSite prints the status of a site's front page, and fails for a server error. A site that cannot be reached is only a
 // warning, because a CI job or a server behind NAT may have no route to it.
 func (s *shipper) reportSite(ctx context.Context, site url.URL, inMaintenance bool) error {
-	if s.Transport != nil || strings.HasPrefix(site.Host, "*") { // A program that supplies a transport has replaced the network.
+	// An embedding program that supplies its own transport has replaced the network, so the site cannot be reached.
+	if s.Transport != nil || strings.HasPrefix(site.Host, "*") {
 		s.progress("%s is live at %s; that address was not checked", s.environment, site.String())
 		return nil
 	}
@@ -47,7 +48,7 @@ func (s *shipper) reportSite(ctx context.Context, site url.URL, inMaintenance bo
 	return nil
 }
 
-// askSite follows no redirect, and sends no credential.
+// askSite requests the site's front page and returns the status. It follows no redirects, and sends no credentials.
 func askSite(ctx context.Context, site url.URL, verify bool) (status int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, siteTimeout)
 	defer cancel()

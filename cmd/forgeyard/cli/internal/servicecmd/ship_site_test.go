@@ -1,4 +1,4 @@
-// This file tests what ship says about a site that it has asked.
+// This file tests what ship reports after it has requested a site's front page.
 
 package servicecmd
 
@@ -16,7 +16,7 @@ import (
 
 func TestShipReportsTheStatusOfTheSite(t *testing.T) {
 	for _, c := range []struct {
-		status        int // 0 stands for a closed port.
+		status        int // the site's HTTP status; 0 means that its port is closed
 		maintenance   bool
 		note, failure string
 	}{

@@ -1,4 +1,4 @@
-// This file asks before a command deletes the files in a VOLUME of the image that the service does not keep.
+// This file asks for confirmation before a command deletes files in an image's VOLUME for which the service has no persistent volume.
 
 package servicecmd
 
@@ -17,11 +17,11 @@ import (
 const (
 	discardUsage    = "do not ask before the files in a VOLUME of the image that is not kept are deleted"
 	discardQuestion = "Delete those files?"
-	// rollbackReadTimeout is the longest that the check for unkept files delays a rollback.
+	// rollbackReadTimeout limits how long the check for files that would be lost can delay a rollback.
 	rollbackReadTimeout = 3 * time.Second
 )
 
-// unkeptLoss describes the files that new containers would delete, or returns "" if there are none.
+// unkeptLoss describes the files outside persistent volumes that would be lost if the containers were replaced. It returns "" if there are none.
 func unkeptLoss(e model.Environment) string {
 	if i := slices.IndexFunc(e.Hosts, func(h model.HostStatus) bool { return h.Unkept != "" }); i >= 0 {
 		return model.UnkeptLoss(e.Name, e.Hosts[i].Unkept)
@@ -34,7 +34,7 @@ func replacesContainers(e model.Environment, version string) bool {
 	return e.Live != nil && (e.Changed || version != "" && version != e.Live.Version)
 }
 
-// askOrWarn asks about a loss in a terminal. Elsewhere it only warns, because scripts written for 0.9.0 must keep working.
+// askOrWarn asks the user to confirm a loss of files if there is a terminal. Otherwise it only warns, because scripts written for 0.9.0 must keep working.
 func (a *app) askOrWarn(ctx context.Context, loss string, yes bool) error {
 	switch {
 	case loss == "" || yes:
@@ -46,8 +46,8 @@ func (a *app) askOrWarn(ctx context.Context, loss string, yes bool) error {
 	return nil
 }
 
-// confirmRollout asks before a restart, a deployment or a rollback deletes unkept files. A caller may deploy without the
-// permission to read, so a refused read is ignored, as is any other refusal, which the request itself reports.
+// confirmRollout asks for confirmation before a restart, deployment or rollback deletes files outside persistent volumes. It ignores a refused read of
+// the environment: the caller may be allowed to deploy but not to read, and the rollout request reports any other refusal.
 func (a *app) confirmRollout(ctx context.Context, environment string, action model.Action, version string, yes bool) error {
 	switch {
 	case yes, action == model.Stop:
@@ -65,7 +65,7 @@ func (a *app) confirmRollout(ctx context.Context, environment string, action mod
 	return a.askOrWarn(ctx, unkeptLoss(e), false)
 }
 
-// confirmRollback ignores every failure to read the environment, because that must not prevent a rollback during an outage.
+// confirmRollback is like confirmRollout for a rollback. It ignores any failure to read the environment, which must not prevent a rollback during an outage.
 func (a *app) confirmRollback(ctx context.Context, environment string) error {
 	reading, cancel := context.WithTimeout(ctx, rollbackReadTimeout)
 	defer cancel()
@@ -76,8 +76,8 @@ func (a *app) confirmRollback(ctx context.Context, environment string) error {
 	return a.askOrWarn(ctx, unkeptLoss(e), false)
 }
 
-// confirmLoss asks before ship deletes unkept files. With --keep-image a script needs --yes too, because that is the command
-// with which a user adds the missing volume, and expects it to have the files.
+// confirmLoss asks for confirmation before ship deletes files outside persistent volumes. With --keep-image even a script needs
+// --yes, because users run that command to add the missing volume, and expect the volume to contain the files.
 func (s *shipper) confirmLoss(ctx context.Context, e model.Environment, wanted model.Settings) error {
 	loss := unkeptLoss(e)
 	unchanged := !replacesContainers(e, s.version) && reflect.DeepEqual(wanted, e.Settings)

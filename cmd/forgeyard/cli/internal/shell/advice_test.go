@@ -1,4 +1,4 @@
-// This file tests that advice acts on the fleet which the user has named.
+// This file tests that the commands suggested in messages act on the fleet that the user has selected.
 
 package shell
 

@@ -29,7 +29,7 @@ type App struct {
 	Shown     credentials
 	Transport http.RoundTripper // nil: the network
 
-	// AvoidSocket lets root call the remembered fleet over the network, although its daemon runs on this machine.
+	// AvoidSocket makes root call the remembered fleet over the network, even if its daemon's admin socket is on this machine.
 	AvoidSocket bool
 
 	changes bool   // whether the command may change something
@@ -119,7 +119,7 @@ func (a *App) Close() {
 	}
 }
 
-// Add puts commands under a heading of the help; an empty heading is cobra's own.
+// Add adds subcommands to parent, listed under the given heading in the help. An empty heading means cobra's default one.
 func Add(parent *cobra.Command, heading string, children ...*cobra.Command) {
 	for _, c := range children {
 		if c == nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Args checks the number of arguments; names say what they are.
+// Args returns a validator for the number of positional arguments. names describes the arguments in its error message.
 func Args(least, most int, names string) cobra.PositionalArgs {
 	return func(c *cobra.Command, given []string) error {
 		if len(given) >= least && (most < 0 || len(given) <= most) {
@@ -46,12 +46,13 @@ func CobraError(c *cobra.Command, err error) error {
 	case errors.As(err, &known):
 		return err
 	case strings.HasPrefix(message, "unknown command") && !c.HasAvailableSubCommands():
-		return wrongArguments(c, "", strconv.Itoa(len(c.Flags().Args()))) // what cobra.NoArgs says of any argument
+		return wrongArguments(c, "", strconv.Itoa(len(c.Flags().Args()))) // cobra.NoArgs reports any argument with this message.
 	case strings.HasPrefix(message, "unknown command"):
 		return Usagef("see: "+c.CommandPath()+" --help", "%s", message)
 	case strings.HasPrefix(message, "accepts "), strings.HasPrefix(message, "requires at "):
 		names := strings.TrimPrefix(strings.TrimPrefix(c.Use, c.Name()), " ")
-		return wrongArguments(c, names, message[strings.LastIndexByte(message, ' ')+1:]) // each of these ends in the number given
+		// Each of these cobra messages ends with the number of arguments that were given.
+		return wrongArguments(c, names, message[strings.LastIndexByte(message, ' ')+1:])
 	}
 	return err
 }

@@ -86,8 +86,7 @@ func (p *PageFlags) Flags(c *cobra.Command) {
 
 func (p PageFlags) Page() client.Page { return Page(p.limit, p.after) }
 
-// Page returns the page for --limit and --after. The daemon must refuse --limit 0, which the client would take for its
-// default.
+// Page returns the page for --limit and --after. It turns --limit 0 into -1, which the daemon refuses, because the client would treat 0 as its default.
 func Page(limit int, after string) client.Page {
 	return client.Page{Limit: cmp.Or(limit, -1), After: after}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// CompletionTime is how long a person who pressed Tab waits at most.
+// CompletionTime is the timeout for querying the fleet during tab completion.
 const CompletionTime = 300 * time.Millisecond
 
 // CompleteFlag offers fixed values of a flag.
@@ -17,7 +17,7 @@ func CompleteFlag(c *cobra.Command, name string, values []string) {
 	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)) // fails only for a flag that does not exist
 }
 
-// Suggest reads a document for a completion. It returns the zero value if no daemon answers at once.
+// Suggest calls an API method for tab completion. It returns the zero value if no daemon answers quickly.
 func Suggest[T any](c *cobra.Command, a *App, m Method[T]) T {
 	ctx := c.Context()
 	if ctx == nil {

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// UntilInterrupted calls read, but returns early when ctx is done, because a terminal or an idle pipe may block for
-// ever. An abandoned read lasts until the process exits.
+// UntilInterrupted calls the function read, but returns early when ctx is done, because a terminal or an idle pipe may
+// block for ever. An abandoned read lasts until the process exits.
 func UntilInterrupted[T any](ctx context.Context, read func() (T, error)) (T, error) {
 	type answer struct {
 		value T
@@ -41,7 +41,7 @@ func (a *App) Confirm(ctx context.Context, yes bool, danger, question string) er
 	if !a.IO.InTTY || !a.IO.OutTTY || a.NoInput {
 		return &Refusal{Message: danger, Hint: "add --yes when that is intended"}
 	}
-	if a.folder == "" { // The commands that work on a folder name its machines themselves.
+	if a.folder == "" { // Commands that work on a fleet's folder name its machines themselves, so only API commands need to name the fleet here.
 		a.noteFleet()
 	}
 	for line := range strings.SplitSeq(danger, "\n") {

@@ -24,7 +24,7 @@ type Connection struct {
 	Token   client.Token
 }
 
-// ClientOf returns a client for a connection that is not stored yet. It shows no certificate, so that a call tests the token.
+// ClientOf returns a client for a connection that is not stored yet. It presents no client certificate, so that a call really tests the token.
 func (a *App) ClientOf(ctx context.Context, c Connection) (*client.Client, error) {
 	shown := credentials{ca: a.Shown.ca}
 	security, err := UntilInterrupted(ctx, func() (client.Security, error) { return shown.read(IO{}) })
@@ -38,8 +38,8 @@ func (a *App) ClientOf(ctx context.Context, c Connection) (*client.Client, error
 // GivenToken returns the token of --token-file, or "". It ignores the variables, whose token may belong to another fleet.
 func (a *App) GivenToken() (client.Token, error) { return ReadToken(a.Shown.TokenFile, "") }
 
-// RememberConnection makes a connection the default of this user's commands, together with the authority of --ca. It
-// returns the fleet that was remembered before, if that was another one.
+// RememberConnection makes a connection the default of this user's commands, together with the CA certificate from --ca.
+// It returns the fleet that was remembered before, if that was another one.
 func (a *App) RememberConnection(c Connection) (replaced string, err error) {
 	if a.configPath("fleet") == "" {
 		return "", errors.New("HOME is not set")
@@ -71,7 +71,8 @@ func (a *App) storeAuthority(address string) error {
 	return replacePrivate(file, string(text))
 }
 
-// rememberedConnection returns the zero value if nothing is remembered, or a folder is. The token is not read.
+// rememberedConnection returns the connection that `forgeyard connect` has saved, without its token. It returns the zero
+// value if there is none, or if a fleet's folder is remembered instead.
 func (a *App) rememberedConnection() (c Connection) {
 	if text := a.remembered(); isAddress(text) {
 		c.Address, c.Cluster, _ = strings.Cut(text, " ")
@@ -87,7 +88,7 @@ func (c Connection) fleet() fleetchoice.Fleet {
 	return fleetchoice.Fleet{Source: fleetchoice.Remembered, Endpoints: []string{c.Address}, Cluster: c.Cluster, ByName: true}
 }
 
-// storedAuthority returns the file of the authority that forgeyard connect has stored for an address, or "".
+// storedAuthority returns the path of the CA certificate that forgeyard connect has stored for an address, or "".
 func (a *App) storedAuthority(address string) string {
 	file := a.endpointFile("authorities", address)
 	if _, err := os.Stat(file); err != nil {
@@ -105,7 +106,7 @@ func (a *App) endpointFile(folder, endpoint string) string {
 	return filepath.Join(dir, url.QueryEscape(strings.ToLower(strings.TrimRight(endpoint, "/"))))
 }
 
-// Overrides lists the variables that would keep this user's commands from using a remembered connection as it is stored.
+// Overrides lists the environment variables that are set and would override parts of a remembered connection.
 func (a *App) Overrides() (names []string) {
 	for _, name := range []string{"FORGEYARD_ENDPOINTS", "FORGEYARD_TOKEN", "FORGEYARD_TOKEN_FILE", "FORGEYARD_CA", "FORGEYARD_CERT", "FORGEYARD_CERT_KEY"} {
 		if a.IO.Getenv(name) != "" {

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// credentials names the files of the flags.
+// credentials holds the paths of the credential files that the flags name.
 type credentials struct{ TokenFile, ca, cert, certKey string }
 
 func (c *credentials) flags(f *pflag.FlagSet) {
@@ -30,7 +30,7 @@ func (c *credentials) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.certKey, "cert-key", "", "`file` with its key (default $FORGEYARD_CERT_KEY)")
 }
 
-// read loads what the flags, or else the environment, name.
+// read loads the credentials that the flags name, or else those from the environment variables.
 func (c *credentials) read(in IO) (s client.Security, err error) {
 	or := func(flag, env string) string {
 		if flag != "" {
@@ -66,8 +66,8 @@ func (c *credentials) read(in IO) (s client.Security, err error) {
 	return s, nil
 }
 
-// parseAuthorities returns the authorities of a cluster, or else ordinary ones. A file with any authority of a cluster
-// gets the strict check, so appending a certificate to ca.crt cannot weaken that check.
+// parseAuthorities parses CA certificates as either a cluster's own CAs or ordinary ones. If the file contains any cluster CA,
+// the strict check for clusters applies, so appending another certificate to ca.crt cannot weaken it.
 func parseAuthorities(text []byte) (*pki.Authorities, *x509.CertPool, error) {
 	ofCluster := false
 	for block, rest := pem.Decode(text); block != nil && !ofCluster; block, rest = pem.Decode(rest) {
@@ -81,8 +81,8 @@ func parseAuthorities(text []byte) (*pki.Authorities, *x509.CertPool, error) {
 	return authorities, nil, err
 }
 
-// Readable returns the advice for a file that could not be read. A permission error has its own advice, because
-// the file exists and need not be created again. Any other error gets otherwise.
+// Readable returns the advice for a file that could not be read. A permission error has its own advice, because the file
+// exists and need not be created again. For any other error it returns the parameter otherwise.
 func Readable(err error, otherwise string) string {
 	if errors.Is(err, fs.ErrPermission) {
 		return "let this user read the file, or run as the one it belongs to"

@@ -51,17 +51,17 @@ func Usagef(hint, format string, args ...any) error {
 	return &UsageError{message: fmt.Sprintf(format, args...), hint: hint}
 }
 
-// Refusal is an operation that a safety check did not let through.
+// Refusal is the error for an operation that a safety check has blocked.
 type Refusal struct{ Message, Hint string }
 
 func (e *Refusal) Error() string { return e.Message }
 
-// Verdict ends a command with a code after its output was printed in full.
+// Verdict is an error that only sets the exit code. The command has already printed all of its output.
 type Verdict struct{ Code int }
 
 func (v Verdict) Error() string { return fmt.Sprintf("exit code %d", v.Code) }
 
-// RunFailed is a run that was waited for and did not succeed.
+// RunFailed is the error of a command that waited for a run which did not succeed.
 type RunFailed struct{ Message string }
 
 func (e *RunFailed) Error() string { return e.Message }
@@ -176,7 +176,7 @@ func (a *App) Report(err error) int {
 	return code
 }
 
-// CleanKeepingTabs cleans a line of a source excerpt, whose caret stands under a tab.
+// CleanKeepingTabs is like Clean, but keeps tabs, so that the caret below a source excerpt stays aligned.
 func CleanKeepingTabs(s string) string {
 	parts := strings.Split(s, "\t")
 	for i := range parts {

@@ -43,7 +43,7 @@ func IsFolder(dir string) bool {
 	return err == nil && info.IsDir()
 }
 
-// folderFleet returns as much as it can read. The command that uses the folder reports what is wrong with it.
+// folderFleet describes the fleet of a folder, as far as the folder can be read. It ignores errors, because the command that uses the folder reports them.
 func folderFleet(source fleetchoice.Source, dir string) fleetchoice.Fleet {
 	f := fleetchoice.Fleet{Source: source}
 	f.Dir, _ = filepath.Abs(dir)
@@ -55,11 +55,11 @@ func folderFleet(source fleetchoice.Source, dir string) fleetchoice.Fleet {
 	return f
 }
 
-// endpointsFleet finds the folder of some endpoints by the path of their authority, as a folder's file env sets it.
+// endpointsFleet describes the fleet at some endpoints. It derives the fleet's folder from the path of the CA certificate, which that folder's `env` file sets.
 func endpointsFleet(source fleetchoice.Source, endpoints []string, authorityFile string) fleetchoice.Fleet {
 	f := fleetchoice.Fleet{Source: source, Endpoints: endpoints}
 	if slices.Contains(endpoints, "unix://"+installedSocket) {
-		owner, _ := os.ReadFile("/opt/forgeyard/owner") // The first releases recorded none.
+		owner, _ := os.ReadFile("/opt/forgeyard/owner") // The file may be missing, because the first releases did not record an owner.
 		_, f.Cluster, _ = strings.Cut(strings.TrimSpace(string(owner)), " of cluster ")
 	}
 	if dir := filepath.Dir(filepath.Dir(authorityFile)); authorityFile != "" && IsFolder(dir) {
@@ -72,8 +72,8 @@ func endpointsFleet(source fleetchoice.Source, endpoints []string, authorityFile
 	return f
 }
 
-// formerEndpoints returns the first addresses of the machines that have moved. The shell that repeats an interrupted fleet move
-// still has such an address in its variables.
+// formerEndpoints returns the original addresses of machines whose address has changed. The shell that repeats an
+// interrupted fleet move still has such an address in its variables.
 func formerEndpoints(dir string) (endpoints []string) {
 	machines, _ := os.ReadDir(filepath.Join(dir, "hosts"))
 	for _, m := range machines {
@@ -96,7 +96,7 @@ func (a *App) authorityVariable() string {
 	return userinput.Path(strings.TrimSpace(a.IO.Getenv("FORGEYARD_CA")))
 }
 
-// shellSources returns the sources that the user's next command has too.
+// shellSources returns the ways of selecting a fleet that do not depend on this command's flags, and so also apply to the user's next command.
 func (a *App) shellSources() (s fleetchoice.Sources) {
 	var endpoints []string
 	for name := range strings.SplitSeq(a.IO.Getenv("FORGEYARD_ENDPOINTS"), ",") {
@@ -130,13 +130,13 @@ func (a *App) sources() fleetchoice.Sources {
 	return s
 }
 
-// calledFleet returns the fleet whose API this invocation calls, unless Client refuses to.
+// calledFleet returns the fleet whose API this invocation would call. Client may still refuse that choice as ambiguous.
 func (a *App) calledFleet() fleetchoice.Fleet {
 	choice, _ := fleetchoice.Choose(fleetchoice.Command{}, a.sources()) // A read is never refused.
 	return choice.Fleet
 }
 
-// checkCalledFleet refuses a change if the user may mean another fleet.
+// checkCalledFleet refuses a modifying command if it is ambiguous which fleet the user means.
 func (a *App) checkCalledFleet() error {
 	choice, err := fleetchoice.Choose(fleetchoice.Command{Changes: a.changes}, a.sources())
 	if other := choice.Overruled; other.Source != "" && !a.Structured() {
@@ -191,7 +191,7 @@ var folderCommand = regexp.MustCompile(`forgeyard fleet (add|apply|backup|move|p
 var apiCommand = regexp.MustCompile(
 	`\bforgeyard (agents|build|cluster|deploy|domain|env|gc|host (label|list|remove)|migrate|release|repo|run|secret|ship|token)\b`)
 
-// Advice makes the commands in a text act on the same fleet as this invocation. Notes and errors pass through it.
+// Advice rewrites the commands that a text suggests, so that they act on the same fleet as this invocation. All notes and errors pass through it.
 func (a *App) Advice(text string) string { return a.withEndpoint(a.withFolder(text)) }
 
 // withEndpoint repeats --endpoint in the commands of a text, if they would otherwise call another fleet.
@@ -220,7 +220,7 @@ func (a *App) withFolder(text string) string {
 	return folderCommand.ReplaceAllStringFunc(text, func(command string) string { return command + " --dir " + render.Path(a.folder) })
 }
 
-// LoadVariables returns the command after which the user's shell calls the fleet of a folder, or "" if it does so already.
+// LoadVariables returns the shell command that selects the folder's fleet, or "" if the user's shell has already selected it.
 func (a *App) LoadVariables(dir string) string {
 	next, err := fleetchoice.Choose(fleetchoice.Command{Changes: true}, a.shellSources())
 	if err == nil && next.Same(folderFleet(fleetchoice.DirFlag, dir)) {

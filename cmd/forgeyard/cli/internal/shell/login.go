@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// LoginFiles names the file of each endpoint that needs a token; none without a home directory.
+// LoginFiles returns the path of the saved-token file for each endpoint that needs a token. It returns none if there is no home directory.
 func (a *App) LoginFiles() (files []string) {
 	for _, endpoint := range a.EndpointNames() {
 		if file := a.endpointFile("logins", endpoint); file != "" && !strings.HasPrefix(endpoint, "unix:") {
@@ -59,7 +59,7 @@ func replacePrivate(file, text string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(file), ".new") // 0600
+	f, err := os.CreateTemp(filepath.Dir(file), ".new") // CreateTemp uses mode 0600, which keeps the token private.
 	if err != nil {
 		return err
 	}

@@ -51,8 +51,7 @@ func (a *App) Print(r Result) error {
 	return err
 }
 
-// Column is one column of a table. Columns with drop 0 always stay; of the
-// others, the highest go first when the terminal is too narrow.
+// Column is one column of a table. If the terminal is too narrow, the columns with the highest Drop are hidden first. A column with Drop 0 is always shown.
 type Column struct {
 	Head string
 	Drop int
@@ -153,7 +152,7 @@ func (p *Painter) Table(cols []Column, rows [][]Cell) (shown []string) {
 	return p.style().Table(&p.Builder, columns, body)
 }
 
-// These are short names for what most commands use of package render.
+// These are short aliases for the functions of package render that most commands use.
 var (
 	WriteJSON = render.JSON
 	WriteYAML = render.YAML

@@ -29,24 +29,24 @@ type Pace struct {
 
 func NewPace() *Pace { return &Pace{Next: pollInterval, answered: time.Now()} }
 
-// NewQuickPace begins with short pauses, so that a wait of a second is not made a third longer by its last pause.
+// NewQuickPace returns a Pace that starts with short intervals, so that polling adds little delay to a wait of about a second.
 func NewQuickPace() *Pace { return &Pace{Next: firstPause, answered: time.Now(), began: time.Now()} }
 
-// NewHeldPace is a quick pace for reads that wait in the daemon, for as long as Hold says.
+// NewHeldPace is like NewQuickPace, but for long polling: the daemon may hold each request for up to Hold.
 func NewHeldPace() *Pace {
 	p := NewQuickPace()
 	p.Hold = pollInterval
 	return p
 }
 
-// pauseAfter returns the pause that follows a successful read. A read that the daemon has held back has had its pause.
+// pauseAfter returns the pause after a successful read that took the given time. After a long poll, no further pause is needed.
 func (p *Pace) pauseAfter(took time.Duration) time.Duration {
 	if p.Hold > 0 && took >= p.Hold {
 		return took - p.Hold
 	}
 	rest := 5 * took // reduces the load on a busy daemon
 	if !p.began.IsZero() {
-		rest = min(rest, time.Since(p.began)/2) // but one slow read must not double a short wait
+		rest = min(rest, time.Since(p.began)/2) // But one slow read must not double the length of a short wait.
 	}
 	return max(p.interval(), rest)
 }

@@ -55,7 +55,7 @@ func (a *App) RememberedFleet() string {
 	return ""
 }
 
-// remembered returns the path of a folder, or the line that RememberConnection has written.
+// remembered returns the saved choice of fleet, which is either a folder's path or the line that RememberConnection wrote.
 func (a *App) remembered() string {
 	text, _ := os.ReadFile(a.configPath("fleet")) // Most users have no such file.
 	return strings.TrimSpace(string(userinput.Text(text)))
@@ -63,7 +63,7 @@ func (a *App) remembered() string {
 
 var endpointsLine = regexp.MustCompile(`(?m)^export FORGEYARD_ENDPOINTS='([^']+)'`)
 
-// endpointsOf reads a folder's file env, which the fleet commands keep up to date.
+// endpointsOf returns the API endpoints from the `env` file in a fleet's folder, which the fleet commands keep up to date.
 func endpointsOf(dir string) ([]string, error) {
 	file := filepath.Join(dir, "env")
 	text, err := os.ReadFile(file)
@@ -77,8 +77,8 @@ func endpointsOf(dir string) ([]string, error) {
 	return strings.Split(string(line[1]), ","), nil
 }
 
-// credentialsToUse adds those of the remembered fleet to the credentials of the flags. Any that the user gives take precedence.
-// The folder's certificate never reaches an endpoint that the user has named.
+// credentialsToUse returns the credentials from the flags, completed by those of the remembered fleet. The remembered
+// fleet's certificate is never sent to an endpoint that the user has named explicitly.
 func (a *App) credentialsToUse() (credentials, error) {
 	c, called := a.Shown, a.calledFleet()
 	if called.Source != fleetchoice.Remembered {

@@ -49,7 +49,7 @@ func Named(names map[string]string, id string) string {
 	return id
 }
 
-// StepUp makes a command that needs the administration socket use $FORGEYARD_STEP_UP_ENDPOINTS, unless --endpoint is given.
+// StepUp makes a command that needs administrator access use $FORGEYARD_STEP_UP_ENDPOINTS, unless --endpoint is given.
 func (a *App) StepUp(*cobra.Command, []string) {
 	if len(a.endpoints) == 0 {
 		a.endpoints = strings.FieldsFunc(a.IO.Getenv("FORGEYARD_STEP_UP_ENDPOINTS"), func(r rune) bool { return r == ',' })
@@ -70,7 +70,7 @@ func DetachFlag(c *cobra.Command, detach *bool) {
 	c.Flags().BoolVar(detach, "no-wait", false, "return once the request is stored")
 }
 
-// Labelled draws the facts that have a value, each behind its label.
+// Labelled prints pairs of label and value, and skips those whose value is empty.
 func (p *Painter) Labelled(facts [][2]string) {
 	for _, f := range facts {
 		if f[1] != "" {

@@ -1,4 +1,4 @@
-// This file compares the views that several endpoints have of one cluster.
+// This file compares the cluster status that different daemons report.
 
 package shell
 
@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// FleetStatus is a status, and what other endpoints said instead.
+// FleetStatus is one daemon's cluster status, together with the differing reports of other daemons.
 type FleetStatus struct {
 	health.ClusterStatus
 	OtherViews []otherView `json:"other_views,omitempty"`
@@ -66,13 +66,13 @@ func (p *Painter) OtherViews(s FleetStatus) {
 		if hasQuorum(s.ClusterStatus) {
 			p.Prose("other view: %s is cut off from the quorum that %s sees, and says %s%s", v.Name, s.ObservedName, p.Bad(string(v.Headline)), reason)
 		} else {
-			// The answer above may be newer than this view, or show no headline, so do not say that they agree.
+			// The main status may be newer than this daemon's report, or may show no headline, so do not claim that the two agree.
 			p.Prose("other view: %s says %s%s", v.Name, p.Bad(string(v.Headline)), reason)
 		}
 	}
 }
 
-// With adds the other views to what a result draws.
+// With returns the result with the differing reports of other daemons added to its output.
 func (r Result) With(s FleetStatus) Result {
 	draw := r.Draw
 	r.Draw = func(p *Painter) {
@@ -82,7 +82,7 @@ func (r Result) With(s FleetStatus) Result {
 	return r
 }
 
-// CallBest calls an endpoint that has a quorum, if there is one, and also returns what the others see.
+// CallBest calls a method at a daemon that has a quorum, if there is one. It also returns the status that the other daemons report.
 func CallBest[T any](ctx context.Context, a *App, m Method[T]) (doc T, s FleetStatus, err error) {
 	if len(a.EndpointNames()) > 1 {
 		s, _ = a.BestStatus(ctx) // the request itself reports what is wrong

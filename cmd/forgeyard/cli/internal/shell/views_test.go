@@ -1,4 +1,4 @@
-// This file tests the lines that show what other endpoints see.
+// This file tests the lines that show the status which other daemons report.
 
 package shell
 
@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
-// Right after a leader's death the status can be UNKNOWN while the answer that follows it is healthy.
+// Right after the leader dies, one daemon's status can be UNKNOWN although the response that follows it is healthy.
 func TestStatusPrintsAnotherNodesViewWithoutClaimingAgreement(t *testing.T) {
 	var p Painter
 	p.OtherViews(FleetStatus{

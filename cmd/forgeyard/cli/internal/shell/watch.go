@@ -20,7 +20,7 @@ const (
 	EraseBelow    = "\x1b[J"
 )
 
-// fetch reads what is watched: the document and how to draw it.
+// fetch is a function that reads the watched data. It returns the document, and a function that draws it.
 type fetch func(ctx context.Context) (doc any, draw func(*Painter), err error)
 
 // Watch shows the result of read repeatedly until ctx is done, which is not an error. A failed read is shown and
@@ -90,7 +90,7 @@ func (a *App) watchLines() func(any, func(*Painter), error) error {
 	}
 }
 
-// timeless drops what changes with every read: times, ages and the log's growth.
+// timeless removes the fields of a document that change at every read: timestamps, ages and the Raft log's position.
 func timeless(doc []byte) ([]byte, error) {
 	var v any
 	if err := json.Unmarshal(doc, &v); err != nil {

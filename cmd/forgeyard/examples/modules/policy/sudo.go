@@ -10,11 +10,11 @@ import (
 
 var (
 	shells = []string{"sh", "bash", "dash", "zsh"}
-	// prefixes are the words after which a command still follows.
+	// prefixes are the shell words that can come before a command's name.
 	prefixes = []string{"!", "{", "if", "then", "elif", "else", "while", "until", "do", "env", "exec", "nice", "nohup", "time", "timeout", "xargs"}
 )
 
-// usesSudo also looks into scripts: a `run:` step arrives as /bin/sh, -ec and the script.
+// usesSudo reports whether a command line runs sudo. It also looks inside scripts, because a `run:` step arrives as /bin/sh, -ec and the script.
 func usesSudo(words []string) bool {
 	for i, word := range words {
 		switch name := path.Base(word); {
@@ -23,7 +23,7 @@ func usesSudo(words []string) bool {
 		case slices.Contains(shells, name):
 			return slices.ContainsFunc(words[i+1:], func(script string) bool { return slices.ContainsFunc(commands(script), usesSudo) })
 		case !slices.Contains(prefixes, name) && !strings.Contains(word, "=") && strings.IndexAny(word, "-0123456789") != 0:
-			return false // another program, and not a variable, an option or a number
+			return false // The word is another program's name, and not a variable, an option or a number.
 		}
 	}
 	return false

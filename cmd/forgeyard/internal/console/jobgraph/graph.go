@@ -17,9 +17,9 @@ const (
 	laneHeight          = 6
 
 	leastGrouped = 6   // the minimum number of jobs with the same edges that are grouped into one box
-	failedApart  = 3   // failed jobs of a group that have their own box
+	failedApart  = 3   // the maximum number of failed jobs in a group that get a box of their own
 	maxBoxes     = 80  // A larger graph would be unreadable.
-	maxLanes     = 400 // This limit has the same reason.
+	maxLanes     = 400 // A graph with more lanes would be unreadable too.
 )
 
 // Graph is the layout of a run's jobs, in pixels.
@@ -27,7 +27,7 @@ type Graph struct {
 	Width, Height int
 	Boxes         []Box
 	Edges         []Edge
-	Around        string // the job whose neighbours alone are drawn, because the whole is too large
+	Around        string // if the whole graph is too large, the name of the job of which only the direct neighbours are drawn
 }
 
 // Box is a job, or a group of jobs.
@@ -36,7 +36,7 @@ type Box struct {
 	Jobs        []*runner.Job // several for a group
 }
 
-// Edge joins two neighbouring columns, and then crosses the second if it ends in a lane.
+// Edge is a line between two adjacent columns. If it belongs to a longer edge, it also crosses the second column.
 type Edge struct {
 	X1, Y1, X2, Y2 int
 	Lane           bool
@@ -52,7 +52,7 @@ func (e Edge) Path() string {
 	return path + fmt.Sprintf("H%d", e.X2-1)
 }
 
-// node is a box or, without jobs, a lane.
+// node is a cell of the layout. It is a box of jobs or, if it has no jobs, a lane through which an edge crosses a column.
 type node struct {
 	jobs   []*runner.Job
 	from   []*node
@@ -80,7 +80,7 @@ func Draw(jobs []*runner.Job, selected *runner.Job) Graph {
 	return g
 }
 
-// group makes the boxes. Only jobs with the same needs and the same dependents share one, so its edges hold for each.
+// group creates the boxes. Jobs share a box only if they have the same dependencies and dependents, so that the box's edges are true for each job.
 func group(jobs []*runner.Job, selected *runner.Job) (nodes []*node) {
 	neededBy, nodeOf := map[string][]string{}, map[string]*node{}
 	for _, j := range jobs {
@@ -191,7 +191,7 @@ func place(columns [][]*node) (g Graph) {
 	return g
 }
 
-// urgency is 0 for a box with a failed job, which comes first among its equals.
+// urgency is a sort key that is 0 for a box with a failed job, so that it comes first among boxes that otherwise tie.
 func urgency(jobs []*runner.Job) int {
 	if slices.ContainsFunc(jobs, func(j *runner.Job) bool { return j.State == runner.JobFailed }) {
 		return 0

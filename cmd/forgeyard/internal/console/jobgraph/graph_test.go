@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// seen follows the drawn edges as a reader does, and returns "NEED>JOB" for each dependency that they show.
+// seen traces the drawn edges as a viewer would, and returns "NEED>JOB" for each dependency that they show.
 func seen(t *testing.T, g Graph) (pairs []string) {
 	var follow func(from Box, x, y int)
 	follow = func(from Box, x, y int) {

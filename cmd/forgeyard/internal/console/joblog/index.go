@@ -11,7 +11,7 @@ import (
 	"sync"
 )
 
-// Source copies a log from a byte offset to its present end. It stops at the first error of w, and returns it.
+// Source is a function that copies a log from a byte offset to its present end. It stops at the first error of w, and returns it.
 type Source func(offset int64, w io.Writer) error
 
 // Step is a named step of the job, from the line that announces it to the next step.
@@ -49,7 +49,7 @@ func NewIndex(steps []string) *Index {
 	return &Index{coming: steps, outline: Outline{marks: []mark{{line: 1}}}}
 }
 
-// Update reads what is new, unless size bytes are indexed already. After an error the next call continues from there.
+// Update indexes the new part of the log, unless its first size bytes are already indexed. After an error, the next call continues where this one stopped.
 func (x *Index) Update(read Source, size int64) (o Outline, err error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -121,7 +121,7 @@ func (x *Index) scan(lines []byte) {
 	o.Lines += bytes.Count(lines, newline)
 }
 
-// eachLineWith calls found with the bounds of each line that contains text, until it returns false.
+// eachLineWith calls the function found with the offsets of each line that contains text. It stops when found returns false.
 func eachLineWith(lines []byte, text string, found func(start, end int) bool) {
 	for at, wanted := 0, []byte(text); at < len(lines); {
 		i := bytes.Index(lines[at:], wanted)
@@ -139,7 +139,7 @@ func eachLineWith(lines []byte, text string, found func(start, end int) bool) {
 	}
 }
 
-// before returns the last mark at or before a line.
+// before returns the last recorded line offset at or before the given line.
 func (o Outline) before(line int) mark {
 	return o.marks[max(0, sort.Search(len(o.marks), func(i int) bool { return o.marks[i].line > line })-1)]
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// Line is one line as a terminal would have left it.
+// Line is one log line as a terminal would display it.
 type Line struct {
 	Number int
 	Spans  []Span
@@ -28,7 +28,7 @@ func (l Line) Text() string {
 
 var errEnough = errors.New("the rest of the log is not needed")
 
-// each calls part with the pieces of the lines from first to last. The last piece of a line ends with a newline.
+// each passes the lines from first to last to the function part, in pieces. The last piece of each line ends with a newline.
 func (o Outline) each(read Source, first, last int, part func(line int, p []byte) error) error {
 	at := o.before(first)
 	err := read(at.offset, writerFunc(func(p []byte) error {
@@ -63,7 +63,7 @@ func (o Outline) CopyLine(w io.Writer, read Source, line int) error {
 // maxRaw is how much of one line is interpreted, in bytes.
 const maxRaw = 32 << 10
 
-// Read returns the lines first to last. A colour that was set before the first is not known.
+// Read returns the lines first to last. A colour that was set in an earlier line is not applied.
 func (o Outline) Read(read Source, first, last int) (lines []Line, err error) {
 	var raw []byte
 	var term terminal
@@ -90,7 +90,7 @@ func (o Outline) Read(read Source, first, last int) (lines []Line, err error) {
 	return lines, err
 }
 
-// errorLine matches how compilers and crashing programs report. They stop soon after, so only a log's end is searched.
+// errorLine matches the error lines of compilers and crashing programs. Such programs exit soon afterwards, so only the end of a log is searched.
 var errorLine = regexp.MustCompile(`(?i)\b(error|fatal|panic)(\[\w+\])?:|^\W*(ERROR|not ok)\b|^Traceback |\w(Error|Exception): |^\S+:\d+:\d+: `)
 
 // FirstError returns the number of the first of these lines that is in the last step and looks like an error, or 0 if

@@ -29,12 +29,12 @@ type search struct {
 	text          string // in lower case
 	ascii         bool
 	skip, most    int
-	line, lastHit int // the line at which carry begins, and that of the last hit
+	line, lastHit int // the number of the line at which the buffer carry begins, and the line number of the last match
 	carry         []byte
 	plain, folded []byte // buffers
 }
 
-// Search counts the lines that contain text, and lists a page of them: skip is the offset, and most the limit.
+// Search counts the lines that contain text, and returns one page of them. The parameter skip is the offset, and the parameter most is the limit.
 func Search(read Source, text string, skip, most int) (Hits, error) {
 	s := &search{skip: skip, most: most, line: 1, ascii: len(text) == utf8.RuneCountInString(text)}
 	s.text = string(s.fold([]byte(text)))

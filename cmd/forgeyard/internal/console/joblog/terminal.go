@@ -22,7 +22,7 @@ const escape = 0x1b
 // maxColumns is how many characters of a line are shown.
 const maxColumns = 2000
 
-// style has 0 for the default colour, and else 1 plus one of the eight colours.
+// style is a text style. A colour is 0 for the default, and otherwise 1 plus the number of one of the eight ANSI colours.
 type style struct {
 	colour, background           uint8
 	bold, dim, italic, underline bool
@@ -49,7 +49,7 @@ type cell struct {
 	style style
 }
 
-// terminal keeps its style from line to line.
+// terminal interprets log lines as a terminal would. The current style carries over from line to line.
 type terminal struct {
 	style  style
 	cells  []cell
@@ -72,7 +72,7 @@ func (t *terminal) line(raw []byte) (spans []Span, cut bool) {
 		case unicode.IsControl(char) && char != '\t':
 		case t.column >= maxColumns:
 			cut = true
-		case unicode.Is(unicode.Bidi_Control, char): // it would show text in another order than it was printed
+		case unicode.Is(unicode.Bidi_Control, char): // A bidirectional control character would make the browser reorder the text.
 			t.put(utf8.RuneError)
 		default:
 			t.put(char)
@@ -97,7 +97,7 @@ func (t *terminal) put(char rune) {
 	t.column++
 }
 
-// control performs the sequence ESC [ parameters final.
+// control interprets one ANSI control sequence, given its parameters and its final byte.
 func (t *terminal) control(parameters string, final byte) {
 	var numbers []int
 	for p := range strings.SplitSeq(strings.ReplaceAll(strings.ReplaceAll(parameters, "::", ":"), ":", ";"), ";") {
@@ -154,8 +154,8 @@ func (s *style) set(codes []int) {
 	}
 }
 
-// extendedColour reads 38;5;N or 38;2;R;G;B, and returns the codes from the last one that it has used. It takes the
-// nearest of the eight colours, which are readable on the log's background; the page may have no inline style.
+// extendedColour parses the colour codes 38;5;N or 38;2;R;G;B, and returns the remaining codes, starting with the last one that it used. It maps the colour to
+// the nearest of the eight basic ones, because those are readable on the log's background and the page may not use inline styles.
 func extendedColour(codes []int) (colour uint8, rest []int) {
 	nearest := func(r, g, b int) (bits uint8) {
 		for i, part := range []int{r, g, b} {

@@ -32,7 +32,7 @@ func (t inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: out.status, Header: out.header, Body: io.NopCloser(&out.body), Request: r}, nil
 }
 
-// answer collects what a route of the API writes.
+// answer is an http.ResponseWriter that buffers the API's response.
 type answer struct {
 	header http.Header
 	status int
@@ -46,7 +46,7 @@ func (a *answer) Flush()                      {}
 
 var errCut = errors.New("the artifact store's answer was cut short")
 
-// streamed passes the body of a successful answer on, and collects that of a refusal.
+// streamed is an http.ResponseWriter that forwards the body of a successful response, and buffers that of an error.
 type streamed struct {
 	answer
 	to  io.Writer
@@ -94,7 +94,8 @@ func Copy(ctx context.Context, api http.Handler, path string, w io.Writer) (err 
 // maxWindow bounds the memory that unpacking one output takes, in bytes.
 const maxWindow = 64 << 20
 
-// EachFile reads the regular files of an output. It reads on to the end, where the API checks the digest.
+// EachFile calls a function for each regular file in a job's output archive. It reads the archive to its end, because only
+// there does the API verify the digest.
 func EachFile(ctx context.Context, api http.Handler, route string, each func(*tar.Header, io.Reader) error) error {
 	stored, to := io.Pipe()
 	copying := tasks.Children{Abort: func(err error) { to.CloseWithError(err) }}

@@ -1,4 +1,4 @@
-// Recognising the machine on which the installer itself runs.
+// This file detects whether a host is the machine on which the installer runs.
 
 package machine
 
@@ -29,7 +29,7 @@ func needsNoLogin(ctx context.Context, host string) bool {
 	return setup.IsThisMachine(ctx, host) && (os.Geteuid() == 0 || exec.CommandContext(ctx, "sudo", "-n", "true").Run() == nil)
 }
 
-// connectsDirectly reads the output of ssh -G.
+// connectsDirectly reports whether the output of `ssh -G` shows a direct connection to the named host.
 func connectsDirectly(settings, host string) bool {
 	values := map[string]string{}
 	for line := range strings.Lines(settings) {

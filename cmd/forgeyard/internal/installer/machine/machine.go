@@ -67,11 +67,11 @@ type Machines interface {
 // State describes what is installed and running on a machine.
 type State struct {
 	Image    string        // the SHA-256 of its binary; "" if nothing is installed
-	Owner    string        // see setup.HostFiles.Owner; the first releases recorded none
+	Owner    string        // identifies the fleet and host that installed it; see setup.HostFiles.Owner; empty if one of the first releases did
 	Platform string        // such as linux/amd64
 	Member   bool          // its daemon has joined, and has its data
 	LostLog  bool          // its daemon has run, and its Raft log has been deleted since
-	Standby  bool          // its daemon was switched off after a last backup
+	Standby  bool          // its daemon was switched off after the final backup of a planned move to another server
 	Node     string        // the id in its daemon's certificate
 	Version  setup.Version // Version is the folder version that was last applied.
 
@@ -83,8 +83,8 @@ type State struct {
 	Texts    map[string]string      // Texts holds the content of configuration files and units.
 	Units    map[setup.Unit]Process // Units holds the running units.
 
-	Generation  fsm.Generation // Generation is the highest one that the keeper or the agents have accepted.
-	Authorities [][]byte       // the ca.crt of each of its roles
+	Generation  fsm.Generation // the highest cluster generation that the machine's keeper or agents have accepted
+	Authorities [][]byte       // the CA certificates (ca.crt) of each of its roles
 
 	Lacks     []string // Lacks lists the missing programs that the fleet's backup needs.
 	TakenUIDs []int
@@ -93,8 +93,8 @@ type State struct {
 
 // Process is the process of a unit.
 type Process struct {
-	Outdated   bool // its files have changed since its start
-	OtherImage bool // it does not run the machine's binary
+	Outdated   bool // its files have changed since the process started
+	OtherImage bool // it runs another binary than the one now installed on the machine
 }
 
 // Runs reports whether a unit is running.
@@ -136,7 +136,8 @@ func parseState(out []byte) State {
 			certificate, _ := base64.StdEncoding.DecodeString(value) // NodeOf rejects damaged data.
 			s.Node = NodeOf(certificate)
 		case "generation":
-			if seen, err := strconv.ParseUint(value, 10, 53); err == nil { // A larger value would leave no room for a recovery.
+			// Accept only 53 bits, because a larger generation would leave no room for a recovery to increase it.
+			if seen, err := strconv.ParseUint(value, 10, 53); err == nil {
 				s.Generation = max(s.Generation, fsm.Generation(seen))
 			}
 		case "authorities":
@@ -170,7 +171,7 @@ func parseState(out []byte) State {
 				s.Addresses = append(s.Addresses, address)
 			}
 		case "taken":
-			uid, _ := strconv.Atoi(value) // 0 is never chosen
+			uid, _ := strconv.Atoi(value) // An invalid value gives 0, which is harmless because that user ID is never chosen.
 			s.TakenUIDs = append(s.TakenUIDs, uid)
 		}
 	}

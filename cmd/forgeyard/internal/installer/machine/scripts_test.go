@@ -1,4 +1,4 @@
-// This file runs scripts on a machine that is a directory.
+// This file tests the scripts on a machine that is simulated by a directory.
 
 package machine
 

@@ -1,4 +1,4 @@
-// Reaching real machines: through the operator's own ssh, or without a login on this machine.
+// This file runs commands on real machines, through the operator's own ssh, or directly if the target is this machine.
 
 package machine
 
@@ -19,7 +19,7 @@ import (
 // Shell implements Machines.
 type Shell struct{}
 
-// Here stands for the machine on which this program runs, in place of a name. No machine can have this name.
+// Here is a special host name for the machine on which this program runs. No real machine can have this name.
 const Here = "this machine"
 
 //go:embed scripts
@@ -43,7 +43,7 @@ func remote(ctx context.Context, host string, script Script, args ...string) (*e
 		cmd.Dir, cmd.Env = "/", []string{"PATH=" + os.Getenv("PATH")}
 		return cmd, nil
 	}
-	// The user's login shell may be any shell, and starts only sh.
+	// Have the login shell only start sh, because the user's login shell may have any syntax.
 	command = "sh -c " + quote(command)
 	return exec.CommandContext(ctx, "ssh", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5", host, command), nil
 }
@@ -91,7 +91,7 @@ func (Shell) Lock(ctx context.Context, host string) (release func(), err error) 
 	}
 	release = func() {
 		input.Close()
-		defer time.AfterFunc(time.Second, stop).Stop() // a host that has crashed does not close the connection
+		defer time.AfterFunc(time.Second, stop).Stop() // Force the stop after a second, because a crashed host never closes the connection.
 		_ = cmd.Wait()
 		stop()
 	}

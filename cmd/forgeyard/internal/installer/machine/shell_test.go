@@ -1,4 +1,4 @@
-// This file tests when the installer does without ssh, and the real scripts on machines that are directories.
+// This file tests when the installer works without ssh, and runs the real scripts on machines that are simulated by directories.
 
 package machine
 

@@ -1,4 +1,4 @@
-// Whether a daemon could listen on the address by which the fleet knows its machine.
+// This file checks whether a daemon can listen on the address by which the fleet knows its machine.
 
 package plan
 

@@ -1,4 +1,4 @@
-// A machine that is known by an address which it does not have.
+// This file tests machines that are known by an address that is on none of their interfaces, as behind NAT.
 
 package plan
 

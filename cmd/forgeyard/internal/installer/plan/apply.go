@@ -1,4 +1,4 @@
-// The steps of apply, move and upgrade.
+// This file plans the steps of `fleet apply`, `fleet move` and `fleet upgrade`.
 
 package plan
 
@@ -36,8 +36,8 @@ func Apply(f Facts, overwrite bool) Plan {
 		p.add(FetchImage, f.Daemons[source].Host, "")
 	}
 	p.startDaemons(f.Admissions)
-	// Agents are trusted before they start, so that they never run an untrusted job. This command may be what fixes a fleet
-	// that does not answer, so the fleet is asked again at the end.
+	// Mark agents as trusted before they start, so that they never run an untrusted job. A failure is ignored and retried at
+	// the end, because this command may be the one that repairs an unreachable fleet.
 	p.trustAgents(Ignore)
 	for _, r := range setup.Roles() {
 		for _, h := range p.inOrder(r) {
@@ -129,7 +129,7 @@ func (f Facts) refuseLostMembers() error {
 		return nil
 	}
 	refusal := ErrBlocked.Because("%s has been a member, and has lost its data; no machine was changed", lost[0])
-	if 2*len(lost) >= members { // no quorum is left that could remove the member
+	if 2*len(lost) >= members { // Too few voters remain for a quorum, which removing the member would need.
 		return refusal.Hinted(RecoveryAdvice)
 	}
 	return refusal.Hinted("replace it: forgeyard fleet remove %s --lost --yes, then forgeyard fleet add daemon %[1]s", lost[0])
@@ -169,7 +169,7 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 			p.Refusal = ErrBlocked.Because("the machine at %s is not %s; nothing was changed", host, h.machine.Owner).
 				Hinted("a move keeps the machine's disk; for a new machine, see forgeyard fleet add and forgeyard fleet restore")
 		}
-		// The old address is gone, so a restart costs little, and it also works for the keeper of an earlier release.
+		// Restart the keeper: its old address is gone, so that costs little, and it also works for the keeper of an earlier release.
 		if i := slices.IndexFunc(h.Notes, func(note string) bool { return note == keeperWaits || note == keeperReaddressed }); i >= 0 {
 			p.Remarks = slices.DeleteFunc(p.Remarks, func(remark string) bool { return remark == host+": "+h.Notes[i] })
 			p.add(RestartKeeper, host, "")
@@ -178,7 +178,8 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 	return p
 }
 
-// noDaemonStays is only a warning, because the recovery needs the files that the move installs.
+// noDaemonStays is the warning for a move that changes the address of every daemon. It is not a refusal, because the
+// recovery needs the files that the move installs.
 const noDaemonStays = "warning: no daemon answers at its old address, so the daemons cannot find each other. If they stay without a quorum, " +
 	"stop them, run forgeyard cluster recover quorum on one and start it, and then remove and add the others with forgeyard fleet"
 
@@ -203,8 +204,8 @@ func FeatureOf(build model.Version) fsm.FeatureVersion {
 	return fsm.Feature7
 }
 
-// Upgrade plans the switch to a new binary. It skips the processes that already run the binary. Keepers and proxies
-// come last, after their host's link has shown that the binary works.
+// Upgrade plans the switch to a new binary. It skips the processes that already run the binary. Keepers and proxies come
+// last, after their host's link process has shown that the binary works.
 func Upgrade(f Facts, request UpgradeRequest) Plan {
 	p := compare(f, true)
 	if tooOld := request.Supports > 0 && request.Supports < request.Active; tooOld && len(p.inOrder(setup.Daemon)) > 0 {
@@ -227,7 +228,7 @@ func Upgrade(f Facts, request UpgradeRequest) Plan {
 	p.renewDue()
 	for _, r := range setup.Roles() {
 		for _, h := range p.inOrder(r) {
-			// Only the first role of a machine changes the link to the binary, and may change it back.
+			// Only the first role of a machine switches the symlink to the new binary, and may switch it back.
 			switch process, runs := h.machine.State.Units[r.MainUnit()]; {
 			case h.Image != request.Digest && !p.has(SwitchImage, h.Host):
 				p.add(SwitchImage, h.Host, r)

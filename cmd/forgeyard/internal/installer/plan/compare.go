@@ -1,4 +1,4 @@
-// How each machine differs from the folder.
+// This file computes how each machine differs from the fleet's folder.
 
 package plan
 
@@ -43,7 +43,7 @@ type HostPlan struct {
 	Problem string       `json:"problem,omitempty"` // why apply would refuse
 
 	machine           Machine
-	renewalUnfinished bool // the folder has a certificate that an interrupted command has not installed
+	renewalUnfinished bool // the folder has a renewed certificate that an interrupted command did not install
 }
 
 // writes reports whether apply must copy files to the host.
@@ -88,7 +88,7 @@ func compare(f Facts, overwrite bool) Plan {
 	return p
 }
 
-// liveImage returns the image that most of the daemons have, or "" if none is installed.
+// liveImage returns the digest of the binary that most daemons have, or "" if none is installed.
 func liveImage(daemons []Machine) (live string) {
 	count := map[string]int{}
 	for _, m := range daemons {
@@ -101,7 +101,7 @@ func liveImage(daemons []Machine) (live string) {
 	return live
 }
 
-// obstacle says why no command can work on the machine, and how apply gets past that. Both are "" if there is none.
+// obstacle returns why no command can work on the machine, and advice on how to resolve that. Both are "" if nothing is in the way.
 func (m Machine) obstacle() (cause, advice string) {
 	switch {
 	case !m.reached():
@@ -118,7 +118,7 @@ func (f Facts) foreignKeysProblem() string {
 	return "it has keys for secrets that did not come from this folder, which may be an old copy; copy its " + setup.SecretKeysPath + " to " + f.KeysFile
 }
 
-// keepKeys refuses to destroy keys of stored secrets, also with --overwrite.
+// keepKeys returns an error if applying would overwrite the machine's keys for stored secrets, even with --overwrite.
 func (f Facts) keepKeys() error {
 	for _, m := range f.Machines {
 		if m.ForeignKeys {
@@ -177,7 +177,8 @@ func (h *HostPlan) planFiles(overwrite bool) map[setup.Unit]bool {
 	for _, path := range slices.Sorted(maps.Keys(m.State.Recorded)) {
 		if m.wanted(path) == "" {
 			h.Changes = append(h.Changes, Change{Path: path, Action: Delete})
-			// If the settings still need the file, the first restart fails, while the other daemons still have their copies.
+			// Restart the daemon after deleting one of its files. If the settings still need it, the first restart fails while the
+			// other daemons still have their copies.
 			changed[setup.DaemonUnit] = changed[setup.DaemonUnit] || strings.HasPrefix(path, "/etc/forgeyard/")
 		}
 	}
@@ -225,7 +226,8 @@ const keeperWaits = "the keeper gets its change at its next start; that restarts
 
 const keeperReaddressed = "the keeper takes its new private address without a restart"
 
-// onlyReaddresses reports whether the keeper's unit only gets a private address, which install.sh passes to the running keeper.
+// onlyReaddresses reports whether the only change to the keeper's systemd unit is a private address. install.sh can pass
+// that to the running keeper without a restart.
 func (h *HostPlan) onlyReaddresses() bool {
 	i := slices.IndexFunc(h.Changes, func(c Change) bool { return strings.HasSuffix(c.Path, "/"+string(setup.KeeperUnit)) })
 	if i < 0 || h.machine.State.Units[setup.KeeperUnit].Outdated {

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// ErrBlocked is the refusal of a change.
+// ErrBlocked is the error with which a plan refuses a change.
 var ErrBlocked = &cluster.Error{
 	Kind: cluster.MembershipConflict, Code: "FY-FLEET-002", Message: "the fleet cannot be changed now",
 	Hint: "repeat the command when that is fixed; it continues where it stopped",
@@ -25,7 +25,7 @@ var ErrBlocked = &cluster.Error{
 const RecoveryAdvice = "if the fleet is lost, bring it back with: forgeyard fleet restore RECOVERY-FILE; " +
 	"if its database has survived, see: forgeyard cluster recover quorum --help"
 
-// NodeKeyPath is the key of a daemon's identity.
+// NodeKeyPath is the path of a daemon's private key on its machine.
 const NodeKeyPath = "/var/lib/forgeyard/identity/node.key"
 
 // Facts describe the folder and the machines.
@@ -34,28 +34,27 @@ type Facts struct {
 	Daemons  []Machine // Daemons lists all daemons, even those that the command does not concern.
 	LeftOut  []LeftOut // LeftOut lists the machines that are off. They are not among Machines.
 
-	Dropped   []string // see setup.Fleet.Dropped
+	Dropped   []string // the hosts that lost a role in fleet.yaml without being removed; see setup.Fleet.Dropped
 	Admin     setup.Certificate
-	KeysFile  string // the folder's keys of stored secrets
+	KeysFile  string // the path of the folder's file with the keys for stored secrets
 	HasBackup bool
 	Notes     []string
 
 	Versions      setup.Versions
-	UseThisFolder bool // the operator gives up the changes of other copies
+	UseThisFolder bool // the operator has chosen to discard the changes that were made from other copies of the folder
 
-	// Admissions is read from the database only if a daemon has no data. NoAdmissions says why that has failed.
+	// Admissions says how each daemon may join, and is read from the database only if a daemon has no data. NoAdmissions is the reason if that read failed.
 	Admissions   map[string]setup.Admission
 	NoAdmissions error
 }
 
-// LeftOut is a machine that a command continues without.
+// LeftOut describes an unreachable machine that a command skips.
 type LeftOut struct {
 	Host    string
 	Warning string
 }
 
-// LeaveOut describes a machine that does not answer. The warning tells the operator to run command once the machine is
-// back.
+// LeaveOut describes a machine that does not answer. The warning tells the operator to run the given command once the machine is back.
 func (m Machine) LeaveOut(command string) LeftOut {
 	return LeftOut{Host: m.Host, Warning: fmt.Sprintf("warning: %s is left out (%s); when it answers, run: %s %[1]s", m.Host, m.Unreachable, command)}
 }
@@ -72,24 +71,24 @@ type Machine struct {
 	Notes        []string
 
 	State        machine.State
-	Unreachable  string // why there is no State
+	Unreachable  string // the error that prevented reading State, if any
 	ForeignKeys  bool   // its keys of stored secrets did not come from this folder
 	Standing     Standing
 	CannotBackUp string // CannotBackUp is the daemon's own report of why it cannot take a backup.
-	OtherBackup  bool   // its daemon backs up a folder from which this one does not descend
+	OtherBackup  bool   // its daemon backs up another copy of the folder, with changes that this copy lacks
 }
 
-// File is a file that the folder has for a machine.
+// File is a file that the fleet's folder provides for a machine.
 type File struct {
 	setup.File
 	Content []byte
 }
 
-// Standing orders the restarts of daemons. Unresponsive ones come first, because the quorum cannot spare another until
-// they are back. The leader comes last, so that leadership moves once.
+// Standing is a daemon's rank in the order of restarts. Unresponsive ones come first, because the quorum cannot spare
+// another until they are back. The leader comes last, so that leadership moves once.
 type Standing int
 
-// The standings.
+// These are the values of Standing.
 const (
 	Silent Standing = iota
 	Follower
@@ -99,7 +98,7 @@ const (
 // Has reports whether fleet.yaml gives the machine a role.
 func (m Machine) Has(r setup.Role) bool { return slices.Contains(m.Roles, r) }
 
-// NeedsTicket reports whether the machine is to run a daemon, and has no member's data.
+// NeedsTicket reports whether the machine should run a daemon but has no Raft data yet, so that it needs a first-start ticket to join.
 func (m Machine) NeedsTicket() bool { return m.Has(setup.Daemon) && m.reached() && !m.State.Member }
 
 func (m Machine) reached() bool { return m.Unreachable == "" }
@@ -114,7 +113,7 @@ func (m Machine) isOurs() bool {
 	return m.State.Owner == m.Owner
 }
 
-// wanted returns the digest of the folder's file for a path on the machine.
+// wanted returns the digest that a file on the machine should have, according to the fleet's folder.
 func (m Machine) wanted(path string) string {
 	if i := slices.IndexFunc(m.Files, func(f File) bool { return f.Path == path }); i >= 0 {
 		return setup.Digest(m.Files[i].Content)
@@ -130,8 +129,8 @@ const (
 	NewVersion        Kind = "new-version"
 	RenewCertificates Kind = "renew-certificates"
 	WriteTickets      Kind = "write-tickets"
-	FetchImage        Kind = "fetch-image" // new machines get the binary that Host runs
-	KeepImage         Kind = "keep-image"  // new machines get the binary of the upgrade
+	FetchImage        Kind = "fetch-image" // download the binary that Host runs, for installing new machines
+	KeepImage         Kind = "keep-image"  // save the upgrade's binary, for installing new machines
 	AddKey            Kind = "add-key"
 	PreferKey         Kind = "prefer-key"
 	Forget            Kind = "forget"
@@ -162,7 +161,7 @@ const (
 	Distrust       Kind = "distrust"
 	Drain          Kind = "drain"
 	Leave          Kind = "leave"
-	Expel          Kind = "expel" // Expel is Leave for a lost daemon.
+	Expel          Kind = "expel" // removes a lost daemon from the cluster, as Leave does for a reachable one
 	Revoke         Kind = "revoke"
 	Unlist         Kind = "unlist"
 	EncryptSecrets Kind = "encrypt-secrets"
@@ -174,9 +173,9 @@ type OnFailure int
 // The values of OnFailure.
 const (
 	Stop     OnFailure = iota
-	Continue           // the later steps run, and then the command fails
+	Continue           // run the remaining steps, and then fail the command
 	Warn
-	Ignore // a later step tries again
+	Ignore // ignore the failure, because a later step tries again
 )
 
 // Step is one action of a command.

@@ -1,4 +1,4 @@
-// The steps and the refusals of each command.
+// These tests check the steps and the refusals that are planned for each command.
 
 package plan
 
@@ -39,7 +39,7 @@ func installed(host string, standing Standing, roles ...setup.Role) Machine {
 	return m
 }
 
-// fleet has the leader a with an agent, the daemon b and the host h.
+// fleet is the test fleet: the leader a with an agent, the daemon b, and the deploy host h.
 type fleet struct {
 	Facts
 	a, b, h *Machine
@@ -77,7 +77,7 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 	for name, c := range map[string]struct {
 		command func(Facts) Plan
 		change  func(*fleet)
-		want    string // matches the problems, the steps and the remarks
+		want    string // a regular expression for the plan's problems, steps and remarks
 	}{
 		"nothing to do": {apply, unchanged, "^trust a, check-ready b daemons, check-ready a daemons, complete-voters b, trust a$"},
 		"new settings": {apply, func(f *fleet) { f.a.changeInFolder(); f.b.changeInFolder() },

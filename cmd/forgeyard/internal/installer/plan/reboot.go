@@ -42,7 +42,7 @@ func CheckReboots(machines []Machine) error {
 	return nil
 }
 
-// checkRestart refuses to stop a daemon whose state exists only in its memory.
+// checkRestart refuses to stop a daemon whose Raft state exists only in memory, because its files were deleted.
 func (m Machine) checkRestart() error {
 	if m.State.LostLog && m.State.Runs(setup.DaemonUnit) {
 		return ErrBlocked.Because("the daemon on %s could not start again, because its raft.db was deleted; no machine was changed", m.Host).
@@ -113,7 +113,7 @@ func (r Reboot) Outages() (outages []Outage, err error) {
 	return outages, nil
 }
 
-// unexamined is the name of the outage that stands for effects which the daemons cannot predict.
+// unexamined is the placeholder name for an outage whose effects the daemons cannot predict.
 const unexamined = "possibly an environment"
 
 // CheckAccepted returns an error if the reboot would stop anything besides the accepted outages.

@@ -1,4 +1,4 @@
-// The steps that take machines out of the fleet.
+// This file plans the steps that remove machines from the fleet.
 
 package plan
 
@@ -8,14 +8,14 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// Removal describes the machine that is to leave.
+// Removal describes the machine to remove.
 type Removal struct {
 	Machine Machine
-	Lost    bool     // it was not contacted
-	Serves  []string // the environments on it
+	Lost    bool     // the machine is lost, so the command does not contact it
+	Serves  []string // the environments that run on it
 }
 
-// Remove takes a machine out of the fleet and uninstalls it. f has the daemons that stay.
+// Remove takes a machine out of the fleet and uninstalls it. The facts f describe the remaining daemons.
 func Remove(f Facts, removal Removal) (p Plan) {
 	m, lost := removal.Machine, removal.Lost
 	switch {
@@ -32,7 +32,7 @@ func Remove(f Facts, removal Removal) (p Plan) {
 	if p.Refusal != nil {
 		return p
 	}
-	for _, r := range m.Issued { // the daemon comes first, so that no agent stays drained if the cluster refuses to let it go
+	for _, r := range m.Issued { // Remove the daemon first, so that no agent is left drained if the cluster refuses the removal.
 		switch {
 		case r == setup.Daemon && lost:
 			p.add(Expel, m.Host, r)

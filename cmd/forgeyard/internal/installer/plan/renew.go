@@ -1,4 +1,5 @@
-// Renewing keys and certificates: on request, and certificates past half of their life with every apply and upgrade.
+// This file plans the renewal of keys and certificates. That happens on request, and at every apply and upgrade for
+// certificates that are past half of their lifetime.
 
 package plan
 
@@ -21,10 +22,10 @@ type Renewal struct {
 
 const skippedRenewal = "its certificates are due, but are not renewed while its ca.crt differs from the folder's; run: forgeyard fleet renew"
 
-// planRenewals adds the machine's certificates that are due to its plan, which must have its changes already.
+// planRenewals adds the certificates that are due for renewal to the machine's plan. The plan's file changes must have been computed already.
 func (h *HostPlan) planRenewals() {
 	certificates := h.machine.Certificates
-	// The folder may be a copy from before a rotation. An upgrade must not bring its retired authority back.
+	// The folder may be a copy from before a CA rotation. An upgrade must not reinstall its retired CA.
 	otherAuthority := slices.ContainsFunc(certificates, func(c setup.Certificate) bool {
 		authority := path.Join(path.Dir(c.Path), pki.CAFile)
 		return slices.ContainsFunc(h.Changes, func(change Change) bool { return change.Path == authority && change.Action != Add })
@@ -32,11 +33,12 @@ func (h *HostPlan) planRenewals() {
 	var edited []Renewal
 	for _, c := range certificates {
 		switch action := h.machine.actionFor(c.Path, false); {
-		case action == Keep: // somebody has put another certificate on the machine, so the age of the folder's says nothing
+		case action == Keep: // Somebody has put another certificate on the machine, so the age of the folder's certificate is irrelevant.
 			if path.Base(c.Path) != "api.crt" {
 				edited = append(edited, Renewal{c.Path, c.Expires, c})
 			}
-		case otherAuthority && c.Due && !c.Retired: // With a retired certificate, it is the machine that has missed a rotation.
+		// This excludes a retired certificate, because then the machine, and not the folder, has missed a CA rotation.
+		case otherAuthority && c.Due && !c.Retired:
 			h.Notes = append(h.Notes, skippedRenewal)
 			return
 		case c.Due:
@@ -87,7 +89,7 @@ func Renew(f Facts, admin bool) Plan {
 	return p
 }
 
-// RotateKey gives every daemon a new key for stored secrets, makes it the first, and encrypts all secrets again.
+// RotateKey plans a rotation of the key for stored secrets. It gives every daemon a new key, makes that the encryption key, and re-encrypts all secrets.
 func RotateKey(f Facts) Plan {
 	p := compare(f, true)
 	p.refuse(f.keepKeys())

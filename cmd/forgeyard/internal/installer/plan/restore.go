@@ -1,4 +1,4 @@
-// The decisions and the steps of a restore.
+// This file decides whether a restore may proceed, and plans its steps.
 
 package plan
 
@@ -26,23 +26,23 @@ const (
 	RevokeLost     Kind = "revoke-lost"
 	Connect        Kind = "connect"
 	Succeed        Kind = "succeed"
-	AllowChanges   Kind = "allow-changes" // AllowChanges ends the maintenance that a last backup has begun.
+	AllowChanges   Kind = "allow-changes" // ends the maintenance mode that the final backup of a planned move began
 	ResumeBackups  Kind = "resume-backups"
 	Revive         Kind = "revive" // Revive brings the environments back, if the operator has asked for that.
 	ListLosses     Kind = "list-losses"
 )
 
-// RestoreFacts are what a new restore has found. Facts describes the snapshot's folder after the replacements.
+// RestoreFacts holds what a new restore has observed. Its Facts describe the snapshot's folder after replaced machines were substituted.
 type RestoreFacts struct {
 	Facts
-	Replaced  map[string]string // see setup.Progress
+	Replaced  map[string]string // maps old machine names to new ones; see setup.Progress
 	Answering []string          // the daemons that answer under their old names
 	Platform  string            // Platform is that of the snapshot's binary, or "" if the operator chose another binary.
 	Drill     bool
 	Occupied  []string // Occupied lists the hosts that have files of environments. It is set only in a planned move.
 
 	Database   setup.Target
-	NoDatabase error // why the server cannot be asked, or cannot load the dump
+	NoDatabase error // why the PostgreSQL server is unreachable, or cannot load the dump
 }
 
 // Restoration says what a restore does with each machine.
@@ -63,8 +63,8 @@ func CheckReplacements(machines []string, replaced map[string]string) error {
 	return nil
 }
 
-// Restore gives every daemon a new identity, and every empty machine new certificates. A drill gets the same refusals, except
-// those that only show that the fleet is not lost, or that its machines have not been replaced yet.
+// Restore plans a restore, in which every daemon gets a new identity and every empty machine gets new certificates. A drill, which only
+// rehearses, is refused for the same reasons, except that the fleet is not lost or its machines are not replaced yet.
 func Restore(f RestoreFacts) (Restoration, error) {
 	r := Restoration{Machines: map[string]string{}, Retire: map[string][]setup.Role{}}
 	living := slices.Clone(f.Answering)
@@ -133,7 +133,7 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 	default:
 		r.Machines[m.Host] = "has survived, and connects again"
 	}
-	if isSuccessor { // A successor's certificates are already new.
+	if isSuccessor { // A replacement machine's certificates are already new.
 		delete(r.Retire, m.Host)
 	}
 	for _, note := range m.backupNotes() {
@@ -151,7 +151,7 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 		}
 		steps = append(steps, Step{Kind: RestoreData}, Step{Kind: SetAside}, Step{Kind: InstallDaemons})
 	}
-	// Each later step runs although an earlier one has failed, because people need the outcome to bring their applications back.
+	// The following steps continue after a failure, because operators need their results to bring the applications back.
 	add := func(kind Kind, host string) { steps = append(steps, Step{Kind: kind, Host: host, OnFailure: Continue}) }
 	add(AllowChanges, "")
 	add(RevokeLost, "")
@@ -161,14 +161,14 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 	for _, host := range slices.Sorted(maps.Keys(replaced)) {
 		add(Succeed, host)
 	}
-	add(ResumeBackups, "") // The new snapshot tells the old server that it has a successor, so it precedes the first write of a site.
+	add(ResumeBackups, "") // The new snapshot tells the old server that it has been replaced, so it must be taken before any site accepts a write.
 	add(Revive, "")
 	add(ListLosses, "")
 	return steps
 }
 
-// OldNodes lists the machines that still have a daemon of the lost fleet. It fails if such a daemon runs, there or under one of
-// the answering names, because the old fleet may have come back since the confirmation.
+// OldNodes lists the machines that still have a daemon of the lost fleet installed. It returns an error if such a daemon is running, on
+// those machines or on one listed in answering, because the old fleet may have come back since the user confirmed.
 func OldNodes(f Facts, answering []string) (hosts []string, err error) {
 	if len(answering) > 0 {
 		return nil, errFleetRunning(answering[0])
@@ -188,8 +188,8 @@ func OldNodes(f Facts, answering []string) (hosts []string, err error) {
 	return hosts, nil
 }
 
-// CheckDatabaseAgain lets the operator of a repeated restore correct the database's URL. It accepts tables only where they come
-// from this restore. logins is the folder with the roles' URLs.
+// CheckDatabaseAgain checks the database when a restore is repeated, so that the operator can correct its URL. It accepts
+// existing tables only if this restore created them. logins is the folder with the database roles' URLs.
 func CheckDatabaseAgain(p setup.Progress, db setup.Target, logins string) error {
 	switch loaded := p.Phase() >= setup.DataLoaded; {
 	case db.String() == p.Database, loaded && db.Unchanged:

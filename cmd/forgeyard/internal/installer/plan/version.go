@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ErrOutdated is the refusal of a folder that lacks changes.
+// ErrOutdated means that this copy of the fleet's folder lacks changes that the fleet already has.
 var ErrOutdated = &cluster.Error{
 	Kind: cluster.MembershipConflict, Code: "FY-FLEET-007", Message: "this copy of the folder is outdated",
 	Hint: getCurrentCopy + "; to undo the other copy's changes on purpose, add --use-this-folder",
@@ -23,7 +23,7 @@ const (
 	nodeCertificatePath = "/var/lib/forgeyard/identity/node.crt"
 )
 
-// observed returns each machine once, the daemons first. Every command looks at the daemons, so they witness all changes.
+// observed returns each machine once, the daemons first. Every command inspects the daemons, so they have a record of every change.
 func (f Facts) observed() []Machine {
 	return slices.Concat(f.Daemons, slices.DeleteFunc(slices.Clone(f.Machines), func(m Machine) bool { return m.Has(setup.Daemon) }))
 }
@@ -35,7 +35,8 @@ func (f Facts) Outdated() error {
 			return ErrOutdated.Because("this folder lacks a change that %s got from another copy (%s); nothing was changed", m.Host, m.State.Version.Made)
 		}
 	}
-	// Earlier releases and the commands of forgeyard pki record no version, but they do give their folder to the backup.
+	// Earlier releases and the `forgeyard pki` commands record no folder version. Their changes are detected through the copy
+	// of the folder that they upload for the backup.
 	if slices.ContainsFunc(f.Daemons, func(m Machine) bool { return m.OtherBackup }) {
 		return ErrOutdated.Because("the fleet's backup has the folder of another copy, whose changes this one lacks; nothing was changed")
 	}
@@ -44,8 +45,8 @@ func (f Facts) Outdated() error {
 
 var errOlderProgram = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-FLEET-009", Message: "this program is older than the fleet"}
 
-// refuseOlderProgram protects the files that a newer release has installed. This program generates those of its own release, and
-// would delete the others.
+// refuseOlderProgram returns an error if a newer release installed the machines. This older program would generate only
+// its own release's files, and delete the others.
 func (f Facts) refuseOlderProgram() error {
 	for _, m := range f.observed() {
 		if m.isOurs() && m.State.Feature > fsm.LatestFeature() {
@@ -57,7 +58,7 @@ func (f Facts) refuseOlderProgram() error {
 	return nil
 }
 
-// NextRound returns a round that replaces every observed version.
+// NextRound returns a round number above that of every observed folder version, so that a version in that round supersedes them all.
 func (f Facts) NextRound() int {
 	round := f.Versions.Current().Round
 	for _, m := range f.observed() {
@@ -87,7 +88,7 @@ func Versioned(f Facts, p Plan) Plan {
 	if refusal == nil && !f.UseThisFolder {
 		refusal = outdated
 	}
-	if refusal != nil { // An outdated folder explains the other problems.
+	if refusal != nil { // Report an outdated folder first, because it explains the other problems.
 		p.Refusal = nil
 		p.refuse(refusal)
 	}
@@ -112,7 +113,8 @@ func Versioned(f Facts, p Plan) Plan {
 	return p
 }
 
-// onUnrecorded lets a command go on although a machine that it does not change, such as one with a full disk, cannot record the version.
+// onUnrecorded says what to do if a machine cannot record the folder's version, for example because its disk is full. The
+// command continues if it does not change that machine.
 func (p Plan) onUnrecorded(m Machine) OnFailure {
 	if p.has(Install, m.Host) || p.has(InstallCertificates, m.Host) || p.has(InstallKeys, m.Host) {
 		return Stop
@@ -120,7 +122,7 @@ func (p Plan) onUnrecorded(m Machine) OnFailure {
 	return Warn
 }
 
-// outdatesCopies reports whether another copy of the folder would undo a step.
+// outdatesCopies reports whether a step makes other copies of the fleet's folder outdated, because applying one of them would undo the step.
 func (p Plan) outdatesCopies(s Step) bool {
 	if s.Kind == Install {
 		return slices.ContainsFunc(p.Host(s.Host).Changes, func(c Change) bool { return c.Action != Keep })

@@ -24,7 +24,7 @@ const (
 	retryEvery      = 2 * time.Second
 )
 
-// request is answered with the progress that the peer remembers of the sender.
+// request reports the sender's progress to a peer. The peer replies with the progress that it last recorded for the sender.
 type request struct {
 	Start store.NodeProgress `cbor:"1,keyasint"`
 	Now   store.NodeProgress `cbor:"2,keyasint"` // Now is zero in a request that only asks.
@@ -67,7 +67,7 @@ func (w *Witness) progress() store.NodeProgress {
 	return store.NodeProgress{Incarnation: w.start.Incarnation, Founded: v.FoundedGeneration(), Boots: w.boots.Count + 1, Term: at.Term, Index: at.Index}
 }
 
-// count reports whether this start is counted on disk.
+// count increments the boot count on disk, if that has not been done yet, and reports whether it is stored.
 func (w *Witness) count() bool {
 	w.file.Lock()
 	defer w.file.Unlock()
@@ -81,7 +81,8 @@ func (w *Witness) count() bool {
 	return w.counted && !w.stopped.Load()
 }
 
-// Run asks the witnesses and keeps them informed until ctx ends. While the view is unchanged it sends nothing.
+// Run checks this node's progress against the records of its witnesses (its peers and PostgreSQL), and then keeps them
+// informed until ctx is done. It sends nothing while the cluster state is unchanged.
 func (w *Witness) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { w.follow(ctx, w.tellPeers(askTimeout)) })
@@ -106,7 +107,7 @@ func (w *Witness) Run(ctx context.Context) error {
 	return nil
 }
 
-// readDatabase tries until PostgreSQL has answered. Nothing may overwrite this node's row before.
+// readDatabase reads this node's recorded progress from PostgreSQL, and retries until that succeeds. The row must not be overwritten before then.
 func (w *Witness) readDatabase(ctx context.Context) bool {
 	tried := sync.OnceFunc(func() { close(w.read) })
 	defer tried()
@@ -128,7 +129,7 @@ func (w *Witness) readDatabase(ctx context.Context) bool {
 	return true
 }
 
-// follow calls tell after every change, and again later while it reports failure.
+// follow calls the function tell after every change of this node's progress, and retries later if tell returns false.
 func (w *Witness) follow(ctx context.Context, tell func(context.Context, store.NodeProgress) bool) {
 	changed, unsubscribe := w.node.Changes()
 	defer unsubscribe()

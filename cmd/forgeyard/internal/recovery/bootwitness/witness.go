@@ -50,13 +50,13 @@ type Witness struct {
 
 	// Set by Bind.
 	node  *raftnode.Node
-	start store.NodeProgress // Founded is zero on a node that has had no state yet
+	start store.NodeProgress // this node's progress at startup; its Founded is zero if the node had no state
 
 	stopped  atomic.Bool
 	read     chan struct{} // closed after the first attempt to read PostgreSQL
 	compared sync.Map      // compared holds the fsm.NodeID of each peer that was asked.
 
-	file    sync.Mutex // held over a write of the boot count, so nothing else may wait for it
+	file    sync.Mutex // held while the boot count is written to disk, so no other work may wait for this mutex
 	counted bool       // this start is counted on disk
 
 	mu                        sync.Mutex
@@ -80,7 +80,7 @@ func outdated(evidence string) error {
 	return errOutdated.Because("the data directory was restored from a backup, or is a copy of a node that still runs: %s", evidence)
 }
 
-// Bind gives the witness the engine. It must come before any peer is admitted.
+// Bind gives the witness the Raft node. It must be called before any peer is admitted.
 func (w *Witness) Bind(node *raftnode.Node) {
 	w.node = node
 	at := node.Opened()
@@ -97,7 +97,7 @@ func behind(start, earlier store.NodeProgress) bool {
 		(earlier.Boots > start.Boots || earlier.Term > start.Term || earlier.Index > start.Index)
 }
 
-// judge stops the daemon if what a witness knows shows that the directory is old.
+// judge stops the daemon if a witness's record shows that the data directory is an old copy.
 func (w *Witness) judge(witness string, known store.NodeProgress) {
 	switch {
 	case w.start.Founded == 0: // The leader decides about a member that starts without any state.
@@ -122,13 +122,13 @@ func (w *Witness) stop(err error) {
 	}
 }
 
-// Admit decides whether Raft messages of a peer may come in. The first one waits until that peer and PostgreSQL were
-// asked, so a witness that is down delays nothing and one that hangs delays only this, by askTimeout.
+// Admit decides whether to accept Raft messages from a peer. The first message waits until that peer and PostgreSQL have been asked for this
+// node's recorded progress. A witness that is down causes no delay, and one that hangs delays only this call, by askTimeout.
 func (w *Witness) Admit(ctx context.Context, peer fsm.NodeID) error {
 	if _, done := w.compared.Load(peer); !done && w.start.Founded != 0 {
 		ctx, cancel := context.WithTimeout(ctx, askTimeout)
 		defer cancel()
-		_ = w.exchange(ctx, peer, store.NodeProgress{}) // Run repeats it
+		_ = w.exchange(ctx, peer, store.NodeProgress{}) // An error is ignored, because Run retries the exchange.
 		select {
 		case <-w.read:
 		case <-ctx.Done():

@@ -1,4 +1,4 @@
-// This file stores the commit witness on a node's disk.
+// This file stores on a node's disk which commits PostgreSQL has acknowledged.
 
 package commitwitness
 

@@ -18,7 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// lossPatience is how long on_loss: Continue waits for a server that has all acknowledged commits.
+// lossPatience is how long a daemon with the setting `on_loss: Continue` waits for a PostgreSQL server with all
+// acknowledged commits, before it accepts the loss.
 const lossPatience = 3 * time.Second
 
 // Config holds the module's dependencies other than module.Host.

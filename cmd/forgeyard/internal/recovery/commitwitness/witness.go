@@ -17,13 +17,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// methodWitness asks a node for its store.Witnessed. Every echo also carries the sender's.
+// methodWitness is the RPC that asks a node for its store.Witnessed. Every latency probe also carries the sender's value.
 const methodWitness = "witness"
 
 const (
 	askPeersTimeout = 300 * time.Millisecond
-	// This minimum interval between saves is below the roles' one-second interval, so that an idle daemon needs no
-	// timer for it.
+	// saveEvery is the minimum interval between saves. It is below the roles' one-second interval, so that an idle daemon needs no separate timer.
 	saveEvery = 900 * time.Millisecond
 )
 
@@ -33,7 +32,7 @@ type Witness struct {
 	host atomic.Pointer[module.Host] // nil until the module is made
 }
 
-// Open reads the node's file. It comes before the store, whose first connection is checked against it.
+// Open reads the node's file. It must be called before the database is opened, because the first connection is checked against the file.
 func Open(dataDir string, self fsm.NodeID, log *slog.Logger) *Witness {
 	known, err := Load(dataDir)
 	if err != nil {
@@ -79,7 +78,7 @@ func (w *Witness) followGeneration(ctx context.Context) error {
 	host := w.host.Load()
 	changed, stop := host.Coordination.Changes()
 	defer stop()
-	w.askPeers(ctx) // the fleet continued while this node was down
+	w.askPeers(ctx) // Ask the peers, because the fleet has continued while this node was down.
 	for {
 		w.Merge(store.Witnessed{Generation: host.Coordination.View().Generation})
 		select {
@@ -93,7 +92,7 @@ func (w *Witness) followGeneration(ctx context.Context) error {
 	}
 }
 
-// saveLoop has a service of its own, so that a disk that hangs holds up nothing else.
+// saveLoop writes the witness to disk. It runs as a separate service, so that a hanging disk blocks nothing else.
 func (w *Witness) saveLoop(ctx context.Context) error {
 	host := w.host.Load()
 	var saved time.Time

@@ -46,9 +46,9 @@ var (
 type Recovery struct {
 	Store   *store.Store
 	Backend cluster.Backend
-	// Migrate brings a restored dump of an older build up to date first.
+	// Migrate upgrades the schema of a dump that was restored from an older build. It runs before the recovery.
 	Migrate func(context.Context) error
-	// Reason, when set, makes a recovery needed whatever the database looks like.
+	// If Reason is set, a recovery is needed regardless of the database's state.
 	Reason string
 	// LackedKeys, if set, returns those of the given secret key ids that this daemon does not have.
 	LackedKeys func(ids []string) []string
@@ -127,8 +127,8 @@ func (r Recovery) Run(ctx context.Context) (model.DatabaseRecovery, error) {
 	return p, err
 }
 
-// leaderCall passes a recovery to the leader, which answers with its Plan as JSON. Without choices the request is
-// the empty one that releases before 0.4.0 know.
+// leaderCall is the RPC request that forwards a recovery to the leader, which replies with its Plan as JSON. If the
+// operator made no choices, the request is empty, as releases before 0.4.0 expect.
 type leaderCall = membership.LeaderCall[model.StoreChoices, []byte]
 
 // These describe the routes' parameters in the API reference.

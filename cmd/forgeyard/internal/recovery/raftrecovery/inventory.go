@@ -20,12 +20,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// surveyTime is how long peers have to answer. A running daemon advances its witness in PostgreSQL twice in it.
+// surveyTime is how long peers have to answer. It is long enough for a running daemon to update its commit witness in PostgreSQL twice.
 const surveyTime = 2500 * time.Millisecond
 
 var protocol = fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
 
-// Peer is a known member or a seed.
+// Peer is a known cluster member, or a configured seed address.
 type Peer struct {
 	Name     string              `json:"name,omitempty"` // empty for a seed
 	Address  string              `json:"address"`
@@ -57,7 +57,7 @@ func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) 
 		return 0, err
 	}
 	defer db.Close()
-	// This comes before the migrations, which would claim an empty database that was named by mistake.
+	// Query this before running the migrations, which would take ownership of an empty database that was named by mistake.
 	if err := db.QueryRow(ctx, "SELECT coalesce(max(epoch), 0) FROM coordination.audit").Scan(&highest); err != nil {
 		return 0, err
 	}
@@ -73,12 +73,12 @@ func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) 
 	if p.Peers, err = s.survey(ctx, members); err != nil {
 		return 0, err
 	}
-	// Daemons that this node cannot reach, or has never heard of, show here.
+	// This query also finds running daemons that this node cannot reach, or does not know.
 	err = db.QueryRow(ctx, "SELECT ARRAY(SELECT node FROM coordination.witness WHERE node || value <> ALL($1) ORDER BY node)", before).Scan(&p.Writers)
 	if err != nil {
 		return 0, err
 	}
-	// Only a store with the node's witness tells whether commits are missing. It writes under this node's id.
+	// Detecting missing commits needs a connection that has this node's commit witness. That connection writes under this node's ID.
 	if known, err := commitwitness.Load(s.cfg.DataDir); err == nil && known.Generation != 0 && p.Alive() == nil {
 		if db, err = s.openStore(ctx, store.NewWitness(s.files.Self.Node, known, func(context.Context) {})); err != nil {
 			return 0, err
@@ -103,7 +103,8 @@ func (s *Stopped) survey(ctx context.Context, members []fsm.Member) ([]Peer, err
 		}
 	}
 	for _, m := range members {
-		if m.Node != self.Node && string(m.Endpoint) != s.cfg.Cluster.Advertise { // this node may have the address of a lost one
+		// Skip this node's own address, which it may have taken over from a lost node.
+		if m.Node != self.Node && string(m.Endpoint) != s.cfg.Cluster.Advertise {
 			add(m.Name, string(m.Endpoint))
 		}
 	}
@@ -112,12 +113,12 @@ func (s *Stopped) survey(ctx context.Context, members []fsm.Member) ([]Peer, err
 			add("", seed)
 		}
 	}
-	// The daemon's own address, which firewalls let through.
+	// Send from the daemon's own address, because firewalls allow that one.
 	conn, err := net.ListenPacket("udp", s.cfg.Cluster.Listen)
 	if err != nil {
 		return nil, errDirectory.Wrap(err, "cluster.listen %s could not be opened", s.cfg.Cluster.Listen)
 	}
-	// The hello names no generation, so a cluster that was recovered already answers too.
+	// Send no generation in the hello, so that a cluster that was already recovered answers too.
 	endpoint, err := transport.Listen(transport.Config{Conn: conn, Identity: s.identity, Hello: func() transport.Hello {
 		return transport.Hello{
 			Cluster: self.Cluster, ID: self.Node.String(), Incarnation: self.Incarnation, ProtocolMin: protocol.Min, ProtocolMax: protocol.Max,

@@ -1,7 +1,7 @@
 // Package raftrecovery implements the commands for lost or damaged Raft state: `cluster recover quorum`, `cluster
 // snapshot` and `node reset`. It also compares the members' states.
 //
-// A stopped node's data directory is locked, audited and set aside but never deleted.
+// A stopped node's data directory is locked during a command. Its files are moved aside, never deleted, and each action is audited.
 package raftrecovery
 
 import (
@@ -44,7 +44,7 @@ type Stopped struct {
 	lock     net.Listener
 }
 
-// Open locks a node's data directory by taking its administration socket, as a daemon does.
+// Open locks a node's data directory by binding its administration socket, as a daemon does.
 func Open(cfg config.Config) (*Stopped, error) {
 	if cfg.Cluster.Mode != config.Distributed {
 		return nil, errStandalone.Because("this configuration is of a standalone daemon, which has no Raft state; name the node's with --config")
@@ -112,7 +112,7 @@ func (s *Stopped) refuse(ctx context.Context, action string, why error) error {
 	return errors.Join(why, s.audit(ctx, action, "refused", why.Error()))
 }
 
-// existing returns which of the Raft files and of these files in the data directory exist.
+// existing returns those Raft files, and those of the named files, that exist in the data directory.
 func (s *Stopped) existing(names ...string) []string {
 	paths := s.files.Paths()
 	for _, name := range names {
@@ -132,8 +132,8 @@ func (s *Stopped) newAside() (string, error) {
 	return os.MkdirTemp(s.cfg.DataDir, "set-aside-"+time.Now().UTC().Format("20060102T150405Z")+"-")
 }
 
-// setAside moves files of the data directory to the same places below aside. A directory stays and its content moves,
-// because it may be a link to another disk or a mount point.
+// setAside moves files of the data directory to the same relative paths below the directory named by aside. A directory
+// stays and its content moves, because it may be a link to another disk or a mount point.
 func (s *Stopped) setAside(aside string, paths []string) error {
 	for _, path := range paths {
 		rel, err := filepath.Rel(s.cfg.DataDir, path)

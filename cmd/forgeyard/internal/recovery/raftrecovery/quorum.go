@@ -23,11 +23,11 @@ import (
 
 const actionRecover = "cluster.recover_quorum"
 
-// epochMargin covers epochs that the lost voters handed out and that reached neither the source nor the database.
-// Safety does not rest on it: the generation is compared first.
+// epochMargin is added to the highest known epoch, to cover epochs that the lost voters issued but that reached neither the
+// source nor the database. Safety does not depend on it, because the generation is compared first.
 const epochMargin = 1000
 
-// Source is where the recovered state comes from, by default the node's own store, and what the operator chose.
+// Source says where the recovered state comes from, which by default is the node's own Raft store, and holds the operator's choices.
 type Source struct {
 	Snapshot string // an exported file
 	SHA256   string // SHA256 is the expected digest of Snapshot.
@@ -37,7 +37,7 @@ type Source struct {
 	used fsm.Generation // used is the highest generation in the backups of a restored fleet.
 }
 
-// Plan is the inventory, and what a recovery does or has done.
+// Plan describes the state that a recovery has found, and what it will do or has done.
 type Plan struct {
 	APIVersion string            `json:"apiVersion"`
 	Kind       string            `json:"kind"`
@@ -78,7 +78,7 @@ func (p Plan) Alive() error {
 	return errAlive.Because("%s; nothing was changed", strings.Join(alive, ", "))
 }
 
-// Plan takes the inventory. It leaves the node's state and every business row as they are.
+// Plan inspects the node, its peers and the database, and returns what a recovery would do. It changes neither the node's state nor any user data.
 func (s *Stopped) Plan(ctx context.Context, from Source) (p Plan, err error) {
 	self := s.files.Self
 	p = Plan{APIVersion: apiVersion, Kind: "QuorumRecovery", ClusterID: self.Cluster, Node: self.Name, Notes: []string{}, Files: s.existing("witness.json")}
@@ -156,7 +156,7 @@ func (s *Stopped) readSource(from Source, p *Plan) (own fsm.View, err error) {
 	return own, nil
 }
 
-// Recover takes a fresh inventory and recovers. confirm must be the cluster's id.
+// Recover inspects the cluster again, as Plan does, and then performs the recovery. confirm must be the cluster's ID.
 func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Plan, error) {
 	if id := s.files.Self.Cluster; !strings.EqualFold(strings.TrimSpace(confirm), id.String()) {
 		return Plan{}, s.refuse(ctx, actionRecover, errUnconfirmed.Because("%q is not the id of this node's cluster; nothing was changed", confirm))
@@ -171,7 +171,7 @@ func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Pla
 	if err != nil {
 		return p, s.refuse(ctx, actionRecover, err)
 	}
-	// The record comes first, so that no interruption leaves a recovery without one.
+	// Write the audit record first, so that an interrupted recovery is never left unrecorded.
 	detail := fmt.Sprintf("from %s; generation %d -> %d; epochs above %d", p.Source, p.From, p.To, p.Epoch) + p.Store.Detail()
 	if err := s.audit(ctx, actionRecover, "accepted", detail); err != nil {
 		return p, err
@@ -182,8 +182,8 @@ func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Pla
 	return p, nil
 }
 
-// refound starts the new Raft history. It changes PostgreSQL first, which fences every old member. From then on a
-// second run takes the next generation.
+// refound starts the new Raft history. It changes PostgreSQL first, which fences every old member. If the command is
+// repeated after that, it uses the next generation.
 func (s *Stopped) refound(ctx context.Context, p *Plan, choices model.StoreChoices) error {
 	db, err := s.openStore(ctx, nil)
 	if err != nil {
@@ -193,7 +193,8 @@ func (s *Stopped) refound(ctx context.Context, p *Plan, choices model.StoreChoic
 	if p.SetAside, err = s.newAside(); err != nil {
 		return err
 	}
-	if source, err := export(p.old); err == nil { // A second run imports this export if this run stops before the new store exists.
+	// Export the old state first. If this run stops before the new store exists, a second run can import that file.
+	if source, err := export(p.old); err == nil {
 		if err := WriteFile(filepath.Join(p.SetAside, "source.snapshot"), source.Content); err != nil {
 			return err
 		}

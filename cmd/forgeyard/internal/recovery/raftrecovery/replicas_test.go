@@ -1,4 +1,4 @@
-// This file tests that replicas that differ at one index are a finding.
+// This file tests that doctor reports replicas whose states differ at the same log index.
 
 package raftrecovery
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// direct calls the one handler that it was given.
+// direct is a fake RPC transport that calls its single handler directly.
 type direct struct{ handler transport.Handler }
 
 func (d *direct) Handle(_ transport.Family, _ string, h transport.Handler) { d.handler = h }

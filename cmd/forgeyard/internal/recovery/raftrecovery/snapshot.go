@@ -1,4 +1,4 @@
-// Snapshots for operators: listing a node's own, exporting its state, and reading an exported file.
+// This file lists a node's Raft snapshots, exports its state, and reads an exported file.
 
 package raftrecovery
 
@@ -33,7 +33,7 @@ func List(files raftnode.Files) (model.SnapshotList, error) {
 	return model.SnapshotList{APIVersion: apiVersion, Kind: "SnapshotList", Node: files.Self.Name, Items: items}, err
 }
 
-// An export waits confirmationTimeout for the leader, which is long enough for an election, and looks every confirmationPoll.
+// An export waits up to confirmationTimeout for the leader to confirm its state, which is long enough for an election. It checks every confirmationPoll.
 const (
 	confirmationTimeout = 2 * time.Second
 	confirmationPoll    = 20 * time.Millisecond

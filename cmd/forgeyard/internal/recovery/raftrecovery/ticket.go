@@ -16,7 +16,7 @@ const actionRestore = "fleet.restore"
 
 // UseTicket recovers the quorum from the state in a ticket of forgeyard fleet restore. Without such a ticket it does nothing.
 func UseTicket(ctx context.Context, cfg config.Config) (err error) {
-	ticket, _ := firststart.Read(cfg.DataDir) // the daemon reports a ticket that it needs and cannot read
+	ticket, _ := firststart.Read(cfg.DataDir) // An error is ignored here, because the daemon reports a ticket that it needs but cannot read.
 	if ticket.Restore == nil {
 		return nil
 	}
@@ -25,7 +25,7 @@ func UseTicket(ctx context.Context, cfg config.Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	// A second import would undo what has happened since the first one.
+	// Import only once: a second import would undo everything that has happened since the first.
 	if state, _, unreadable := s.files.Read(); unreadable != nil || !state.View().Initialised() {
 		if err := s.restore(ctx, *ticket.Restore); err != nil {
 			return err

@@ -18,7 +18,7 @@ import (
 
 var fileOption = regexp.MustCompile(`([?&\s]|^)(sslrootcert|sslcert|sslkey)\s*=\s*('[^']*'|[^\s&]+)`)
 
-// MoveFiles returns the connection string with the path that move gives for each of its files.
+// MoveFiles returns the connection string with each file path in it replaced by the result of the function move.
 func MoveFiles(dsn string, move func(option, path string) (string, error)) (moved string, err error) {
 	isURL := strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://")
 	moved = fileOption.ReplaceAllStringFunc(dsn, func(text string) string {
@@ -39,7 +39,7 @@ func MoveFiles(dsn string, move func(option, path string) (string, error)) (move
 	return moved, err
 }
 
-// ScramVerifier is what PostgreSQL stores of a password (RFC 5803), so that neither a DBA nor the server's log sees it.
+// ScramVerifier returns the hash that PostgreSQL stores for a password (RFC 5803). Sending the hash keeps the password from a DBA and from the server's log.
 func ScramVerifier(password string) string {
 	const rounds = 4096
 	salt := []byte(rand.Text()[:16])
@@ -53,8 +53,8 @@ func ScramVerifier(password string) string {
 	return fmt.Sprintf("SCRAM-SHA-256$%d:%s$%s:%s", rounds, text(salt), text(stored[:]), text(key("Server Key")))
 }
 
-// RefusesHashes reports whether a server wants a password in plain text. Neon hands it to its control plane, and a
-// server that checks the strength of passwords cannot judge a hash. Neither has an error code for that.
+// RefusesHashes reports whether err means that the server refuses hashed passwords. Neon needs the plain text for its control
+// plane, and a server that checks password strength cannot check a hash. Neither has an error code for that.
 func RefusesHashes(err error) bool {
 	var e *pgconn.PgError
 	return errors.As(err, &e) && plainPassword.MatchString(e.Message+" "+e.Detail)

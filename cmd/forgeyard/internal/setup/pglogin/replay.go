@@ -17,7 +17,7 @@ const (
 	replayWithin = 30 * time.Second
 
 	noSuchDatabase = "3D000"
-	wrongPassword  = "28P01" // also for a role that does not exist
+	wrongPassword  = "28P01" // PostgreSQL also returns this code for a role that does not exist.
 )
 
 // AwaitReplay repeats a login with a role or a database that has just been created. If the connection string lists a standby
