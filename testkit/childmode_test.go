@@ -1,4 +1,4 @@
-// This file checks that the product takes over a process only through the table in roles/internal/childmode.
+// This file checks that the product's init functions take over a process, before main runs, only through the table in roles/internal/childmode.
 
 package testkit
 

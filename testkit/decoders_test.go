@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// readDecoders returns, for each function in testdata/decoders.txt, the target that reaches it.
+// readDecoders returns, for each function in testdata/decoders.txt, the fuzz target that covers it.
 func readDecoders(t *testing.T) map[string]string {
 	text, err := os.ReadFile("testdata/decoders.txt")
 	require.NoError(t, err)

@@ -16,7 +16,7 @@ import (
 )
 
 func TestPackageVersionsSortLikeTheirCommits(t *testing.T) {
-	// The hashes decrease, and the first commits are made in the same second.
+	// Build a history in which the commit hashes decrease, and the first commits are made in the same second.
 	history := exec.Command("sh", "-ec", `
 		export GIT_CONFIG_GLOBAL=/dev/null GIT_COMMITTER_DATE=2027-01-01T12:00:00Z
 		commit() { git -c user.name=test -c user.email=test@example.org commit --quiet --allow-empty -m change; }

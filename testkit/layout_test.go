@@ -50,11 +50,11 @@ func productPackages(t *testing.T) []pkg {
 	return pkgs
 }
 
-// coordinators are the subsystems that own a role. They meet only in the daemon.
+// coordinators are the subsystems that own a role. They must not import each other, and only the daemon connects them.
 var coordinators = []string{"roles/scheduler", "roles/release", "roles/deploy", "roles/migration", "roles/source"}
 
-// layers go from bottom to top. A package belongs to the longest entry that is its path or a folder above it; an entry
-// that ends in a slash has only what is below that folder. It may import its own layer and lower ones.
+// layers lists the import layers from bottom to top. A package belongs to the longest entry that matches its path or a parent folder. An entry
+// that ends in a slash matches only the packages below that folder. A package may import its own layer and lower ones.
 var layers = slices.Concat([]string{
 	"migrations", "fsm",
 	"transport/", "transport", "transport/rafttransport",
@@ -157,7 +157,8 @@ func TestFSMIsPure(t *testing.T) {
 		}
 		for _, imp := range p.Imports {
 			for _, impure := range []string{"time", "math/rand", "crypto/rand", "net", "os", "io/fs", "database/sql", "github.com/hashicorp/raft"} {
-				require.False(t, imp == impure || (strings.HasPrefix(imp, impure+"/") && imp != "net/netip"), "fsm imports %s", imp) // netip only parses
+				// net/netip is allowed, because it only parses addresses.
+				require.False(t, imp == impure || (strings.HasPrefix(imp, impure+"/") && imp != "net/netip"), "fsm imports %s", imp)
 			}
 		}
 		return

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file checks that no test of the repository is lost between the tiers or the areas.
+// This file checks that every test in the repository is run by some make target (tier), and belongs to some CI area.
 
 package testkit
 

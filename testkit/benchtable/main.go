@@ -33,7 +33,7 @@ func main() {
 // metric names one figure that a benchmark reports.
 type metric struct{ benchmark, unit string }
 
-// resultLine matches the name without the processor count, and what follows the number of iterations.
+// resultLine matches a benchmark's result line, and captures its name without the CPU count, and the text after the number of iterations.
 var resultLine = regexp.MustCompile(`^Benchmark(\S+?)(?:-\d+)?\s+\d+\s+(.+)$`)
 
 func read(r io.Reader) (map[metric]float64, error) {

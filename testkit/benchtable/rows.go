@@ -11,7 +11,7 @@ type row struct {
 	goal   goal
 }
 
-// goal has at most one bound; with none the row only informs.
+// goal is the target for a benchmark result. It has at most one bound, and a row without one is only informational.
 type goal struct {
 	least, most float64
 	none        bool // the figure must be 0

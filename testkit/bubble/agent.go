@@ -105,7 +105,7 @@ func (a *Agent) Kill() {
 // Address is the agent's socket.
 func (a *Agent) Address() string { return a.address }
 
-// Stranger is a process that has a node certificate but is not a member.
+// Stranger is a process that has a node certificate but is not a cluster member.
 type Stranger struct {
 	fleet    *Fleet
 	ID       fsm.NodeID

@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// pager is a webhook that notes the kind and the code of each message.
+// pager is a fake webhook receiver that records the kind and the code of each notification.
 type pager struct {
 	mu    sync.Mutex
 	pages []string
@@ -34,7 +34,7 @@ func (p *pager) RoundTrip(r *http.Request) (*http.Response, error) {
 	err := json.NewDecoder(r.Body).Decode(&body)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if body.Data.Code != "FY-CHECK-028" { // the disk of the machine that runs the test may be nearly full
+	if body.Data.Code != "FY-CHECK-028" { // Ignore the disk space warning, because the test machine's real disk may be nearly full.
 		p.pages = append(p.pages, string(body.Data.Kind)+" "+body.Data.Code)
 	}
 	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, err

@@ -29,7 +29,7 @@ func TestDeadLeaderIsReplacedBeforeTheElectionTimeout(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := New(t, db, 3, 4)
 				old := f.leader()
-				f.pass(3 * time.Second) // all have followed it for a while
+				f.pass(3 * time.Second) // Let all followers follow this leader for a while.
 				at := time.Now()
 				c.do(f, old)
 				f.Await("another leader", func() bool {

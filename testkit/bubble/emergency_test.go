@@ -33,7 +33,7 @@ type commandLine struct {
 	*bubble.Fleet
 	t       *testing.T
 	sockets map[string]*http.Client
-	hangs   func(*http.Request) bool // such a request gets no answer
+	hangs   func(*http.Request) bool // selects the requests that never get a response
 	hung    []string                 // the methods of those requests
 }
 
@@ -90,7 +90,7 @@ func TestCommandsSkipEndpointsThatHang(t *testing.T) {
 			require.Equal(t, []string{"GET", "GET"}, o.hung, "%s: a daemon that wakes up must find no change waiting", line)
 		}
 
-		// A daemon that begins to hang after the probe: a dry run is repeated elsewhere, and a change is not.
+		// If a daemon starts hanging after the client has probed it, a dry run is retried at another daemon, but a change is not.
 		o.hangs = func(r *http.Request) bool { return r.URL.Host == o.Nodes[0].Name && r.Method == http.MethodPost }
 		o.run("cluster maintenance normal")
 		_, output := o.try("token create late --permission run.read")

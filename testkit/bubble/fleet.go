@@ -29,7 +29,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// born is a time before the start of a bubble's clock.
+// born is a time before the virtual clock of a synctest bubble starts.
 var born = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // Options configures a fleet.
@@ -158,16 +158,16 @@ func (f *Fleet) join(n *Node) {
 	first.Call(http.MethodPost, "/v1/cluster/promote", membership.PromoteRequest{Node: n.Name}, nil)
 }
 
-// Isolate cuts the daemon off from all other daemons; agents and PostgreSQL still reach it.
+// Isolate partitions the daemon from all other daemons. It can still reach agents and PostgreSQL.
 func (f *Fleet) Isolate(n *Node) { f.Net.Isolate(n.cluster.String()) }
 
-// Cut cuts two daemons off from each other.
+// Cut partitions two daemons from each other.
 func (f *Fleet) Cut(a, b *Node) { f.Net.Cut(a.cluster.String(), b.cluster.String()) }
 
-// Starve delays everything that the daemon sends and receives.
+// Starve delays every packet that the daemon sends and receives, as if it were short of CPU.
 func (f *Fleet) Starve(n *Node, by time.Duration) { f.Net.Lag(n.cluster.String(), by) }
 
-// Heal restores every link.
+// Heal removes all network partitions.
 func (f *Fleet) Heal() { f.Net.HealAll() }
 
 // Stop stops all hosts, agents and daemons. It is called automatically when the test finishes.
@@ -182,14 +182,14 @@ func (f *Fleet) Stop() {
 	for _, n := range f.Nodes {
 		n.Stop()
 	}
-	<-time.After(2 * time.Millisecond) // after a dead letter, the actor library keeps a goroutine for a millisecond
+	<-time.After(2 * time.Millisecond) // After an undeliverable message, the actor library keeps a goroutine running for a millisecond.
 	f.requireOrder()
 }
 
 // awaitTimeout is the virtual time after which waiting fails.
 const awaitTimeout = 2 * time.Minute
 
-// Await polls in virtual time until ok, and fails the test after two virtual minutes.
+// Await polls in virtual time until the function ok returns true, and fails the test after two virtual minutes.
 func (f *Fleet) Await(what string, ok func() bool) {
 	f.t.Helper()
 	for begun := time.Now(); !ok(); <-time.After(50 * time.Millisecond) {
@@ -199,7 +199,7 @@ func (f *Fleet) Await(what string, ok func() bool) {
 	}
 }
 
-// ActiveAbove returns the node on which a role is active under an epoch greater than above.
+// ActiveAbove returns the node on which a role is active under an epoch greater than the parameter above.
 func (f *Fleet) ActiveAbove(role fsm.Role, above fsm.Epoch, among ...*Node) (owner *Node, epoch fsm.Epoch) {
 	f.t.Helper()
 	f.Await(fmt.Sprintf("%s active above epoch %d", role, above), func() bool {

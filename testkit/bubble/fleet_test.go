@@ -51,8 +51,8 @@ func run(name string, jobs int) runner.RunSpec {
 	return spec
 }
 
-// TestIsolatedLeaderStopsItsRoleAndTheMajorityTakesOver cuts the leader off from its peers but not from PostgreSQL. It stops its role within the
-// confirmation bound by its own clock, the majority owns the role under a higher epoch, and no attempt starts twice.
+// TestIsolatedLeaderStopsItsRoleAndTheMajorityTakesOver partitions the leader from its peers but not from PostgreSQL. The leader stops its role by
+// itself within the confirmation timeout, the majority takes the role over under a higher epoch, and no attempt starts twice.
 func TestIsolatedLeaderStopsItsRoleAndTheMajorityTakesOver(t *testing.T) {
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {

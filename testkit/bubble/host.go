@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// StartHost runs a keeper and a link that knows all daemons. The n-th host tries the n-th daemon first, modulo their
-// number. It does not wait for a daemon to know the host.
+// StartHost starts a host with its keeper, and a link process that knows all daemons. The n-th host tries the n-th daemon
+// first, modulo their number. StartHost does not wait for the host to register.
 func (f *Fleet) StartHost(name string) *hosttest.Host {
 	f.t.Helper()
 	n := len(f.Hosts)

@@ -26,8 +26,8 @@ func (f *Fleet) Leader() (leader *Node) {
 	return leader
 }
 
-// Commit proposes a command on whichever daemon leads, and waits until every running daemon has applied it.
-// command makes it from the leader's view.
+// Commit proposes a command on whichever daemon leads, and waits until every running daemon has applied it. The function
+// command builds it from the leader's view.
 func (f *Fleet) Commit(command func(fsm.View) fsm.Command) {
 	f.t.Helper()
 	proposal := fsm.Proposal{Request: cluster.NewRequestID(), Command: command(f.Leader().Coordination().View().View)}

@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// line holds the connections of one process.
+// line tracks the open connections of one daemon process.
 type line struct {
 	mu    sync.Mutex
 	ended bool
@@ -58,7 +58,7 @@ func (l *line) take(c net.Conn) (net.Conn, error) {
 	return taken, nil
 }
 
-// cut breaks every connection, and each that is made later.
+// cut closes all tracked connections, and every connection that is made later.
 func (l *line) cut() {
 	l.mu.Lock()
 	l.ended = true

@@ -1,4 +1,4 @@
-// This file tests maintenance states and a leader that becomes unfit.
+// This file tests maintenance states and a leader whose certificate becomes invalid.
 
 package bubble
 

@@ -22,8 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// TestClusterGrowsAndShrinksDespiteLeaderFaults goes from 1 to 3 to 5 to 3 voters. The leader is
-// killed or cut off at a seeded moment of every change.
+// TestClusterGrowsAndShrinksDespiteLeaderFaults goes from 1 to 3 to 5 to 3 voters. The leader is killed or partitioned at a seeded moment of every change.
 func TestClusterGrowsAndShrinksDespiteLeaderFaults(t *testing.T) {
 	sample.Costly(t)
 	for seed := range uint64(2) {
@@ -57,7 +56,7 @@ func TestClusterGrowsAndShrinksDespiteLeaderFaults(t *testing.T) {
 				}
 				for voters := 4; voters >= 3; voters-- {
 					leaving := f.Leader()
-					if leaving == f.Nodes[0] { // the agent knows only this one
+					if leaving == f.Nodes[0] { // The agent is configured with only this daemon.
 						leaving = f.running()[1]
 					}
 					interrupted("remove", removal(leaving, false))
@@ -89,7 +88,7 @@ func TestRemovedNodeIsRefusedAndRaisesNoTerm(t *testing.T) {
 		reason := ""
 		f.Await("it learns of its removal", func() bool { reason = lost.Ended(); return reason != "" })
 		require.Contains(t, reason, membership.ErrRemoved.Code)
-		f.pass(5 * time.Second) // the harness keeps it running, so it campaigns
+		f.pass(5 * time.Second) // The harness keeps the removed node running, so it tries to start elections.
 		require.False(t, lost.ready())
 		for _, n := range f.except(lost) {
 			v := n.Coordination().View()
@@ -118,7 +117,7 @@ func TestTwoLostVotersCanBeRemoved(t *testing.T) {
 func TestConcurrentMembershipChangeWithAnOutdatedPlanIsRefused(t *testing.T) {
 	sample.Long(t)
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
-		// Either change alone is safe, and so are both: only the plan that each operator saw is outdated.
+		// Both changes are safe, alone and together. The second is refused only because the plan that its operator saw is outdated.
 		for _, name := range []string{"drain", "remove"} {
 			config := f.Leader().Coordination().View().Config
 			errs := make([]error, 2)
@@ -168,7 +167,7 @@ func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 		f.pass(2 * time.Second)
 		require.False(t, drained.ready())
 		term := f.Leader().Coordination().View().RaftTerm
-		require.NoError(t, f.Leader().Coordination().(admin.Raft).TransferTo(t.Context(), drained.ID)) // as an election might
+		require.NoError(t, f.Leader().Coordination().(admin.Raft).TransferTo(t.Context(), drained.ID)) // Move the leadership, as an election might.
 		f.Await("the drained node has handed over again", func() bool {
 			return f.Leader() != drained && f.Leader().Coordination().View().RaftTerm >= term+2
 		})

@@ -66,7 +66,8 @@ func (n *Node) Start(start daemon.Start) error {
 	}
 	db := n.fleet.Database
 	cfg.Secrets.Keys = []config.SecretRef{{Source: config.FromFile, Name: n.fleet.SecretKeyFile()}}
-	// PostgreSQL would plan each statement five times in each of these short sessions. That is a tenth of a test's time.
+	// planOnce makes PostgreSQL plan each statement only once. By default it would do so five times in each of these short
+	// sessions, which takes a tenth of a test's time.
 	const planOnce = " plan_cache_mode=force_generic_plan"
 	cfg.Postgres = config.Postgres{Owner: config.InlineDSN(db.Owner), App: config.InlineDSN(db.App + planOnce), Direct: config.InlineDSN(db.Direct + planOnce)}
 	if n.fleet.opts.Config != nil {
@@ -106,7 +107,7 @@ func (n *Node) Start(start daemon.Start) error {
 func (n *Node) exit(reason string) {
 	select {
 	case n.exited <- reason:
-	default: // it has ended already
+	default: // The daemon has already ended.
 	}
 }
 
@@ -263,7 +264,7 @@ func (n *Node) Status() health.ClusterStatus {
 	return s
 }
 
-// Await polls the daemon's status in virtual time until ok.
+// Await polls the daemon's status in virtual time until the function ok returns true.
 func (n *Node) Await(what string, ok func(health.ClusterStatus) bool) health.ClusterStatus {
 	n.fleet.t.Helper()
 	var s health.ClusterStatus

@@ -95,8 +95,8 @@ func (f *Fleet) requireVoters(want int) {
 	})
 }
 
-// load submits runs to the given nodes until the returned function is called,
-// which waits for them and requires that no attempt started twice.
+// load keeps submitting runs to the given nodes until the returned function is called. That function waits for the runs,
+// and asserts that no attempt started twice.
 func (f *Fleet) load(t *testing.T, nodes ...*Node) (finish func()) {
 	ran := &starts{count: map[string]int{}}
 	f.StartAgent("agent-1", 4, ran.executor(100*time.Millisecond))

@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/order"
 )
 
-// requireOrder checks every incarnation's own trace, and that no epoch was ever granted to two processes, so no two
-// role instances of an epoch can have been active.
+// requireOrder checks the order of events in each daemon process's trace. It also asserts that no epoch was granted to two
+// processes, so that two instances of a role were never active under the same epoch.
 func (f *Fleet) requireOrder() {
 	f.t.Helper()
 	type grant struct {

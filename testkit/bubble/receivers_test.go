@@ -1,5 +1,4 @@
-// This file tests what the remaining receiver and the heartbeat monitor receive when receivers fail and when the fleet
-// is recovered.
+// This file tests which notifications the remaining receiver and the heartbeat monitor get when other receivers fail, and when the fleet is recovered.
 
 package bubble
 

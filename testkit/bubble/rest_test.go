@@ -1,4 +1,4 @@
-// This file tests that a new entry does not wait behind the empty appends that an idle leader delays.
+// This file tests that a new Raft entry is not delayed behind the empty appends that an idle leader postpones.
 
 package bubble
 

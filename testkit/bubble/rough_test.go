@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-// hangs is a latency that outlasts every test.
+// hangs is a latency so long that the operation never finishes during a test.
 const hangs = 24 * time.Hour
 
 // latency is a delay that a test can change, also for the operations that are waiting.
@@ -44,7 +44,7 @@ func (l *latency) wait(times int64) {
 // machine holds the latencies of one daemon.
 type machine struct{ fsync, postgres latency }
 
-// A transaction of bolt and a write of the high-water mark take two fsyncs each. The store joins the two writes of a vote.
+// syncsPerWrite is the number of fsyncs in one bolt transaction, or in one write of the high-water mark. The store combines the two writes of a vote into one.
 const syncsPerWrite = 2
 
 type slowLog struct {
@@ -108,7 +108,7 @@ type roughFleet struct {
 	ran      *starts
 }
 
-// rough runs a test on three healthy daemons and an agent.
+// rough runs a test on a fleet of three daemons and an agent. It starts healthy, and the test can adjust its latencies.
 func rough(t *testing.T, test func(t *testing.T, f *roughFleet)) {
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -138,7 +138,7 @@ func (f *roughFleet) awaitHealthy() {
 	f.Leader().Await("healthy", func(s healthStatus) bool { return s.Headline == health.Healthy })
 }
 
-// epoch rises with every election and every grant of a role.
+// epoch returns the cluster's current epoch, which rises with every election and every grant of a role.
 func (f *roughFleet) epoch() fsm.Epoch { return f.Leader().Coordination().View().Epoch }
 
 // runJob submits a job through a daemon, and returns when the job has started.

@@ -1,4 +1,4 @@
-// This file tests that the fleet stays available with slow disks, hung disks, pauses and one sick daemon.
+// This file tests that the fleet stays available with slow disks, hung disks, pauses and one daemon that is much slower than the others.
 
 package bubble
 
@@ -132,7 +132,7 @@ func TestTimeoutsGrowWhileLeadersKeepPausing(t *testing.T) {
 			require.Contains(t, findingOf(n.Status(), health.CodePatient).Evidence, "a leader may now be silent for 2s")
 		}
 
-		// The successor of an isolated leader raises the fence, which the old owner must not take for a database that is ahead.
+		// The successor of an isolated leader raises the fence in the database. The old owner must not mistake that for a database that is ahead of Raft.
 		old := f.Leader()
 		f.Isolate(old)
 		owner, _ := f.ActiveAbove(fsm.SchedulerLeader, patient, f.except(old)...)

@@ -51,7 +51,7 @@ func TestRoleRecoversAfterLosingItsEpoch(t *testing.T) {
 	})
 }
 
-// spend does something that spends the role's epoch, and checks what follows.
+// spend calls do, which makes the role's owner lose its epoch, and checks that the role recovers.
 func (f *Fleet) spend(what string, do func(owner *Node, epoch fsm.Epoch)) {
 	f.t.Helper()
 	owner, before := f.ActiveAbove(role, 0, f.Nodes...)
@@ -81,7 +81,7 @@ func (f *Fleet) spend(what string, do func(owner *Node, epoch fsm.Epoch)) {
 	require.Equal(f.t, 1, active, what)
 }
 
-// vacated is 1 when the coordination leader, not the owner, ended the epoch.
+// vacated returns 1 if the Raft leader ended the epoch, and 0 if the role's owner did.
 func (f *Fleet) vacated(epoch fsm.Epoch) int {
 	for _, row := range f.leader().Status().RoleRows {
 		if x := row.LastRelease; row.Role == role && x != nil && x.Epoch == epoch && f.count(role, epoch, trace.Release) == 0 {
@@ -143,7 +143,7 @@ func (f *Fleet) lowerFence() {
 
 var errLostReply = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST-002", Message: "the reply is lost", OutcomeUnknown: true}
 
-// lose makes an operation under the node's guard fail with outcome.
+// lose makes a fenced operation of this node fail with the given error.
 func (n *Node) lose(t *testing.T, outcome error) {
 	t.Helper()
 	err := n.daemon.Actors().Do(context.Background(), role, func(_ context.Context, g cluster.RoleGuard) error {

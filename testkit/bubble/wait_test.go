@@ -66,7 +66,7 @@ func first(t *testing.T, events []trace.Event, kind trace.Kind) trace.Event {
 	return events[i]
 }
 
-// revocation returns the three steps of a revocation in the order in which they were traced.
+// revocation returns the three trace events of a role's revocation, in the order in which they were recorded.
 func revocation(events []trace.Event) []trace.Kind {
 	steps := []trace.Kind{trace.Inactive, trace.Cancel, trace.Invalidate}
 	var out []trace.Kind

@@ -1,5 +1,5 @@
-// Package channels checks the invariants of release channels after any fault: one chain of promotions in PostgreSQL,
-// and a directory publisher that agrees with it.
+// Package channels checks the invariants of release channels after any fault: PostgreSQL has a single linear history of
+// promotions, and the directory publisher agrees with it.
 package channels
 
 import (
@@ -65,7 +65,7 @@ type chain struct {
 	Promotions       []string
 }
 
-// check compares the chain with every write of the pointer, and the readers' pointer with the files.
+// check compares the channel's promotions with every write of its pointer, and checks that the current pointer matches the published files.
 func (ch chain) check(dir string) error {
 	var last model.Pointer
 	var seen []string

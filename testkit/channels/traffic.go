@@ -31,7 +31,7 @@ const (
 
 const publisherName = "downloads"
 
-// Ask sends one request to the nth daemon, as bubble.Node.Ask does. Numbers wrap around.
+// Ask sends one request to the nth daemon, as bubble.Node.Ask does. n is taken modulo the number of daemons.
 type Ask func(ctx context.Context, n int, method, path string, header http.Header, req, resp any) (status int, err error)
 
 // Traffic promotes releases to an ordinary and a global channel.
@@ -51,12 +51,12 @@ func NewTraffic(dir string) *Traffic { return &Traffic{dir: dir, stop: func() {}
 
 func (t *Traffic) downloads() string { return filepath.Join(t.dir, publisherName) }
 
-// Configure gives a daemon the artifact store.
+// Configure sets the artifact store in a daemon's configuration.
 func (t *Traffic) Configure(cfg *config.Config) {
 	cfg.CAS.URL = "file://" + filepath.Join(t.dir, "cas")
 }
 
-// Equip gives a daemon the publisher.
+// Equip adds the test's publisher to a daemon.
 func (t *Traffic) Equip(out *daemon.Outside) {
 	out.Release.Publishers = map[string]model.Publisher{publisherName: slow{release.Directory(t.downloads())}}
 }
@@ -109,7 +109,7 @@ func (t *Traffic) Wait() {
 	<-time.After(callTime)
 }
 
-// Verdict returns how many promotions were published, and an error unless the channels are sound and each request made exactly one.
+// Verdict returns how many promotions were published. It returns an error unless the channels' invariants hold and each request created exactly one promotion.
 func (t *Traffic) Verdict(ctx context.Context, c *pgx.Conn) (int, error) {
 	t.Wait()
 	published, err := Check(ctx, c, publisherName, t.downloads())

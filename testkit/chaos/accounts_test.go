@@ -47,8 +47,8 @@ func newAccounts(t *testing.T, w *scenario.World, c *client, n *nemesis) *accoun
 	return &accounts{t: t, w: w, c: c, n: n, conn: conn}
 }
 
-// checkAll fills all agent slots once and then runs all checks, which include that work. others is the number of jobs
-// submitted outside the pipelines.
+// checkAll first runs a job in every agent slot, and then runs all checks, which cover those jobs too. The parameter
+// others is the number of jobs that were submitted outside the pipelines.
 func (a *accounts) checkAll(pipelines, others int) {
 	a.t.Helper()
 	others += a.w.FillSlots(a.t)
@@ -90,8 +90,7 @@ var facts = []struct{ what, sql string }{
 		    OR l.log_bytes <> (SELECT coalesce(max(c.start + c.length), 0) FROM forge.log_chunks c WHERE c.lease_id = l.id))`},
 }
 
-// endedWrong counts and names the jobs whose result is not the one that Pipeline intends. The cancelled runs in $1 may
-// have any result.
+// endedWrong is a query that counts and names the jobs whose result differs from the one that Pipeline intends. The cancelled runs in $1 may have any result.
 const endedWrong = `
 SELECT count(*), coalesce(min(format('%s of %s is %s after %s attempts (%s)', name, run_id, state, attempt, reason)), '')
   FROM forge.jobs
@@ -175,8 +174,8 @@ func (a *accounts) get(i int, path string) io.ReadCloser {
 	return resp.Body
 }
 
-// checkFaults requires that each kind of fault happened, at least once per two minutes, and that the faults affected
-// the work. It counts them for the record.
+// checkFaults asserts that each kind of fault happened at least once per two minutes, and that the faults affected the
+// work. It adds them to the recorded fault counts.
 func (a *accounts) checkFaults(minutes float64, counts *record.Suite) {
 	a.t.Helper()
 	all := slices.Concat(daemonKinds(), agentKinds(), outlasting())
@@ -184,7 +183,7 @@ func (a *accounts) checkFaults(minutes float64, counts *record.Suite) {
 		counts.Add(k.Name, a.n.done[k.Name])
 		owed := max(1, int(minutes/2))
 		if k.Name == outlast {
-			owed = max(1, int(minutes/4)) // each takes more than a minute
+			owed = max(1, int(minutes/4)) // Require fewer of these, because each takes more than a minute.
 		}
 		require.GreaterOrEqual(a.t, a.n.done[k.Name], owed, "%s: it happened too rarely", k.Name)
 	}

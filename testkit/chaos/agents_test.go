@@ -1,6 +1,6 @@
 //go:build chaos
 
-// This file disconnects and pauses many agents at once, and kills their daemons, until the goal for each fault is met.
+// This file disconnects and pauses many agents at once, and kills their daemons, until each kind of fault has happened often enough.
 
 package chaos
 
@@ -26,12 +26,12 @@ const (
 
 const (
 	cutSpan = 20 * time.Second
-	working = 10 // busy agents in the fleet with long leases
-	losing  = 8  // agents that lose their lease at a time; as many others take over
+	working = 10 // the number of busy agents in the fleet with long leases
+	losing  = 8  // the number of agents that lose their leases at once; the same number of others take over
 )
 
-// TestChaosAgents hits agents, with real supervisors, in two fleets at a time: one with long leases, one with leases of
-// 12 s. It ends when each kind of fault has hit its goal of 20 agents, or after FORGEYARD_CHAOS_AGENTS_MINUTES (8).
+// TestChaosAgents injects faults into agents, with real supervisors, in two concurrent fleets: one with long leases, one with leases of 12
+// s. It ends when each kind of fault has hit its goal of 20 agents, or after FORGEYARD_CHAOS_AGENTS_MINUTES (8).
 func TestChaosAgents(t *testing.T) {
 	const suite = "agents"
 	counts := record.Begin(t, suite)

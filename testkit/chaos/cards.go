@@ -1,5 +1,4 @@
-// This file draws from a shuffled deck, so that a short run covers every kind and a long run has the intended
-// proportions.
+// This file draws faults at random as from a shuffled deck of cards, so that a short run covers every kind and a long run has the intended proportions.
 
 package chaos
 

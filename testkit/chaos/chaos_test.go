@@ -21,16 +21,14 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// A fleet gets roundsOfAFleet faults, and then its whole history is checked. leasesOfARound is the minimum traffic per
-// round.
+// roundsOfAFleet is the number of faults that a fleet gets before its whole history is checked. leasesOfARound is the minimum number of leases per fault.
 const (
 	roundsOfAFleet = 14
 	leasesOfARound = 20
 )
 
-// TestChaosProcesses runs scenarios on fleets of real processes. It fails when a
-// scenario does, when a kind of fault never happened, and when too little traffic ran.
-// FORGEYARD_CHAOS_ONLY, an expression, leaves out faults whose names it does not match.
+// TestChaosProcesses runs scenarios on fleets of real processes. It fails when a scenario does, when a kind of fault never happened, and when
+// too little traffic ran. FORGEYARD_CHAOS_ONLY, a regular expression, leaves out faults whose names it does not match.
 func TestChaosProcesses(t *testing.T) {
 	counts := record.Begin(t, processes)
 	minutes, err := strconv.ParseFloat(os.Getenv("FORGEYARD_CHAOS_MINUTES"), 64)

@@ -56,8 +56,8 @@ func newClient(t *testing.T, f *fleet.Fleet, seed uint64, source string) *client
 	return &client{t: t, f: f, source: source, rand: rand.NewChaCha8(key), outcomes: map[uuid.UUID]history.Outcome{}, runs: map[int]string{}}
 }
 
-// submitAll spreads the pipelines over a time, and holds back while the queue is
-// full. It returns how many it submitted: all, unless ctx ends.
+// submitAll submits the pipelines evenly over the given duration, and pauses while the queue is full. It returns how many
+// it submitted, which is all of them unless ctx is done first.
 func (c *client) submitAll(ctx context.Context, pipelines int, over time.Duration) int {
 	start := time.Now()
 	for i := range pipelines {

@@ -1,4 +1,4 @@
-// This file lists the faults and their weights. Their goals across runs are in testkit/record.
+// This file lists the faults and their weights. How often each must have been injected, summed over all runs, is defined in testkit/record.
 
 package chaos
 
@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// Fault is one kind of fault with the scenario that makes it and checks what follows.
+// Fault is one kind of fault, together with the scenario that injects it and checks the consequences.
 type Fault struct {
 	Name  string
 	Often int  // the relative frequency with which the fault is drawn
@@ -18,19 +18,19 @@ type Fault struct {
 	Run   func(testing.TB, *scenario.World)
 }
 
-// processes is the suite name under which the record counts these faults.
+// processes is the suite name under which package record counts these faults.
 const processes = "processes"
 
 // These are the limits of the scenarios in a chaos run.
 const (
-	leasesBeforeKill = 500 // less traffic would prove nothing
+	leasesBeforeKill = 500 // the leases that must be granted before a kill, because less traffic would prove nothing
 	postgresAway     = 30 * time.Second
 	postgresAsleep   = 8 * time.Second
 	followerAsleep   = 10 * time.Second
 	heldJobs         = 4
 )
 
-// Faults lists every kind that this process may make; some need a privileged one.
+// Faults lists every kind of fault that this process can inject. Some kinds need root privileges.
 func Faults() []Fault {
 	all := processFaults()
 	if fleet.Privileged() {

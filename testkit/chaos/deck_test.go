@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-// The goals name exactly the kinds of fault, including those that this machine cannot inject.
+// Every kind of fault has a target count and vice versa, including the kinds that this machine cannot inject.
 func TestEveryFaultKindHasATargetCount(t *testing.T) {
 	var made, owed []string
 	for _, f := range append(processFaults(), privilegedFaults()...) {

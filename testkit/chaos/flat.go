@@ -14,8 +14,8 @@ type Sample struct {
 	Value float64
 }
 
-// Flat says how much a metric may grow over the measured period and still count as flat: by Share of its median or by
-// Least, whichever is more.
+// Flat says how much a metric may grow over the measured period and still count as flat. The limit is the fraction Share
+// of its median, or the absolute amount Least, whichever is larger.
 type Flat struct {
 	Share, Least float64
 }
@@ -27,8 +27,8 @@ type Trend struct {
 	Allowed             float64
 }
 
-// Of judges the samples after the warm-up, a quarter of the time. The slope is the
-// median of those between all pairs, so that single outliers do not bend it.
+// Of computes the trend of the samples after the warm-up, which is the first quarter of the time, and returns an error if it is not
+// flat. The slope is the median of the slopes between all pairs of samples, so that outliers do not affect it.
 func (f Flat) Of(all []Sample) (Trend, error) {
 	if len(all) < 2 {
 		return Trend{}, fmt.Errorf("%d samples show no trend", len(all))

@@ -26,7 +26,7 @@ const (
 	jobSlots  = 2
 )
 
-// drained is the timeout for the work that remains after the faults.
+// drained is the timeout for finishing the remaining work after the faults have stopped.
 const drained = 25 * time.Minute
 
 // TestChaosJobs submits FORGEYARD_CHAOS_JOBS jobs (10,000) to a fleet with a durable PostgreSQL while faults continue for

@@ -20,8 +20,8 @@ import (
 // harmless lists the methods that may be called after the final check, because they cause no work.
 var harmless = []string{"Nodes", "Endpoint"}
 
-// A test that starts a fleet must call World.Settle, or World.Judge if Settle does not know its agents and jobs. It
-// must not use the fleet afterwards, because that work would go unchecked.
+// A test that starts a fleet must call World.Settle, or World.Judge if it has started agents and jobs that Settle does not
+// know of. It must not use the fleet afterwards, because that work would go unchecked.
 func TestEverySuiteRunsTheFinalCheck(t *testing.T) {
 	names, err := filepath.Glob("*.go")
 	require.NoError(t, err)
@@ -116,7 +116,7 @@ func readCode(t *testing.T, files ...string) *code {
 	return c
 }
 
-// read calls see with each node of a function, and with nil after it.
+// read calls the function see with each syntax node of a function, and finally with nil.
 func (c *code) read(f *ast.FuncDecl, see func(ast.Node) bool) {
 	outer := c.parts
 	defer func() { c.parts = outer }()
@@ -222,7 +222,7 @@ func (c *code) works(e ast.Expr) bool {
 	return c.funcs[called(e)] == nil && slices.ContainsFunc(call.Args, c.isWorld)
 }
 
-// reaches tells whether a function, or one that it calls, has an expression of that kind.
+// reaches reports whether the named function, or any function that it calls, contains an expression for which kind returns true.
 func (c *code) reaches(from string, kind func(ast.Expr) bool) bool {
 	seen, found := map[string]bool{}, false
 	for open := []string{from}; len(open) > 0 && !found; open = open[1:] {

@@ -33,7 +33,7 @@ func threads() figure     { return figure{"threads", Flat{Share: 0.10, Least: 3}
 func descriptors() figure { return figure{"file descriptors", Flat{Share: 0.05, Least: 6}} }
 func connections() figure { return figure{"database connections", Flat{Least: 3}} } // measured for all daemons together
 
-// part is a share of the preceding sum. It has no bound of its own, and shows where the sum grew.
+// part returns a figure for one component of the preceding sum. It has no limit of its own, and only shows which component grew.
 func part(name string) figure { return figure{"  of them " + name, Flat{Least: math.Inf(1)}} }
 
 // series holds the samples of one resource for one process, or for all daemons together.
@@ -66,7 +66,7 @@ func newMeasures(t *testing.T, w *scenario.World) *measures {
 // take samples every resource. No fault may be in progress.
 func (m *measures) take(t *testing.T) {
 	t.Helper()
-	// A daemon holds more of these while it leads, owns a role or serves agents. Faults move that work, so only the sum is judged.
+	// A daemon uses more of these resources while it leads, owns a role or serves agents. Faults move that work between daemons, so only the sum is checked.
 	var allocated, running, sessions float64
 	byNode, byPool := map[string]float64{}, map[string]float64{}
 	for _, n := range m.w.Nodes() {

@@ -40,10 +40,10 @@ func agentKinds() []Kind {
 	return []Kind{{killAgent, 2, 100 * time.Millisecond, 3 * time.Second}, {pauseAgent, 1, 2 * time.Second, 8 * time.Second}}
 }
 
-// outlasting returns a fault that lasts longer than a lease.
+// outlasting returns a kind of fault that lasts longer than a lease.
 func outlasting() []Kind { return []Kind{{outlast, 1, 70 * time.Second, 75 * time.Second}} }
 
-// errTooLate means that the storm ended before a fault could hit anything. It does not count.
+// errTooLate means that the fault period ended before this fault could affect anything, so it is not counted.
 var errTooLate = errors.New("the storm is over")
 
 // healing is the timeout for undoing one fault.
@@ -52,7 +52,7 @@ const healing = 60 * time.Second
 // span is a period during which the fleet had no quorum.
 type span struct{ from, to time.Time }
 
-// nemesis injects faults into one fleet.
+// nemesis is the fault injector for one fleet.
 type nemesis struct {
 	t *testing.T
 	f *fleet.Fleet
@@ -87,7 +87,7 @@ func (n *nemesis) count(kind string) {
 	n.done[kind]++
 }
 
-// hitDaemons injects one fault into the daemons or their database. The fault lasts its full time even if the storm
+// hitDaemons injects one fault into the daemons or their database. The fault lasts its full time even if the fault period
 // ends, because a shortened fault might have no effect.
 func (n *nemesis) hitDaemons(ctx context.Context, b Blow) error {
 	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), b.Lasts+healing)

@@ -68,7 +68,7 @@ func soakFaults(w *scenario.World) []struct {
 	}
 }
 
-// dropped counts the packets dropped on cut links.
+// dropped counts the packets that network partitions have dropped.
 func dropped(t *testing.T, w *scenario.World) uint64 {
 	t.Helper()
 	n, err := w.Dropped()
@@ -76,10 +76,9 @@ func dropped(t *testing.T, w *scenario.World) uint64 {
 	return n
 }
 
-// TestSoak runs for FORGEYARD_SOAK_MINUTES (60) with a fault a minute. The file descriptors
-// of each process, the memory and threads of each agent, and the memory, goroutines and database
-// connections of all daemons together must be flat after the first quarter, enough jobs must have
-// ended, no process may have been replaced, and the fleet's history is checked as ever.
+// TestSoak runs for FORGEYARD_SOAK_MINUTES (60) with a fault a minute. The file descriptors of each process, the memory and threads of each
+// agent, and the memory, goroutines and database connections of all daemons together must be flat after the first quarter, enough jobs must have
+// ended, no process may have been replaced, and the fleet's history is checked as in the other chaos tests.
 func TestSoak(t *testing.T) {
 	counts := record.Begin(t, "soak")
 	minutes := number(t, "FORGEYARD_SOAK_MINUTES", 60)
@@ -90,7 +89,7 @@ func TestSoak(t *testing.T) {
 	defer done()
 	var work sync.WaitGroup
 	defer work.Wait()
-	busy, halt := context.WithCancel(t.Context()) // lasts until the end of the last fault, which needs leases
+	busy, halt := context.WithCancel(t.Context()) // This context lasts until the last fault has ended, because that fault needs running jobs.
 	defer halt()
 	submitted := 0
 	work.Go(func() { submitted = submitSlowly(busy, w.Fleet) })
@@ -121,7 +120,7 @@ func TestSoak(t *testing.T) {
 		require.NotZero(t, made[f.name], "%s never happened", f.name)
 	}
 	m.flat(t)
-	if minutes >= 60 { // short runs do not count towards the goal
+	if minutes >= 60 { // Short runs do not count towards the recorded number of soak tests.
 		counts.Add("an hour flat", 1)
 	}
 }
@@ -131,7 +130,7 @@ func submitSlowly(ctx context.Context, f *fleet.Fleet) (jobs int) {
 	for i := 0; ctx.Err() == nil; i++ {
 		spec := fleet.ShellRun(fmt.Sprintf("soak-%05d", i), soakRun, "echo some output; echo kept >kept; sleep 0.1")
 		spec.Jobs[0].Outputs = []runner.Output{{Name: "kept", Path: "kept"}}
-		// A daemon that is broken at the moment refuses; the next run goes to another one.
+		// A daemon that currently has a fault refuses the run. The next run goes to another daemon.
 		if _, err := f.Submit(ctx, i, spec); err == nil {
 			jobs += soakRun
 		}

@@ -32,8 +32,8 @@ const (
 	killStore      = "the artifact store killed"
 )
 
-// TestChaosStore works on an S3 server that is killed FORGEYARD_CHAOS_STORE_KILLS
-// times (4), every other time together with a daemon, once with the one that schedules.
+// TestChaosStore runs jobs against an S3 server that is killed FORGEYARD_CHAOS_STORE_KILLS times (4), every other time
+// together with a daemon, once with the one that schedules.
 func TestChaosStore(t *testing.T) {
 	counts := record.Begin(t, "store")
 	kills := int(number(t, "FORGEYARD_CHAOS_STORE_KILLS", 4))

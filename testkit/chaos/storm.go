@@ -14,7 +14,7 @@ type Kind struct {
 	AtLeast, Under time.Duration // the range of the fault's duration
 }
 
-// Blow is one fault that was drawn.
+// Blow is one randomly drawn fault, with its target and duration.
 type Blow struct {
 	Kind   string
 	Victim int           // index of the target, modulo the number of candidates
@@ -22,14 +22,14 @@ type Blow struct {
 	Rest   time.Duration // pause before the next fault
 }
 
-// Storm draws faults in an order that its seed determines.
+// Storm is a generator of random faults, whose sequence is determined by its seed.
 type Storm struct {
 	rand        *rand.Rand
 	deck        *Deck[Kind]
 	least, most time.Duration // range of the pause between faults
 }
 
-// NewStorm returns the storm of a seed. stream tells storms of one seed apart.
+// NewStorm returns a fault generator for a seed. The parameter stream selects one of several independent sequences for the same seed.
 func NewStorm(seed, stream uint64, leastRest, mostRest time.Duration, kinds []Kind) *Storm {
 	r := rand.New(rand.NewPCG(seed, stream))
 	return &Storm{rand: r, deck: NewDeck(r, kinds, func(k Kind) int { return k.Often }), least: leastRest, most: mostRest}

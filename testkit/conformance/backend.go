@@ -19,9 +19,8 @@ import (
 // waitTimeout is the timeout of every wait, for both clustered and standalone engines.
 const waitTimeout = 15 * time.Second
 
-// Backend runs the suite. open returns a running engine of a new cluster whose
-// only voter is this node, Active; the suite closes it, and open may register
-// a clean-up of its own that closes it again.
+// Backend runs the suite. The function open returns a running engine of a new cluster whose only voter is this node,
+// Active; the suite closes it, and open may register a clean-up of its own that closes it again.
 func Backend(t *testing.T, open func(t *testing.T) cluster.Backend) {
 	for name, run := range map[string]func(*fixture){
 		"identity and first view":              (*fixture).firstView,
@@ -204,7 +203,7 @@ func (f *fixture) rivals() {
 	l := f.lead()
 	start := f.propose(f.assign(l, fsm.SchedulerLeader, 0)).Epoch
 	var mu sync.Mutex
-	won := map[fsm.Epoch]int{} // by the epoch that was ended
+	won := map[fsm.Epoch]int{} // the number of successful proposals, by the epoch that they ended
 	var wg sync.WaitGroup
 	for range 6 {
 		wg.Go(func() {

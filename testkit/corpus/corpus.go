@@ -1,4 +1,4 @@
-// Package corpus gives fuzz targets named seeds that are committed as well: testdata/fuzz/<target>/<name>.
+// Package corpus adds named seeds to fuzz targets, and keeps them as committed files in testdata/fuzz/<target>/<name>.
 //
 // A seed comes from this build's encoders and its file from an earlier build's, so the decoder is tested with both.
 // UPDATE_GOLDEN=1 writes the files that are missing and never replaces one.
@@ -22,7 +22,7 @@ func Add(f *testing.F, name string, args ...any) {
 	if os.Getenv("UPDATE_GOLDEN") == "" {
 		return
 	}
-	// only characters that a module zip allows
+	// Use only characters that a Go module zip allows in file names.
 	path := filepath.Join("testdata", "fuzz", f.Name(), strings.NewReplacer("'s ", "-", " ", "-", "NUL", "nul-byte").Replace(name))
 	if _, err := os.Lstat(path); err == nil {
 		return

@@ -17,11 +17,10 @@ import (
 // envSupervised is set in a process that must call Confine.
 const envSupervised = "FORGEYARD_DISK_SUPERVISED"
 
-// socketFD is the supervised process' end of the socket on which it sends the listener.
+// socketFD is the file descriptor on which the supervised process sends its seccomp listener to the supervisor.
 const socketFD = 3
 
-// watched are the system calls through which Go changes files. Opening is
-// watched for the files that it creates.
+// watched lists the intercepted system calls, which are those through which Go changes files. Opening a file is included because it can create one.
 var watched = []uint32{
 	unix.SYS_PWRITE64, unix.SYS_WRITE, unix.SYS_FTRUNCATE, unix.SYS_FSYNC, unix.SYS_FDATASYNC,
 	unix.SYS_OPENAT, unix.SYS_RENAMEAT, unix.SYS_UNLINKAT, unix.SYS_MKDIRAT,
@@ -52,7 +51,7 @@ func Confine() error {
 	if errno != 0 {
 		return fmt.Errorf("seccomp filter: %w", errno)
 	}
-	// sendmsg and recvmsg are not watched: the supervisor does not listen yet.
+	// This cannot block on the supervisor, which is not listening yet, because sendmsg and recvmsg are not intercepted.
 	if err := uninterrupted(func() error { return unix.Sendmsg(socketFD, []byte{0}, unix.UnixRights(int(listener)), nil, 0) }); err != nil {
 		return fmt.Errorf("hand over the listener: %w", err)
 	}

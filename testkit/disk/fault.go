@@ -12,8 +12,8 @@ import (
 // Fault refuses or delays operations. Zero fields match everything.
 type Fault struct {
 	Op    Op
-	Path  string        // part of the path
-	Skip  int           // matching operations that pass first
+	Path  string        // a substring of the file's path
+	Skip  int           // the number of matching operations to let through before the fault begins
 	Times int           // number of matching operations to hit; 0 means all
 	Errno unix.Errno    // the error to return; 0 lets the operation run
 	Delay time.Duration // added latency, or Hang
@@ -27,7 +27,7 @@ type activeFault struct {
 	seen, hit int
 }
 
-// take reports whether the fault hits this operation.
+// take reports whether the fault applies to this operation.
 func (f *activeFault) take(op Op, path string) bool {
 	if f.Op != 0 && f.Op != op || !strings.Contains(path, f.Path) {
 		return false

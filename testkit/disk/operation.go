@@ -12,12 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// operation is a decoded call. run carries it out in this process, on the
-// supervised one's own open file.
+// operation is a decoded system call. Its function run executes it in this process, on the supervised process's open file.
 type operation struct {
 	event   Event
 	run     func() (int64, unix.Errno)
-	proceed bool // the kernel carries it out after run
+	proceed bool // after run, let the kernel execute the original call
 	fd      int  // a duplicate of the file descriptor, or -1
 }
 
@@ -83,7 +82,7 @@ func (p *Process) decode(n notification) (*operation, error) {
 	return op, nil
 }
 
-// decodeOpen matters only where a file is created or emptied.
+// decodeOpen decodes a call that opens a file. Such a call is recorded only if it creates or truncates the file.
 func (p *Process) decodeOpen(n notification) (*operation, error) {
 	flags := n.args[2]
 	if flags&(unix.O_CREAT|unix.O_TRUNC) == 0 {

@@ -29,9 +29,8 @@ func (l Loss) String() string { return [...]string{"drop", "cut", "tear"}[l] }
 // sector is the unit that a disk writes whole.
 const sector = 512
 
-// PowerCut simulates a power cut after the events and writes the surviving files into the directory to. It returns how
-// many operations were lost, in whole or in part. Names are durable once their directory was synced, as POSIX says; a
-// file's own sync is not enough.
+// PowerCut simulates a power cut after the events and writes the surviving files into the directory to. It returns how many operations were lost, in
+// whole or in part. File names are durable only once their directory was synced, as POSIX says; a file's own sync is not enough.
 func PowerCut(to string, events []Event, loss Loss, rng *rand.Rand) (lost int, err error) {
 	root := newDirectory()
 	for _, e := range events {
@@ -159,14 +158,14 @@ func written(content []byte, e Event) []byte {
 	return content
 }
 
-// powerCut writes what is left.
+// powerCut writes the files that survive a simulated power cut.
 type powerCut struct {
 	loss Loss
 	rng  *rand.Rand
 	lost int
 }
 
-// kept draws how many of n operations survive.
+// kept randomly chooses how many of n operations survive.
 func (c *powerCut) kept(n int) int {
 	k := 0
 	if c.loss != Drop {
@@ -209,7 +208,7 @@ func (c *powerCut) content(n *node) []byte {
 	return content
 }
 
-// tear writes any of the sectors that a write touches.
+// tear applies a random subset of the sectors that a write touches.
 func (c *powerCut) tear(content []byte, w Event) []byte {
 	if w.Op == Truncate {
 		if c.rng.IntN(2) == 0 {

@@ -68,7 +68,7 @@ func (p *Process) Inject(f Fault) {
 	p.faults = append(p.faults, &activeFault{Fault: f})
 }
 
-// takeOver receives the listener and lets the process continue.
+// takeOver receives the seccomp listener from the supervised process, and lets that process continue.
 func (p *Process) takeOver(socket int) error {
 	oob := make([]byte, unix.CmsgSpace(4))
 	// Time out if the process never calls Confine, which is a bug in the test.
@@ -113,7 +113,7 @@ func uninterrupted(call func() error) error {
 // Kill ends the process at once, as SIGKILL does.
 func (p *Process) Kill() error { return p.cmd.Process.Kill() }
 
-// Ended reports whether the process has ended. Wait must be called all the same.
+// Ended reports whether the process has ended. The caller must still call Wait.
 func (p *Process) Ended() bool {
 	var n int
 	err := uninterrupted(func() (err error) {
@@ -150,7 +150,7 @@ func (p *Process) Hits() []int {
 	return hits
 }
 
-// The kernel's structures of a notification and its answer.
+// These are the kernel's structures for a seccomp notification and its response.
 type (
 	notification struct {
 		id         uint64
@@ -231,7 +231,7 @@ func (p *Process) handle(n notification) {
 	})
 }
 
-// fault returns the first one that hits.
+// fault returns the first fault that applies to the event.
 func (p *Process) fault(e Event) Fault {
 	p.mu.Lock()
 	defer p.mu.Unlock()

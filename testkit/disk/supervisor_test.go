@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// program replaces a file as one durable step, then writes to another one without a sync.
+// program is the supervised test program. It replaces one file atomically and durably, and then writes to another file without a sync.
 func program(dir string) error {
 	sub := filepath.Join(dir, "sub")
 	if err := os.Mkdir(sub, 0o700); err != nil {
@@ -187,7 +187,7 @@ func TestInjectedDiskFaultsReachTheProgram(t *testing.T) {
 	})
 }
 
-// Any program can be supervised, and its disk begins to fail when the test says so.
+// A program needs no changes to be supervised, and its disk starts to fail when the test injects a fault.
 func TestDiskFaultBeginsOnRequest(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "/bin/sh", "-c", `echo 1 > "$0/file"; read go; echo 2 >> "$0/file"`, dir)

@@ -83,7 +83,7 @@ func (d dogfood) release(ctx context.Context) (version string, err error) {
 	return promotion.Version, err
 }
 
-// await reads a document until done. The bound is above the timeouts of the build's jobs.
+// await polls an API document until the function done returns true. Its timeout exceeds those of the build's jobs.
 func (d dogfood) await(ctx context.Context, path string, document any, done func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, 25*time.Minute)
 	defer cancel()

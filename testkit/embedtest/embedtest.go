@@ -30,7 +30,7 @@ type Fleet struct {
 // of that program until the test ends. The fleet's logs are kept if the test fails.
 func Start(t testing.TB) *Fleet {
 	t.Helper()
-	// Not t.TempDir: the paths of sockets must be short, and under root PostgreSQL runs as another user, who must reach its folder.
+	// Do not use t.TempDir. Socket paths must be short, and under root PostgreSQL runs as another user, who must be able to reach its folder.
 	dir, err := os.MkdirTemp("", "embed")
 	require.NoError(t, err)
 	t.Cleanup(func() {

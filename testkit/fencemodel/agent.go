@@ -1,4 +1,4 @@
-// This file models the agent. Its orders may be late, reordered or duplicated, and it may restart at any step.
+// This file models the agent. The job offers (orders) that it receives may be late, reordered or duplicated, and it may restart at any step.
 
 package fencemodel
 
@@ -31,7 +31,7 @@ var agentOpNames = [...]string{"checks its mark", "raises its mark", "checks its
 
 func (o AgentOp) String() string { return agentOpNames[o] }
 
-// silent steps change nothing, so they are taken together with the step before them.
+// silent reports whether a step changes no state. Such a step is executed together with the one before it.
 func (o AgentOp) silent() bool { return o == CheckMark || o == CheckStarts }
 
 // RightAgent returns the steps that the product's agent takes.
@@ -54,7 +54,7 @@ func WrongAgents() []Protocol {
 	}
 }
 
-// maxLeases is how many leases an owner makes at most where there is an agent.
+// maxLeases is the maximum number of leases that an owner creates in a model with an agent.
 const maxLeases = 2
 
 // orders holds a bit set of the leases that were dispatched under each epoch.
@@ -70,7 +70,7 @@ func (o *orders) send(owner int, mutation uint8) {
 
 // agent holds the agent's persistent state, its current order, and the history that the invariants need.
 type agent struct {
-	mark  uint8 // the watermark on disk
+	mark  uint8 // the highest epoch seen (the watermark), as stored on disk
 	noted uint8 // the leases that are recorded on disk
 
 	busy         bool
@@ -78,7 +78,7 @@ type agent struct {
 	pc           uint8
 
 	seen uint8 // the highest epoch of any order that it has answered
-	ran  uint8 // leases whose processes ever began
+	ran  uint8 // a bit set of the leases whose processes were ever started
 }
 
 // agentMoves lists the agent's moves: it receives an order, takes its next step, or restarts and loses its current
@@ -114,10 +114,10 @@ func (m machine) agentMoves(w *world, add func(*move)) {
 	}
 }
 
-// put clears the current order.
+// put clears the order that the agent is processing.
 func (a *agent) put() { a.busy, a.epoch, a.lease, a.pc = false, 0, 0, 0 }
 
-// agentStep takes the next step and the silent ones that follow it.
+// agentStep executes the agent's next step, and any following steps that change no state.
 func (m machine) agentStep(mv *move) {
 	a := &mv.next.agent
 	bit := uint8(1) << a.lease

@@ -24,10 +24,10 @@ type Bounds struct {
 type Result struct {
 	States     int
 	Depth      int            // greatest distance from the initial state, in moves
-	Seen       map[string]int // moves of each notable kind: a model in which nothing happens proves nothing
+	Seen       map[string]int // how often each notable kind of move occurred, which shows that the exploration was not trivial
 	Violation  string         // empty when every reachable state is safe
 	Trace      []string       // the moves that lead to the violation
-	Interfered bool           // epochs rose while an older owner had a transaction open
+	Interfered bool           // whether an epoch was ever raised while an older owner had a transaction open
 }
 
 // String prints the finding, with the counterexample one move a line.
@@ -43,11 +43,9 @@ func (r Result) String() string {
 	return b.String()
 }
 
-// Explore visits every world that the protocol can reach within the bounds and
-// stops at the first that breaks a property: a mutation of an older epoch commits
-// after a newer raise has, the fence goes down, an owner was told of a mutation
-// that is rolled back, the agent accepts or starts a lease of an epoch below one that it
-// has seen, or starts one twice, or nothing can happen though an owner has not finished.
+// Explore visits every state that the protocol can reach within the bounds, and stops at the first violation. The violations are: a mutation of an older epoch
+// commits after a newer epoch was raised; the fence goes down; an owner was told that a mutation committed, but it is rolled back; the agent accepts or starts
+// a lease with an epoch below one that it has seen, or starts a lease twice; or no move is possible although an owner has not finished.
 func Explore(p Protocol, b Bounds) Result {
 	m := machine{protocol: p, bounds: b}
 	var start world

@@ -43,7 +43,7 @@ func prove(t *testing.T, p Protocol, b Bounds, least int) int {
 	return r.States
 }
 
-// TestModelCheckerFindsViolationsInIncorrectProtocols needs no fault at all for most of them.
+// Most of the incorrect protocols violate a property even without any fault.
 func TestModelCheckerFindsViolationsInIncorrectProtocols(t *testing.T) {
 	for _, p := range Wrong() {
 		t.Run(p.Name, func(t *testing.T) { refute(t, p, Bounds{Owners: 2, Mutations: 2, Crashes: 1, Losses: 1}) })

@@ -30,15 +30,15 @@ const (
 	RowKeyShare
 	RowShare
 	RowUpdate
-	// PutFence writes this owner's epoch into the fence row, Write a leader-owned row;
-	// others see either once it is committed.
+	// PutFence writes this owner's epoch into the fence row, and Write writes a row that only the leader may change. Other
+	// sessions see either write once it is committed.
 	PutFence
 	Write
 	// Commit makes the transaction's writes visible; its locks are still held.
 	Commit
 	// Release frees the transaction's locks.
 	Release
-	// Tell is when the owner treats the mutation as committed: it dispatches, acknowledges and wakes others.
+	// Tell is the step at which the owner treats the mutation as committed, and so dispatches jobs, acknowledges requests and notifies others.
 	Tell
 )
 
@@ -50,8 +50,7 @@ var opNames = [...]string{
 
 func (o Op) String() string { return opNames[o] }
 
-// silent steps touch nothing that another session could see or change, so they
-// are taken together with the step before them.
+// silent reports whether a step touches nothing that another session could see or change. Such a step is executed together with the one before it.
 func (o Op) silent() bool {
 	return o == Check || o == CheckUp || o == PutFence || o == Write
 }
@@ -75,7 +74,7 @@ func Right() Protocol {
 	}
 }
 
-// ForShare is also safe. The product does not use it because writers starve the takeover.
+// ForShare returns a protocol that locks the fence row FOR SHARE. It is safe too, but the product does not use it because writers could starve a takeover.
 func ForShare() Protocol {
 	return Protocol{
 		Name:   "row lock FOR SHARE",

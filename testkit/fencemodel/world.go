@@ -6,7 +6,7 @@ import "fmt"
 
 const (
 	maxOwners = 3
-	perOwner  = 2 // the current session, and one that still runs after its owner lost the connection
+	perOwner  = 2 // sessions per owner: the current one, and one that still runs after its owner lost the connection
 )
 
 // task is the kind of transaction that a modelled session runs.
@@ -24,14 +24,14 @@ type session struct {
 	pc     uint8 // the next step
 	snap   uint8 // the fence's value in the session's snapshot
 	lock   Op    // the lock it holds; Snap for none
-	heard  bool  // its owner waits for its answer
+	heard  bool  // its owner is still connected and waits for the result
 	fence  bool  // has written the fence row
 	wrote  bool  // has written leader-owned rows
 	told   bool  // its owner treats the mutation as committed
 	placed bool  // its writes are committed
 }
 
-// owner is a process that was given the epoch of its number: 1, 2, 3.
+// owner is a process that owns the role. Owner n has epoch n, for n from 1 to 3.
 type owner struct {
 	done uint8 // 0 until the fence is raised, and then 1 plus the number of finished mutations
 	gone bool  // it crashed, was FENCED, does not know an outcome, or has finished
@@ -75,7 +75,7 @@ type moveKind uint8
 const (
 	steps moveKind = iota
 	stopsFenced
-	stands // a raise finds the fence at its epoch or above
+	stands // an attempt to raise the fence finds it already at this epoch or above
 	sends
 	crashes
 	loses
@@ -207,7 +207,7 @@ func (m machine) ownerMoves(w *world, i int, add func(*move)) {
 		mv.next.losses--
 		s.heard = false
 		mv.next.sessions[i][0], mv.next.sessions[i][1] = session{}, s
-		// A raise is repeated on another session. A mutation's outcome is unknown: the epoch is spent.
+		// An interrupted raise of the fence is retried on another session. An interrupted mutation has an unknown outcome, so the owner must give up its epoch.
 		mv.next.owners[i].gone = s.task == mutating
 		add(&mv)
 	}
@@ -231,8 +231,8 @@ func (m machine) sessionMoves(w *world, i, j int, add func(*move)) {
 	add(&mv)
 }
 
-// free reports whether nobody holds a lock that conflicts. A raise that waits may end the sessions that hold the shared
-// lock, which does not undo their commits.
+// free reports whether no other session holds a conflicting lock. A session that waits to raise the fence may terminate
+// the holders of the shared lock, which does not undo their commits.
 func (m machine) free(w *world, i, j int, wait Op, add func(*move)) bool {
 	free := true
 	for a := range m.bounds.Owners {
@@ -251,7 +251,7 @@ func (m machine) free(w *world, i, j int, wait Op, add func(*move)) bool {
 	return free
 }
 
-// step runs the next step of a session and the silent ones that follow it.
+// step runs a session's next step, and any following steps that other sessions cannot observe.
 func (m machine) step(mv *move, i, j int) {
 	w := &mv.next
 	s := &w.sessions[i][j]
@@ -356,7 +356,7 @@ func lockOf(op Op) Op {
 	return Snap
 }
 
-// conflicts is the part of PostgreSQL's tables of lock modes that is used here.
+// conflicts reports whether two lock modes conflict, according to PostgreSQL's tables of lock modes.
 func conflicts(held, wanted Op) bool {
 	switch wanted {
 	case LockShared:

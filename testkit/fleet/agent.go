@@ -25,7 +25,7 @@ const agentNice = 10
 // dedicated relay ports and are known by their names.
 const agentParty = "agents"
 
-// Agent is one runner process. A killed agent can be started again. It carries its name as a label.
+// Agent is one agent process, which can be started again after it was killed. Its name is also one of its labels.
 type Agent struct {
 	Name string
 
@@ -72,8 +72,7 @@ func (a *Agent) Start() error {
 		return err
 	}
 	a.proc = p
-	// Jobs share this machine with the daemons: a build that takes every core
-	// must not starve the fleet's timers.
+	// Lower the agent's priority. Its jobs share this machine with the daemons, and a build that uses every core must not make their timers late.
 	if err := syscall.Setpriority(syscall.PRIO_PGRP, p.PID(), agentNice); err != nil {
 		return fmt.Errorf("%s: lower its priority: %w", a.Name, err)
 	}
@@ -129,7 +128,7 @@ func (f *Fleet) startAgent(name string) error {
 	return nil
 }
 
-// CutAgent cuts an agent off from all daemons.
+// CutAgent partitions an agent from all daemons.
 func (f *Fleet) CutAgent(name string) { f.eachRoute(name, f.relay.Cut) }
 
 // HealAgent restores all links of an agent.

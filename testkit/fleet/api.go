@@ -96,8 +96,7 @@ func (n *Node) Status(ctx context.Context) (health.ClusterStatus, error) {
 	return s, err
 }
 
-// WaitStatus polls a daemon's status until ok returns true. If ctx is done or the daemon exits first, the error
-// includes the last response.
+// WaitStatus polls a daemon's status until the function ok returns true. If ctx is done or the daemon exits first, the error includes the last response.
 func (n *Node) WaitStatus(ctx context.Context, what string, ok func(health.ClusterStatus) bool) (health.ClusterStatus, error) {
 	for {
 		s, err := n.Status(ctx)
@@ -139,7 +138,7 @@ func (f *Fleet) Leader(ctx context.Context) (*Node, error) {
 	}
 }
 
-// RoleOwner returns the daemon on which a role is active now, and its epoch. It waits for an epoch greater than above.
+// RoleOwner returns the daemon on which a role is active now, and its epoch. It waits for an epoch greater than the parameter above.
 func (f *Fleet) RoleOwner(ctx context.Context, role fsm.Role, above fsm.Epoch) (*Node, fsm.Epoch, error) {
 	for {
 		for _, n := range f.Nodes() {

@@ -14,11 +14,11 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 )
 
-// CrashEnv allows a daemon's actors to be crashed; give it in Options.Env.
+// CrashEnv is the environment setting that allows tests to crash a daemon's actors. Add it to Options.Env.
 const CrashEnv = "FORGEYARD_CRASH=1"
 
-// CheapJobs lets agents run jobs without a supervisor: for fleets that are tested
-// with many leases, and whose jobs are known to stay in their process group.
+// CheapJobs is the environment setting that makes agents run jobs without a supervisor, which saves CPU. It is for tests
+// with many jobs that are known to stay in their process group.
 const CheapJobs = "FORGEYARD_UNSUPERVISED=1"
 
 // Crash makes the actor at path of this daemon panic at its next message. The

@@ -103,7 +103,7 @@ func (f *Fleet) startPostgres(ctx context.Context) error {
 // DSN returns a user's connection string for the fleet's database, bypassing all proxies.
 func (f *Fleet) DSN(user string) string { return f.Postgres().DSN(user, database) }
 
-// DSN returns a user's connection string for the fleet's database through this daemon's proxy, which can be cut.
+// DSN returns a user's connection string for the fleet's database through this daemon's proxy, at which a test can break the connection.
 func (n *Node) DSN(user string) string {
 	if n.space != nil {
 		return fmt.Sprintf("postgres://%s@/%s?host=%s&port=%d&sslmode=disable", user, database, n.dir, socketPort)

@@ -15,7 +15,7 @@ import (
 // disk is a small file system at a directory.
 type disk struct{ dir string }
 
-// mountDisk needs root.
+// mountDisk mounts an in-memory file system of the given size at dir. It needs root.
 func mountDisk(dir string, size int64) (*disk, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err

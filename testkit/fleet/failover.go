@@ -40,8 +40,8 @@ func (f *Fleet) KillLeader(ctx context.Context) (Failover, error) {
 	return out, err
 }
 
-// FirstLeaseAbove waits for a lease of an epoch above before and returns the time from since until it was granted.
-// Daemons, fleet and PostgreSQL share this machine's clock.
+// FirstLeaseAbove waits for a lease with an epoch higher than the parameter before, and returns how long after the time
+// since it was granted. Daemons, test and PostgreSQL share this machine's clock.
 func (f *Fleet) FirstLeaseAbove(ctx context.Context, before fsm.Epoch, since time.Time) (time.Duration, fsm.Epoch, error) {
 	for {
 		var at *time.Time
@@ -81,7 +81,7 @@ func (f *Fleet) waitCount(ctx context.Context, what, sql string, want int) error
 	return nil
 }
 
-// watchCount polls a count until enough accepts it. It returns the last count, or -1 if none could be read.
+// watchCount polls a count until the function enough returns true for it. It returns the last count, or -1 if none could be read.
 func (f *Fleet) watchCount(ctx context.Context, sql string, enough func(int) bool) (last int, err error) {
 	for last = -1; ; {
 		var now int

@@ -1,6 +1,5 @@
-// Package fleet runs a whole Forgeyard fleet as real processes on this machine:
-// PostgreSQL, daemons, agents, and the relays that can cut them off. It serves
-// `forgeyard dev`, `forgeyard demo` and the process tests.
+// Package fleet runs a whole Forgeyard fleet as real processes on this machine: PostgreSQL, daemons, agents, and the
+// relays that can partition them. It serves `forgeyard dev`, `forgeyard demo` and the process tests.
 package fleet
 
 import (
@@ -36,7 +35,7 @@ type Options struct {
 
 	Downloads bool // give the daemons a directory publisher named downloads
 	Modules   bool // allow admission.* and hook.* modules, and give the hook push a secret
-	Rolling   bool // the fleet acts as the daemons' rolling provider
+	Rolling   bool // the fleet acts as the provider that restarts daemons during a rolling deployment
 	Git       bool // give the daemons a forge named local, of kind Git, in the folder GitDir
 	Secrets   bool // give the daemons a key for secrets, and add a trusted agent
 
@@ -53,9 +52,9 @@ type Options struct {
 	// administration socket; see Node.Socket.
 	OIDC string
 
-	// Namespaces gives each daemon its own network namespace if this process is privileged.
+	// Namespaces gives each daemon its own network namespace, if this process has the privileges for that.
 	Namespaces bool
-	// Unrelayed lets daemons, agents and hosts reach each other directly, so no link can be cut. It is for measuring
+	// Unrelayed lets daemons, agents and hosts reach each other directly, so no partition can be injected. It is for measuring
 	// throughput: the relay costs more than the daemons do. It excludes Namespaces.
 	Unrelayed bool
 	// DaemonsAt is the address at which the agents and hosts of an unrelayed fleet reach the daemons, if it is not their own.

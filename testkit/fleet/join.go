@@ -30,7 +30,8 @@ func (f *Fleet) startFirstNode(ctx context.Context) error {
 		return err
 	}
 	if _, err := first.WaitStatus(ctx, "the first leader", func(s health.ClusterStatus) bool {
-		return s.Leader.Node == first.ID && s.Leader.Epoch.Epoch > 0 && len(s.PostgreSQL.Writable) > 0 // join tokens need the database
+		// Also wait for the database, which join tokens need.
+		return s.Leader.Node == first.ID && s.Leader.Epoch.Epoch > 0 && len(s.PostgreSQL.Writable) > 0
 	}); err != nil {
 		return err
 	}
@@ -82,7 +83,7 @@ func (f *Fleet) promote(ctx context.Context, n *Node) error {
 	if !n.process().Running() {
 		return n.ended()
 	}
-	for { // promoting a voter changes nothing, so an unknown outcome can be repeated too
+	for { // Promotion is idempotent, so it can also be retried after an unknown outcome.
 		err := f.nodes[0].postWithRetry(ctx, "/v1/cluster/promote", membership.PromoteRequest{Node: n.Name}, nil)
 		if err == nil || ctx.Err() != nil || !strings.Contains(err.Error(), `"retryable":true,"outcome_unknown":true`) {
 			return err

@@ -1,5 +1,4 @@
-// This file cuts and restores network links. It uses the router if the daemons have network namespaces, and the relay
-// otherwise.
+// This file creates and heals network partitions. It uses the router if the daemons have network namespaces, and the relay otherwise.
 
 package fleet
 
@@ -12,8 +11,8 @@ import (
 // Namespaced reports whether the daemons have their own network namespaces.
 func (f *Fleet) Namespaced() bool { return f.router != nil }
 
-// CutBy selects how later cuts between daemons work, and reports whether the fleet supports that. A fleet without
-// network namespaces supports only Drop.
+// CutBy selects how later partitions between daemons are implemented, and reports whether the fleet supports that. A fleet
+// without network namespaces supports only Drop.
 func (f *Fleet) CutBy(how Cutting) bool {
 	if f.router == nil && how != Drop {
 		return false
@@ -24,13 +23,13 @@ func (f *Fleet) CutBy(how Cutting) bool {
 	return true
 }
 
-// Cut cuts two daemons off from each other.
+// Cut partitions two daemons from each other.
 func (f *Fleet) Cut(a, b string) error { return f.setLinks(true, [2]string{a, b}) }
 
-// Mend restores the link between two daemons.
+// Mend heals the partition between two daemons.
 func (f *Fleet) Mend(a, b string) error { return f.setLinks(false, [2]string{a, b}) }
 
-// MendAll restores every link, those of agents too.
+// MendAll heals all partitions, including those of agents.
 func (f *Fleet) MendAll() error {
 	f.relay.HealAll()
 	if f.router == nil {
@@ -39,7 +38,7 @@ func (f *Fleet) MendAll() error {
 	return f.router.heal(f.router.cutPairs()...)
 }
 
-// Dropped counts the datagrams dropped or refused on cut links, so that a test can prove that its fault happened.
+// Dropped counts the datagrams dropped or refused by partitions, so that a test can prove that its fault happened.
 func (f *Fleet) Dropped() (uint64, error) {
 	if f.router == nil {
 		return f.relay.Dropped(), nil
@@ -48,7 +47,7 @@ func (f *Fleet) Dropped() (uint64, error) {
 	return n + f.relay.Dropped(), err
 }
 
-// Partition cuts a daemon off from all other daemons, and also from agents and hosts if withAgents is set.
+// Partition disconnects a daemon from all other daemons, and also from agents and hosts if withAgents is set.
 func (f *Fleet) Partition(name string, withAgents bool) error {
 	return f.eachLink(name, withAgents, true)
 }
@@ -121,7 +120,7 @@ func (f *Fleet) indexOf(name string) int {
 	return slices.IndexFunc(f.Nodes(), func(n *Node) bool { return n.Name == name })
 }
 
-// IsCut reports whether all of a daemon's links to other daemons are cut. A lone daemon has none, and is never cut.
+// IsCut reports whether a daemon is partitioned from all other daemons. It is always false in a fleet with one daemon.
 func (f *Fleet) IsCut(name string) bool {
 	var pairs [][2]int
 	if f.router != nil {

@@ -27,9 +27,9 @@ type Node struct {
 	ID   fsm.NodeID
 
 	dir, binary string
-	closed      bool // its API demands credentials
+	closed      bool // whether its API requires credentials
 	env         []string
-	clusterAddr netip.AddrPort // advertised: the relay's port
+	clusterAddr netip.AddrPort // the address that the daemon advertises, which is its port on the relay
 	agentAddr   netip.AddrPort
 	ownCluster  netip.AddrPort // the daemon's own socket behind the relay
 	ownAgents   netip.AddrPort
@@ -133,7 +133,7 @@ func (n *Node) pickAddresses(p Ports, i int, taken map[netip.AddrPort]bool) (err
 		{&n.clusterAddr, "udp", at(p.Cluster)}, {&n.agentAddr, "udp", at(p.Agents)},
 		{&n.ownCluster, "udp", 0}, {&n.ownAgents, "udp", 0}, {&n.http, "tcp", at(p.HTTP)},
 	} {
-		// A port looks free until its daemon runs, so it could be picked twice.
+		// Check the set of taken addresses, because a port looks free until its daemon starts, and could be picked twice.
 		for port := want.port; !want.dst.IsValid() || taken[*want.dst]; {
 			if *want.dst, err = addressNear(want.network, port, p.Step); err != nil {
 				return fmt.Errorf("%s: %w", n.Name, err)

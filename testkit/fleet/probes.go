@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// These are the router's routing tables and rule priorities. The rules take precedence over those of cuts.
+// These are the router's routing tables and rule priorities. The rules take precedence over those that implement partitions.
 const (
 	refuseTable = 78
 	icmpPref    = 40

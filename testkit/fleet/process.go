@@ -48,7 +48,7 @@ func startProcess(name, binary string, args, env []string, dir, logFile string, 
 	p := &Process{name: name, cmd: cmd, done: make(chan struct{})}
 	started := make(chan error, 1)
 	go func() {
-		// Pdeathsig fires when the thread that forked ends, so that thread must live as long as the child.
+		// Lock the thread for the child's lifetime, because Pdeathsig kills the child as soon as the thread that forked it exits.
 		runtime.LockOSThread()
 		defer out.Close()
 		var err error

@@ -1,5 +1,4 @@
-// This file implements the proxy between a daemon and PostgreSQL. Each daemon has its own, so that it can be cut off
-// separately.
+// This file implements the proxy between a daemon and PostgreSQL. Each daemon has its own, so that a test can disconnect one daemon from the database.
 
 package fleet
 
@@ -14,7 +13,7 @@ import (
 	"time"
 )
 
-// Proxy forwards TCP connections to a target ("tcp" or "unix") until it is cut.
+// Proxy forwards TCP connections to a target ("tcp" or "unix") until Cut is called.
 type Proxy struct {
 	network, target string
 	listener        net.Listener
@@ -33,7 +32,8 @@ type Proxy struct {
 	closed bool
 }
 
-// listenProxy listens on a port ("127.0.0.1:0" picks one) or a socket; dial reaches the target, reads makes LoseReply possible.
+// listenProxy starts a proxy on a port ("127.0.0.1:0" picks a free one) or a Unix socket. The function dial connects to
+// the target. If reads is true, the proxy parses the PostgreSQL protocol, which LoseReply needs.
 func listenProxy(listen, addr, network, target string, dial func(network, addr string) (net.Conn, error), reads bool) (*Proxy, error) {
 	l, err := net.Listen(listen, addr)
 	if err != nil {
@@ -145,7 +145,7 @@ func (p *Proxy) Heal() {
 	p.cut = false
 }
 
-// Resets counts the connections that cuts have reset, so that a test can prove that its fault happened.
+// Resets counts the connections that Cut has reset, so that a test can prove that its fault happened.
 func (p *Proxy) Resets() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,4 +1,4 @@
-// This file starts a daemon that was reset.
+// This file restarts a daemon whose state was reset, so that it joins the cluster again.
 
 package fleet
 

@@ -1,4 +1,4 @@
-// This file implements the UDP relay in front of every daemon, which lets a test cut links without root.
+// This file implements the UDP relay in front of every daemon, which lets a test create network partitions without root.
 
 package fleet
 
@@ -13,8 +13,8 @@ import (
 // maxDatagram is larger than any QUIC datagram on loopback.
 const maxDatagram = 64 << 10
 
-// Relay forwards UDP datagrams between the parties of a fleet and drops those of cut links. A party is known by the
-// address of its own socket; a party that was never announced (an agent) gets the name in Serve's unknown parameter.
+// Relay forwards UDP datagrams between a fleet's daemons, agents and hosts (the parties), and drops those that cross a partition. It identifies a
+// party by its socket address. A sender that was never announced, such as an agent, gets the name in Serve's parameter unknown.
 type Relay struct {
 	mu      sync.Mutex
 	names   map[netip.AddrPort]string // own socket address → party
@@ -57,14 +57,14 @@ func (r *Relay) dialer(back netip.AddrPort) func(network, addr string) (net.Conn
 	return net.Dial
 }
 
-// Serve forwards datagrams that arrive at front to the party's socket at back,
-// and its answers to whoever sent. Senders that were not announced count as unknown.
+// Serve forwards the datagrams that arrive at the address front to the party's socket at the address back, and returns the
+// replies to their senders. Senders that were never announced get the name in the parameter unknown.
 func (r *Relay) Serve(front netip.AddrPort, party string, back netip.AddrPort, unknown string) error {
 	_, err := r.serve(front, party, back, unknown)
 	return err
 }
 
-// ServeAlone is Serve for one sender, at a free port of its own.
+// ServeAlone is like Serve, but opens a free port that only one sender uses.
 func (r *Relay) ServeAlone(party string, back netip.AddrPort, sender string) (netip.AddrPort, error) {
 	return r.serve(netip.AddrPortFrom(loopback, 0), party, back, sender)
 }
@@ -112,7 +112,7 @@ func (r *Relay) forward(front *net.UDPConn, party string, back netip.AddrPort, u
 			go r.answer(up, front, from, party, sender)
 		}
 		if r.passes(link{sender, party}) {
-			_, _ = up.Write(buf[:n]) // a dead party answers with ICMP: the sender sees silence, as on a real network
+			_, _ = up.Write(buf[:n]) // The error is ignored: if the party is dead, the sender sees only silence, as on a real network.
 		}
 	}
 }
@@ -168,7 +168,7 @@ func (r *Relay) passes(l link) bool {
 // Cut drops everything between two parties, in both directions.
 func (r *Relay) Cut(a, b string) { r.set(true, link{a, b}, link{b, a}) }
 
-// CutOneWay drops what from sends to to.
+// CutOneWay drops the datagrams in one direction, from the first party to the second.
 func (r *Relay) CutOneWay(from, to string) { r.set(true, link{from, to}) }
 
 // Heal restores both directions between two parties.
@@ -200,7 +200,7 @@ func (r *Relay) set(cut bool, links ...link) {
 	}
 }
 
-// Dropped counts the datagrams dropped on cut links, so that a test can prove that its fault happened.
+// Dropped counts the datagrams dropped by partitions, so that a test can prove that its fault happened.
 func (r *Relay) Dropped() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -28,7 +28,7 @@ func (n *Node) Restart(ctx context.Context) (gap time.Duration, err error) {
 	if err != nil {
 		return 0, err
 	}
-	began := time.Now() // the kernel frees the port before it says that the process has ended
+	began := time.Now() // Start the clock now, because the kernel frees the port before it reports that the process has ended.
 	err = n.Kill()
 	if err == nil {
 		_, err = pipe.Write(config)

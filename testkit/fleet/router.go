@@ -12,10 +12,10 @@ import (
 	"sync"
 )
 
-// Cutting is how a link between two daemons is cut.
+// Cutting is the way in which a partition between two daemons is implemented.
 type Cutting string
 
-// These are the ways to cut a link. The relay supports only Drop.
+// These are the ways to implement a partition. The relay supports only Drop.
 const (
 	Drop   Cutting = "dropped"             // packets vanish
 	Refuse Cutting = "network unreachable" // answered by ICMP; a UDP socket takes no notice
@@ -58,7 +58,7 @@ func newRouter() (*router, error) {
 	}
 	r := &router{hub: hub, void: void, cuts: map[[2]int]Cutting{}}
 	err = hub.do(func() error {
-		// Every refused packet must get an ICMP reply.
+		// Turn off ICMP rate limiting, because every refused packet must get a reply.
 		return errors.Join(os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0), os.WriteFile("/proc/sys/net/ipv4/icmp_ratelimit", []byte("0"), 0))
 	})
 	if err == nil {
@@ -150,7 +150,7 @@ func rule(verb string, how Cutting, from, to int) string {
 	return fmt.Sprintf("rule %s from %s to %s %s pref %d", verb, address(from), address(to), action, 100+16*from+to)
 }
 
-// cutPairs lists what is cut.
+// cutPairs lists the pairs of daemons that are partitioned from each other.
 func (r *router) cutPairs() (pairs [][2]int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -35,8 +35,8 @@ func (f *Fleet) UsePostgres(srv *postgres.Server, dir string) {
 	}
 }
 
-// FailoverPostgres makes a standby, kills the primary and promotes the standby. The standby is synchronous, unless
-// lossy is set: then replication stops a second before the kill. It returns the directory of the killed primary.
+// FailoverPostgres makes a standby, kills the primary and promotes the standby. The standby is synchronous, unless lossy is set: in
+// that case replication stops a second before the kill. It returns the directory of the killed primary.
 func (f *Fleet) FailoverPostgres(ctx context.Context, lossy bool) (old string, err error) {
 	primary, old := f.Postgres(), f.postgresDir()
 	dir, err := os.MkdirTemp(f.Dir(), "pg")

@@ -1,4 +1,4 @@
-// This file makes the fleet a rolling provider, which restarts daemons on the images that they request.
+// This file makes the fleet act as the provider for rolling deployments, which restarts daemons with the binary that they request.
 
 package fleet
 
@@ -134,7 +134,7 @@ func copyAndHash(out io.Writer, path string) (string, error) {
 	return hex.EncodeToString(h.Sum(nil)), err
 }
 
-// Replace finishes even when its caller dies.
+// Replace restarts a daemon with the requested binary. It finishes even if its caller dies.
 func (s *supervisor) Replace(ctx context.Context, r provider.Request) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

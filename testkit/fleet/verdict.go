@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// Verdict is the state of the job plane, read from PostgreSQL and from the agents' logs.
+// Verdict summarizes the state of all jobs, as read from PostgreSQL and from the agents' journals.
 type Verdict struct {
 	Submitted    int // jobs
 	Terminal     int // jobs in a terminal state
@@ -22,7 +22,7 @@ type Verdict struct {
 	Duplicates   int // (job, attempt) pairs started more than once
 	Overlaps     int // pairs of leases of one job whose spans overlap
 	MaxAttempt   int
-	EpochsFall   int // leases, in the order they were made, whose epoch is below an earlier one
+	EpochsFall   int // the number of leases whose epoch is lower than that of a lease granted earlier
 	LeasesMade   int
 	HighestEpoch uint64
 }

@@ -18,17 +18,17 @@ const (
 	maxHeld    = 64 << 10 // bytes that are buffered and forwarded in one write
 )
 
-// Loss says which reply is lost.
+// Loss selects the PostgreSQL reply that the proxy drops.
 type Loss struct {
-	SQL  string // part of a statement of the transaction
+	SQL  string // a substring of one of the transaction's statements
 	Tail bool   // drop only the final message, which confirms the commit, and not the whole reply
 }
 
 // errLost ends a connection whose reply was lost.
 var errLost = errors.New("the reply was lost")
 
-// wire follows one connection. Each Sync (or simple query) of the client is
-// answered by one ReadyForQuery, before which the transaction was committed.
+// wire tracks the protocol state of one connection. The server answers each Sync or simple query with one ReadyForQuery,
+// and commits the transaction before sending that.
 type wire struct {
 	p *Proxy
 

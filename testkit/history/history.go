@@ -1,7 +1,6 @@
-// Package history records what a fleet did to PostgreSQL and checks it against the invariants.
+// Package history records a fleet's writes to PostgreSQL and checks it against the invariants.
 //
-// invariants.sql holds the tables and one view per invariant; record.sql fills
-// them by triggers in the very transactions that it watches.
+// invariants.sql holds the tables and one view per invariant; record.sql fills them by triggers in the very transactions that it watches.
 package history
 
 import (
@@ -71,8 +70,7 @@ type Report struct {
 	Violations map[string]string // the first row of each violated invariant, by the name of its view
 }
 
-// Err is nil when nothing is broken and at least the given traffic was recorded:
-// a check of an empty history proves nothing.
+// Err returns nil if no invariant is violated and at least the given traffic was recorded, because checking an empty history proves nothing.
 func (r Report) Err(atLeast map[string]int) error {
 	var problems []string
 	for view, row := range r.Violations {

@@ -122,8 +122,7 @@ const (
 	longerSQL = `UPDATE forge.leases SET expires_at = expires_at + interval '1 s' WHERE state = 'active'`
 )
 
-// live makes a correct history by way of the tables that are recorded: a job is
-// leased under one epoch, lost and leased again under the next, and ends.
+// live creates a valid history by writing to the real tables. A job is leased under one epoch, lost, leased again under the next epoch, and completed.
 func (r recorded) live() {
 	r.Helper()
 	r.exec(`SELECT coordination.claim('` + cluster + `')`)
@@ -153,7 +152,7 @@ func (r recorded) live() {
 	require.NoError(r, AddFault(r.Context(), r.conn, QuorumLoss, time.Now(), time.Now().Add(time.Hour))) // after the last grant
 }
 
-// Each change that record.sql names leaves its row, and no other does.
+// Each change that record.sql watches adds a row to the history, and no other change does.
 func TestOnlyTheListedChangesAreRecorded(t *testing.T) {
 	r := install(t)
 	r.live()

@@ -30,7 +30,7 @@ func Read(dir string) (entries []runner.Entry, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// The copies are at the start of the file. Any later duplicate was really recorded twice.
+	// Skip the entries that the rotation copied to the start of the new file. Any later duplicate was really recorded twice.
 	for len(now) > 0 && copied[string(now[0])] {
 		delete(copied, string(now[0]))
 		now = now[1:]

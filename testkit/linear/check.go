@@ -11,7 +11,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// Open is the Return of an operation whose answer never came: it may take effect at any later time, or never.
+// Open is the Return time of an operation that never got a response. Such an operation may take effect at any later time, or never.
 const Open int64 = math.MaxInt64
 
 // Interval is when an operation was called and when its answer was known, in
@@ -108,8 +108,7 @@ func explain(model porcupine.NondeterministicModel, ops []porcupine.Operation, i
 	return b.String()
 }
 
-// partition splits a history by the key of its operations: it is linearizable
-// exactly if each part is.
+// partition splits a history by the key of its operations. The history is linearizable if and only if each part is.
 func partition(key func(op any) any) func([]porcupine.Operation) [][]porcupine.Operation {
 	return func(history []porcupine.Operation) [][]porcupine.Operation {
 		at := map[any]int{}

@@ -20,11 +20,11 @@ type GrantKind uint8
 
 // These are the operations. All but Raise act on the committed state.
 const (
-	Assign  GrantKind = iota // the role, at epoch Expected, went to Owner under Epoch
+	Assign  GrantKind = iota // the role, which was at epoch Expected, was assigned to Owner under Epoch
 	Renew                    // Owner, who held epoch Expected, got Epoch instead
 	Release                  // Owner gave up Epoch
 	Vacate                   // Owner lost the role if it had it: its process was replaced
-	Remove                   // no process of the node Owner has the role any more, nor ever gets it again
+	Remove                   // the node named by Owner was removed, so none of its processes has the role or can ever get it again
 	Raise                    // Owner raised the fence to Epoch
 	Observe                  // somebody read that Owner has Epoch; an empty Owner is a vacant role
 )
@@ -66,7 +66,7 @@ type held struct {
 	generation fsm.Generation
 	epoch      fsm.Epoch
 	owner      string
-	above      bool   // epoch is only a lower bound: the answer that named it was lost
+	above      bool   // epoch is only a lower bound, because the response with the exact value was lost
 	removed    string // the removed nodes, in order and separated by spaces
 }
 
@@ -106,7 +106,7 @@ func (h held) below(g fsm.Generation, e fsm.Epoch) bool {
 	return h.generation < g || h.generation == g && h.epoch < e
 }
 
-// grantModel is a model of one role; other roles are other partitions.
+// grantModel models the ownership of one role. Each role's history is checked separately.
 var grantModel = porcupine.NondeterministicModel{
 	Partition: partition(func(op any) any { return op.(Grant).Role }),
 	Init:      func() []any { return []any{held{}} },

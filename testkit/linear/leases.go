@@ -56,7 +56,7 @@ func (s leased) String() string {
 	return fmt.Sprintf("attempt %d, holder %q, active %t, completed %t", s.attempt, s.holder, s.active, s.completed)
 }
 
-// leaseModel is a model of one job; other jobs are other partitions.
+// leaseModel models the leases of one job. Each job's history is checked separately.
 var leaseModel = porcupine.NondeterministicModel{
 	Partition: partition(func(op any) any { return op.(Lease).Job }),
 	Init:      func() []any { return []any{leased{}} },

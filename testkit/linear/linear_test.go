@@ -15,7 +15,7 @@ import (
 
 const role = fsm.SchedulerLeader
 
-// on sets when a grant was called and answered.
+// on returns the grant with its call and response times set.
 func on(call, answer int64, g Grant) Grant {
 	g.Interval, g.Role, g.Generation = Interval{call, answer}, role, 1
 	return g

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-// rivals propose and read at the same time, each on what it last saw.
+// rivals runs concurrent clients that propose and read, each acting on the state that it last saw.
 func rivals(t *testing.T, b cluster.Backend) {
 	t.Helper()
 	self := b.Self()
@@ -100,7 +100,7 @@ func TestLaggingReadsAreRefused(t *testing.T) {
 	require.ErrorContains(t, Grants(rec.Grants()), "not linearizable")
 }
 
-// A request that is sent again is not done twice, and a refusal of the second attempt says nothing of the first.
+// A retried request takes effect only once, and a refusal of the second attempt says nothing about the first.
 func TestRetryIsOneOperation(t *testing.T) {
 	var rec Recorder
 	b := rec.Watch(engine(t))
@@ -167,7 +167,8 @@ func TestRealHistoryIsLinearizableUntilTampered(t *testing.T) {
 	grants, leases = verdicts()
 	require.ErrorContains(t, grants, "not linearizable")
 	require.NoError(t, leases, "the job was free")
-	exec(`INSERT INTO hist (kind, subject, attempt, state) SELECT kind, subject, attempt, state FROM hist WHERE kind = 'complete'`) // after that lease
+	// Record this write after that lease.
+	exec(`INSERT INTO hist (kind, subject, attempt, state) SELECT kind, subject, attempt, state FROM hist WHERE kind = 'complete'`)
 	_, leases = verdicts()
 	require.ErrorContains(t, leases, "not linearizable")
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Recorder keeps what any number of engines of one cluster answered. The zero value is ready.
+// Recorder records the calls and responses of any number of coordination engines in one cluster. The zero value is ready.
 type Recorder struct {
 	mu           sync.Mutex
 	ops          []Grant
@@ -22,7 +22,7 @@ type Recorder struct {
 	incarnations map[fsm.NodeID]fsm.IncarnationID // the newest watched incarnation of each node
 }
 
-// asked is a request: all attempts of it are one operation (or one for each role).
+// asked is one request. All of its attempts count as one operation, or as one for each role that it affects.
 type asked struct {
 	first, n int // the range of its operations in ops
 	attempts int
@@ -35,11 +35,9 @@ func (r *Recorder) Grants() []Grant {
 	return slices.Clone(r.ops)
 }
 
-// Watch returns the engine with its proposals about roles and its linearizable
-// reads recorded. A process that is replaced is recorded as Vacate for every
-// role, and a member that is removed as Remove. The engine announces a new
-// incarnation by itself, at some time after it was watched, if ever: so a Vacate of
-// the one before begins here, with an unknown outcome.
+// Watch wraps an engine so that its proposals about roles and its linearizable reads are recorded. A replaced process is recorded as
+// a Vacate of every role, and a removed member as a Remove. The engine announces a new process by itself at some later time, if
+// ever. So Watch also starts a Vacate of the node's previous process, with an unknown outcome.
 func (r *Recorder) Watch(b cluster.Backend) cluster.Backend {
 	self := b.Self()
 	r.mu.Lock()

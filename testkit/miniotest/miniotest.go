@@ -49,8 +49,8 @@ type Bucket struct {
 	Client *minio.Client
 }
 
-// New makes a bucket. The proxy refuses a put without a checksum, as AWS does under Object Lock, and lets modify,
-// which may be nil, change the answers. Without MinIO the test is skipped; see programs.Find.
+// New makes a bucket. The proxy refuses a put without a checksum, as AWS does under Object Lock, and lets the function
+// modify, if it is not nil, change the responses. Without MinIO the test is skipped; see programs.Find.
 func New(t testing.TB, modify func(*http.Response) error) Bucket {
 	t.Helper()
 	transport := &http.Transport{DisableKeepAlives: true} // MinIO may close a connection after it has refused a put

@@ -1,7 +1,7 @@
-// Package mutants proves that the tests find what they are there for: it plants one fault at a time and runs the test that must catch it.
+// Package mutants does mutation testing: it plants one bug at a time in the product, and runs the test that must catch it.
 //
-// A fault is a patch in the testdata folder of its test. It is applied with go build -overlay, so the product's code
-// has no trace of it. patch.go describes the format.
+// A fault is a patch in the testdata folder of its test. It is applied with go build -overlay, so the product's code has
+// no trace of it. patch.go describes the format.
 package mutants
 
 import "github.com/forgeyard/forgeyard/migrations/mutant"
@@ -9,7 +9,7 @@ import "github.com/forgeyard/forgeyard/migrations/mutant"
 // Case is a fault and the test that must catch it.
 type Case struct {
 	Mutant mutant.Name
-	Breaks string // what the fault takes away
+	Breaks string // the guarantee that the fault breaks
 	Test   Test
 }
 
@@ -137,8 +137,7 @@ func Catalog() []Case {
 	}
 }
 
-// Quick is the part of the catalog that every change must pass: each needs the
-// tests of a small package, and no server.
+// Quick returns the part of the catalog that every change must pass. Each of its cases needs only the tests of a small package, and no server.
 func Quick() []Case {
 	var quick []Case
 	for _, c := range Catalog() {

@@ -17,14 +17,13 @@ import (
 	"github.com/forgeyard/forgeyard/migrations/mutant"
 )
 
-// Tags were those of a mutants build. They select nothing any more; the value is released.
+// Tags holds the build tags that mutation builds once used. They no longer select anything, but the constant stays because it is part of the released API.
 const Tags = "hashicorpmetrics,mutants"
 
 // testTimeout ends a test that hangs; a mutant that only makes a test hang has not been caught.
 const testTimeout = 5 * time.Minute
 
-// Lab keeps compiled test binaries, and how their tests went without a fault.
-// It is used by one goroutine.
+// Lab caches compiled test binaries, and their results without a planted fault. It is not safe for concurrent use.
 type Lab struct {
 	root     string            // the root folder of the module
 	dir      string            // where the binaries are

@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// Every fault has its case and every case its fault.
+// Every patch file has a case in the catalog, and every case has a patch file.
 func TestMutantCatalogIsComplete(t *testing.T) {
 	var names []mutant.Name
 	for _, c := range Catalog() {

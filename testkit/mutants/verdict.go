@@ -21,11 +21,11 @@ type Run struct {
 // Trial is a test's run without a fault and with it.
 type Trial struct{ Clean, Planted Run }
 
-// ErrSurvived is what a test says that did not catch its fault.
+// ErrSurvived means that a test passed although its fault was planted.
 var ErrSurvived = errors.New("the mutant survived")
 
-// verdict is nil when the test passed without the fault, and an assertion of it
-// failed with the fault. A test that hangs or panics has caught nothing.
+// verdict returns nil if the test passed without the fault, and one of its assertions failed with the fault. A test that
+// hangs or panics does not count as catching the fault.
 func (t Trial) verdict() error {
 	switch {
 	case t.Clean.Failed:
@@ -42,7 +42,7 @@ func (t Trial) verdict() error {
 	return nil
 }
 
-// What a failed assertion prints: where it is, what is wrong, and what the test says to that.
+// These patterns match the parts of a failed assertion's output: its location, the error, and the test's message.
 var (
 	failure = regexp.MustCompile(`(?s)Error Trace:(.*?)\n\s+Error:\s+(.*?)\n\s+Test:[^\n]*(?:\n\s+Messages:\s+([^\n]*))?`)
 	logLine = regexp.MustCompile(`\w+_test\.go:\d+: \S.*`)
@@ -61,7 +61,7 @@ func (t Trial) Finding() string {
 	return clip(strings.Join(says, ": "), 150)
 }
 
-// plainFinding is for a test that fails through t.Error. Its message looks like one of t.Log, so the last one is taken.
+// plainFinding extracts the failure message of a test that failed through t.Error. That looks like the output of t.Log, so it takes the last message.
 func plainFinding(output string) string {
 	lines := logLine.FindAllString(output, -1)
 	if lines == nil || !strings.Contains(output, "--- FAIL: ") || strings.Contains(output, "\npanic: ") {

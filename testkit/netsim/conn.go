@@ -82,7 +82,7 @@ func (c *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 		}
 		if p != nil {
 			if !c.n.arrive(p, c.at) {
-				continue // it was in flight when the link was cut
+				continue // Drop the packet, because it was in flight when the partition began.
 			}
 			return copy(b, p.payload), net.UDPAddrFromAddrPort(p.from), nil
 		}
@@ -99,8 +99,7 @@ func (c *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 	}
 }
 
-// next returns a packet that is due, or how long nothing can happen; a negative
-// time means until something changes.
+// next returns the next packet that is due. If there is none, it returns how long to wait, where a negative duration means until the queue changes.
 func (c *packetConn) next() (*packet, time.Duration, <-chan struct{}, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

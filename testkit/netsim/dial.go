@@ -17,12 +17,11 @@ type dialled struct {
 	to netip.AddrPort
 
 	mu      sync.Mutex
-	refused bool // a refusal has not been reported yet
+	refused bool // a "connection refused" error is waiting to be returned to the caller
 }
 
-// Dial opens a socket at an address of its own that talks to one other. Where
-// nobody listens its packets are refused, as a kernel does, unless refusals are
-// lost (LoseRefusals) or the way is cut.
+// Dial opens a connected socket. If nobody listens at the destination, its packets are refused, as a kernel would do,
+// unless refusals are dropped (see LoseRefusals) or there is a partition.
 func (n *Network) Dial(from, to string) net.Conn {
 	return &dialled{packetConn: n.Listen(from).(*packetConn), to: parse(to)}
 }
@@ -30,8 +29,8 @@ func (n *Network) Dial(from, to string) net.Conn {
 // firstEphemeralPort is the lowest port that DialAs assigns.
 const firstEphemeralPort = 49152
 
-// DialAs is Dial for the process that listens at an address: whatever cuts that
-// address off, delays it or unplugs it does so to this socket as well.
+// DialAs is like Dial, but the socket belongs to the process that listens at the given address. So a partition, delay or
+// Unplug of that address affects this socket too.
 func (n *Network) DialAs(process, to string) net.Conn {
 	of := parse(process)
 	n.mu.Lock()
@@ -52,8 +51,8 @@ func (n *Network) LoseRefusals(lose bool) {
 	n.loseRefusals = lose
 }
 
-// Reject refuses what connected sockets send to an address, whoever listens there; packets of other sockets pass. It
-// simulates a firewall that rejects unknown protocols.
+// Reject refuses the packets that connected sockets send to an address, even if somebody listens there. Packets of other
+// sockets pass. It simulates a firewall that rejects unknown protocols.
 func (n *Network) Reject(addr string, reject bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -64,8 +63,7 @@ func (n *Network) Reject(addr string, reject bool) {
 	}
 }
 
-// refuses reports whether a packet of a connected socket is refused, and whether
-// the sender hears of it.
+// refuses reports whether a packet of a connected socket is refused, and whether the sender is notified of that.
 func (n *Network) refuses(from, to netip.AddrPort) (refused, heard bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

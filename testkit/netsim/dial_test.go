@@ -1,4 +1,4 @@
-// This file tests when a socket from DialAs is answered, refused or cut off.
+// This file tests when a socket from DialAs is answered, refused or partitioned.
 
 package netsim
 

@@ -1,4 +1,4 @@
-// This file tests delays, seeded loss, cuts, deadlines and cleanup.
+// This file tests delays, seeded loss, partitions, deadlines and cleanup.
 
 package netsim_test
 

@@ -30,10 +30,10 @@ type Network struct {
 	busy  map[link]time.Time           // until when each direction is busy transmitting earlier packets
 	seq   uint64
 	stats Stats
-	spent map[link]int // the number of packets that a cut of this direction has dropped
+	spent map[link]int // the number of packets that a partition has dropped in this direction
 
 	loseRefusals bool
-	rejected     map[netip.AddrPort]bool           // connected sockets are refused there
+	rejected     map[netip.AddrPort]bool           // the addresses at which packets from connected sockets are refused
 	behind       map[netip.AddrPort]netip.AddrPort // maps a socket from DialAs to the address whose faults it shares
 	further      uint16                            // number of such sockets so far
 }
@@ -61,10 +61,10 @@ type Stats struct {
 	Refused   int // written by connected sockets to where nobody listens, or to where they are rejected
 
 	Dropped    int // the part of Lost that is due to the loss rate
-	Cut        int // the part of Lost that is due to cuts, including packets in flight
-	Duplicated int // arrived a second time, as Weather demands
-	Overtaken  int // held back as Weather demands, and arrived after a packet that was sent later
-	Slowed     int // took longer as Weather, Lag or Hold demands
+	Cut        int // the part of Lost that is due to partitions, including packets in flight
+	Duplicated int // packets that Weather.Duplicate delivered a second time
+	Overtaken  int // packets that Weather.Reorder delayed so that a later packet arrived first
+	Slowed     int // packets that were delayed by Weather, Lag or Hold
 }
 
 // New makes a network without faults or delay.
@@ -99,7 +99,7 @@ func (n *Network) Listen(addr string) net.PacketConn {
 	return c
 }
 
-// Cut stops all packets between two addresses, in flight ones included.
+// Cut partitions two addresses from each other, and also drops the packets that are in flight.
 func (n *Network) Cut(a, b string) {
 	n.CutOneWay(a, b)
 	n.CutOneWay(b, a)
@@ -112,7 +112,7 @@ func (n *Network) CutOneWay(from, to string) {
 	n.cuts[link{parse(from), parse(to)}] = true
 }
 
-// Isolate cuts an address off from all others that are open now.
+// Isolate partitions an address from all other addresses that are open now.
 func (n *Network) Isolate(addr string) {
 	at := parse(addr)
 	n.mu.Lock()
@@ -124,7 +124,7 @@ func (n *Network) Isolate(addr string) {
 	}
 }
 
-// Heal undoes the cuts between two addresses.
+// Heal removes the partition between two addresses.
 func (n *Network) Heal(a, b string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -132,7 +132,7 @@ func (n *Network) Heal(a, b string) {
 	delete(n.cuts, link{parse(b), parse(a)})
 }
 
-// HealAll undoes every cut.
+// HealAll removes all partitions.
 func (n *Network) HealAll() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -189,7 +189,7 @@ func (n *Network) LossAt(addr string, share float64) {
 	n.lossy[parse(addr)] = share
 }
 
-// Hold delays the packets from and to an address until a time from now has passed. To the others, its process seems paused.
+// Hold delays the packets from and to an address until the duration d has passed. To the others, its process seems paused.
 func (n *Network) Hold(addr string, d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -235,7 +235,7 @@ func (n *Network) send(from, to netip.AddrPort, payload []byte) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.stats.Sent++
-	// Drawn for every packet, so that a cut does not shift the later draws.
+	// Draw the random values for every packet, even a dropped one, so that a partition does not change the later random sequence.
 	l := n.cable(link{from, to})
 	lost := n.rnd.Float64() < n.bad.Loss+n.lossy[l.from]+n.lossy[l.to]
 	delay := n.min + n.upTo(n.max-n.min)
@@ -295,7 +295,7 @@ func (n *Network) deliver(to netip.AddrPort, p packet) bool {
 	return true
 }
 
-// cable is the link that carries the packets of two sockets; the caller holds mu.
+// cable returns the link whose faults apply to the packets between two sockets. The caller holds mu.
 func (n *Network) cable(l link) link {
 	if of, ok := n.behind[l.from]; ok {
 		l.from = of
@@ -309,7 +309,7 @@ func (n *Network) cable(l link) link {
 // stopped reports whether packets of this direction go nowhere; the caller holds mu.
 func (n *Network) stopped(l link) bool { return n.cuts[l] || n.off[l.from] || n.off[l.to] }
 
-// stop counts a packet that is dropped by a cut. The caller holds mu.
+// stop counts a packet that is dropped by a partition. The caller holds mu.
 func (n *Network) stop(l link) {
 	n.stats.Cut++
 	if n.cuts[l] {
@@ -317,7 +317,7 @@ func (n *Network) stop(l link) {
 	}
 }
 
-// Stopped is how many packets from one address to the other were stopped by a cut so far.
+// Stopped returns how many packets from one address to the other have been dropped by partitions so far.
 func (n *Network) Stopped(from, to string) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()

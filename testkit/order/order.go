@@ -16,7 +16,7 @@ import (
 // loops of two epochs never overlap, and every epoch ended in the right order.
 func Require(t testing.TB, events []trace.Event) {
 	t.Helper()
-	var roles []fsm.Role // from the trace, so that an embedder's roles are checked too
+	var roles []fsm.Role // Take the roles from the trace, so that an embedder's roles are checked too.
 	for _, e := range events {
 		if e.Role != 0 && !slices.Contains(roles, e.Role) {
 			roles = append(roles, e.Role)
@@ -54,8 +54,8 @@ func Require(t testing.TB, events []trace.Event) {
 	}
 }
 
-// Revocation checks the end of one epoch and returns its cause: inactive, cancel, invalidate, each once, after
-// everything that needs a guard and before anything that stops the role instance.
+// Revocation checks how one epoch of a role ended, and returns the cause. The events inactive, cancel and invalidate must
+// each occur once, after all events that need a guard and before any that stop the role instance.
 func Revocation(t testing.TB, events []trace.Event) (cause string) {
 	t.Helper()
 	var steps []trace.Kind

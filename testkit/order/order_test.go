@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// verdict records a failure instead of failing the test.
+// verdict is a testing.TB that records a failure instead of failing the test.
 type verdict struct {
 	testing.TB
 	failed bool

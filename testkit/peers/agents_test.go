@@ -20,8 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// bare links n agents in memory that accept every offer, start it when they may and complete it at once by its own
-// lease. They keep nothing, as the peer's no-op workers keep nothing: what is measured is leasing and completing.
+// bare connects n minimal in-memory agents, which accept every offer and complete it as soon as it starts. Like River's
+// no-op workers they store nothing, so the benchmark measures only leasing and completing.
 func (p *plane) bare(b *testing.B, n, slots int) (stop func()) {
 	b.Helper()
 	net := p.network()
@@ -91,7 +91,7 @@ func nothingToDo(context.Context, runner.Task, io.Writer) runner.Exit {
 	return runner.Exit{Code: &code}
 }
 
-// whole runs real agents in this process; how connects them to the daemon.
+// whole runs real agents in this process. The function how connects each of them to the daemon.
 func (p *plane) whole(b *testing.B, n, slots int, how func(id string) (runner.Dialer, string)) (stop func()) {
 	b.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fyagents")
@@ -119,7 +119,7 @@ func (p *plane) whole(b *testing.B, n, slots int, how func(id string) (runner.Di
 	}
 }
 
-// inMemory links whole agents as the bare ones are.
+// inMemory runs real agents that are connected in memory, like the minimal ones of bare.
 func (p *plane) inMemory(b *testing.B, n, slots int) (stop func()) {
 	net := p.network()
 	quit := p.whole(b, n, slots, func(id string) (runner.Dialer, string) { return net.Dialer(id), "daemon" })

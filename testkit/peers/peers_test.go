@@ -20,7 +20,7 @@ import (
 const (
 	rounds = 5 // per side, alternating, so that background load affects both
 	many   = 10
-	few    = 2 // thousands of jobs for whole agents, which sync their journal twice a job
+	few    = 2 // thousands of jobs for the rounds with real agents; few, because those sync their journal twice per job
 	// atOnce is the limit on concurrent jobs for both sides.
 	atOnce = 1000
 )
@@ -38,8 +38,8 @@ func durable(b *testing.B, settings ...string) *postgres.Server {
 	return srv
 }
 
-// BenchmarkLeaseAndComplete runs thousands of queued jobs: River with no-op workers, the product with bare agents, with
-// whole ones, and with whole ones over QUIC. Inserting the jobs is not timed.
+// BenchmarkLeaseAndComplete runs thousands of queued jobs: River with no-op workers, the product with minimal agents, with
+// real ones, and with real ones over QUIC. Inserting the jobs is not timed.
 func BenchmarkLeaseAndComplete(b *testing.B) {
 	for _, way := range []struct {
 		name      string
@@ -101,7 +101,7 @@ func BenchmarkSubmit(b *testing.B) {
 	}
 }
 
-// BenchmarkAgents runs 10,000 jobs with growing numbers of bare agents and a constant total capacity.
+// BenchmarkAgents runs 10,000 jobs with growing numbers of minimal agents and a constant total capacity.
 func BenchmarkAgents(b *testing.B) {
 	for _, n := range []int{2, 20, 200} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

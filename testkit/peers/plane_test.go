@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-// plane is one daemon's job plane: every loop that a daemon runs, nothing simulated.
+// plane is the job-scheduling part of one daemon. It runs every loop that a real daemon does, and simulates nothing.
 type plane struct {
 	store    *store.Store
 	sessions *runner.Sessions
@@ -111,7 +111,7 @@ func (p *plane) lead(b *testing.B, backend *local.Backend) {
 		defer done()
 		ended := make(chan struct{})
 		var reporter sync.WaitGroup
-		reporter.Go(func() { // stands in for the actor system by stopping a revoked role
+		reporter.Go(func() { // This goroutine replaces the actor system, by stopping the role when it is revoked.
 			for t := time.NewTicker(time.Millisecond); ; {
 				select {
 				case <-ended:

@@ -95,7 +95,7 @@ func (r *rivers) drain(b *testing.B) time.Duration {
 	return took
 }
 
-// waitFor polls done every few milliseconds.
+// waitFor polls the function done every few milliseconds.
 func waitFor(b *testing.B, done func() bool) {
 	b.Helper()
 	t := time.NewTicker(5 * time.Millisecond)

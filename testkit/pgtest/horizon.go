@@ -1,5 +1,5 @@
-// This file waits for the transaction horizon, which all databases of the server share: pg_snapshot_xmin is that of the
-// oldest open transaction of any test that runs at the moment.
+// This file waits for PostgreSQL's transaction horizon, pg_snapshot_xmin. All databases of a server share it, so an open
+// transaction in any concurrent test holds it back.
 
 package pgtest
 
@@ -16,8 +16,8 @@ BEGIN
   WHILE pg_snapshot_xmin(pg_current_snapshot()) < committed LOOP PERFORM pg_sleep(0.005); END LOOP;
 END $$`
 
-// AwaitHorizon returns once everything that has been committed lies below pg_snapshot_xmin, where readers of the outbox
-// and retention take it. The test fails when an older transaction stays open for a minute.
+// AwaitHorizon waits until all committed transactions are older than pg_snapshot_xmin. Only then do the outbox readers and
+// the retention process their rows. The test fails if an older transaction stays open for a minute.
 func (d *Database) AwaitHorizon(t testing.TB) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), setupTimeout)

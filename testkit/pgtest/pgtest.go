@@ -88,7 +88,7 @@ func (d *Database) Refuse(t testing.TB) {
 type server struct {
 	host string
 	port int
-	own  *postgres.Server // kept reachable, because the watcher stops a server that is garbage collected
+	own  *postgres.Server // a server that this process started; the reference keeps it from being garbage collected, which would stop it
 }
 
 func (s server) database(name string) *Database {

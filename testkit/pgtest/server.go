@@ -17,9 +17,8 @@ import (
 // with every test process: "<socket directory>:<port>".
 const Env = "FORGEYARD_TEST_PG"
 
-// shared returns the server of this run. A server of this process's own ends
-// with the process: its watcher removes it and its directory, and it keeps no
-// goroutine that a leak check could see.
+// shared returns the PostgreSQL server of this test run. If this process started the server, a watcher process removes it and
+// its directory when this process exits. That needs no goroutine, so leak checks are unaffected.
 var shared = sync.OnceValues(func() (server, error) {
 	if v := os.Getenv(Env); v != "" {
 		return parse(v)

@@ -11,7 +11,7 @@ import (
 	"syscall"
 )
 
-// account returns the credential to drop to; nil when this process is not root.
+// account returns the unprivileged account as which the server runs, or nil if this process is not root.
 func account() (*syscall.Credential, error) {
 	if os.Geteuid() != 0 {
 		return nil, nil
@@ -30,8 +30,7 @@ func account() (*syscall.Credential, error) {
 	return nil, fmt.Errorf("PostgreSQL refuses to run as root and there is neither a user postgres nor nobody")
 }
 
-// own makes dir usable by the account: it exists, belongs to it, and every
-// directory above it can be passed through.
+// own creates dir, gives it to the server's account, and makes every parent directory traversable for that account.
 func own(dir string, c *syscall.Credential) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("make %s: %w", dir, err)

@@ -46,7 +46,7 @@ func Find() (Binaries, error) {
 		return Binaries{}, fmt.Errorf("look for postgres: %w", err)
 	}
 	slices.SortFunc(dirs, func(a, b string) int { return major(b) - major(a) })
-	if cache, err := os.UserCacheDir(); err == nil { // where make puts a server when it has no root
+	if cache, err := os.UserCacheDir(); err == nil { // This is where make installs a server if it lacks root privileges.
 		dirs = append(dirs, filepath.Join(cache, "forgeyard", "postgresql", "bin"))
 	}
 	for _, dir := range dirs {

@@ -47,17 +47,16 @@ type Server struct {
 	host string
 	port int
 	log  string
-	from int64 // log offset at which the last launch begins
+	from int64 // the offset in the log file at which the latest start's output begins
 
-	mu    sync.Mutex // guards the end of the process
+	mu    sync.Mutex // serializes stopping, pausing and killing the process
 	cmd   *exec.Cmd
 	watch *watcher
 	ended bool
 	stops bool // paused with SIGSTOP
 }
 
-// Start makes the database cluster where needed, starts the server and returns once it answers. It returns
-// ErrNotInstalled if there are no binaries.
+// Start runs initdb if necessary, starts the server and returns once it answers. It returns ErrNotInstalled if there are no binaries.
 func Start(ctx context.Context, o Options) (*Server, error) {
 	bin, err := Find()
 	if err != nil {
@@ -252,7 +251,7 @@ func (s *Server) stopAll(stop bool) error {
 	return s.signalAll(syscall.SIGCONT)
 }
 
-// signalAll reaches the backends one by one: each leads a process group of its own.
+// signalAll sends a signal to the server and to each of its backends separately, because each has its own process group.
 func (s *Server) signalAll(sig syscall.Signal) error {
 	children, err := childrenOf(s.cmd.Process.Pid)
 	if err != nil {
@@ -289,7 +288,7 @@ func (s *Server) end(sig syscall.Signal) error {
 		return nil
 	}
 	s.ended = true
-	if s.stops { // stopped backends would outlive their postmaster
+	if s.stops { // Resume the server first, because paused backends would outlive their postmaster.
 		if err := s.signalAll(syscall.SIGCONT); err != nil {
 			return err
 		}

@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// shortDir is outside t.TempDir, whose parents only root may pass through.
+// shortDir returns a temporary directory outside t.TempDir, whose parent directories PostgreSQL's user could not enter.
 func shortDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fypg")
@@ -83,7 +83,7 @@ func TestServerStartsAndStops(t *testing.T) {
 	require.DirExists(t, filepath.Join(dir, "data"), "kept unless Remove was asked for")
 }
 
-// A session that outlives its killed server holds the directory; the next start waits for its end.
+// A session that outlives its killed server still holds the data directory, so the next start waits until it has exited.
 func TestStartAfterAKillWaitsForSessions(t *testing.T) {
 	dir := shortDir(t)
 	ctx := t.Context()
@@ -122,7 +122,7 @@ func TestLongDirectoryStillHasASocket(t *testing.T) {
 	require.NoDirExists(t, s.Host())
 }
 
-// A start that fails says why and is not tried again, whatever an earlier one left in the log.
+// A failed start reports its own cause and is not retried, whatever an earlier start has left in the log.
 func TestBrokenStartSaysWhy(t *testing.T) {
 	log := filepath.Join(shortDir(t), "log")
 	require.NoError(t, os.WriteFile(log, []byte("FATAL:  pre-existing shared memory block (key 1) is still in use\n"), 0o644))

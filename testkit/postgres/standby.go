@@ -23,7 +23,7 @@ func (s *Server) Tool(ctx context.Context, name string, args ...string) (*exec.C
 	if err != nil {
 		return nil, err
 	}
-	program, err := filepath.EvalSymlinks(bin.Postgres) // the other tools may have no link
+	program, err := filepath.EvalSymlinks(bin.Postgres) // Resolve the symlink, because the other tools may exist only in the real directory.
 	if err != nil {
 		return nil, err
 	}

@@ -13,10 +13,10 @@ import (
 	"syscall"
 )
 
-// watchScript blocks on its standard input, whose other end only this process holds. "done" means the server was shut
-// down cleanly; end of file means this process died: the postmaster (found by its own pid file, for it may have been
-// started a moment ago) gets SIGQUIT. Either way the directories in $@ are removed. A process-death signal of the
-// kernel would not do: it is tied to the thread that forked, and the Go runtime ends threads.
+// watchScript is a shell script that blocks on its standard input, whose other end only this process holds. The line "done" means that the
+// server was shut down cleanly. End of file means that this process died, and the script then sends SIGQUIT to the postmaster, which it
+// finds through the pid file because it may only just have started. In both cases it removes the directories in $@. Pdeathsig would not
+// do, because it fires when the forking thread exits, and the Go runtime ends threads.
 const watchScript = `trap '' INT TERM HUP
 data=$1; shift
 read -r word

@@ -31,7 +31,7 @@ func Commits(ctx context.Context) ([]string, error) {
 	return git(ctx, args...)
 }
 
-// head is the present commit, abbreviated; empty outside of a repository.
+// head returns the abbreviated ID of HEAD, or "" outside a repository.
 func head(ctx context.Context) (string, error) {
 	id, err := git(ctx, "rev-parse", "--verify", "HEAD")
 	if err != nil || len(id) == 0 {

@@ -85,7 +85,7 @@ func TestNothingIsRecordedOutsideAGitRepository(t *testing.T) {
 	require.Empty(t, recorded()[0].Commit)
 }
 
-// A repository that git cannot read is not the same as none.
+// A repository that git cannot read is an error, unlike the absence of a repository.
 func TestUnreadableGitRepositoryIsAnError(t *testing.T) {
 	for name, file := range map[string]string{"empty": "", "elsewhere": "gitdir: /nowhere\n"} {
 		t.Chdir(t.TempDir())

@@ -1,4 +1,4 @@
-// This file adds the fault counts of one test run to the record.
+// This file adds the fault counts of one test run to the record, the file that accumulates them over all runs.
 
 package record
 
@@ -79,8 +79,7 @@ func Begin(t testing.TB, name string) *Suite {
 	return s
 }
 
-// Add records how often a fault was injected and its consequences were checked. Owed lists the target for each fault
-// that has one.
+// Add records how often a fault was injected and its consequences were checked. The function Owed lists how often each fault must be injected in total.
 func (s *Suite) Add(fault string, count int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -131,7 +130,7 @@ func printed(t testing.TB, what string, counts Counts) {
 	}
 }
 
-// of keeps the counts of the suites that a run added to.
+// of returns the counts of those suites to which the given run has added.
 func (t Counts) of(run Counts) (kept Counts) {
 	for _, c := range t {
 		if slices.ContainsFunc(run, func(r Count) bool { return r.Suite == c.Suite }) {

@@ -1,4 +1,4 @@
-// This file tests that a run is added to the record when all of it has passed, at its very end.
+// This file tests that a run is added to the record only at its very end, and only if all of it has passed.
 
 package record
 

@@ -19,7 +19,7 @@ func Owed() (all Counts) {
 		"a disk refuses a sync", "a disk refuses a write", "a disk hangs in a sync", "told to stop while the store hangs",
 		"crash root", "crash leadership-watcher", "crash role-supervisor", "crash role", "crash leader-supervisor",
 		"crash coordination-leader", "crash coordination-supervisor",
-		// These need a separate network and disk for each daemon.
+		// These faults need a separate network namespace and disk for each daemon.
 		"the leader's disk full",
 		"isolate the owner, network unreachable", "isolate the owner, prohibited", "isolate the owner, unplugged")
 	owe("jobs", 1,

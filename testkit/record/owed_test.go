@@ -1,4 +1,4 @@
-// This file tests that Owed is the only source of targets, and names only faults that the suites inject.
+// This file tests that Owed is the only source of target counts, and names only faults that the suites inject.
 
 package record
 
@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A run reports the targets of the faults that it adds, and its suite's other targets.
+// A run reports the target count of each fault that it adds, and also the other targets of its suite.
 func TestRunReportsTheTargetCountsOfItsFaults(t *testing.T) {
 	all := recorded(t)
 	r := &run{TB: t}

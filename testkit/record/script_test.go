@@ -41,7 +41,7 @@ func TestFileIsMadeAbsolute(t *testing.T) {
 			cmd.Dir = dir
 			cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), FileEnv+"="+c.told, "PWD="+dir)
 			text, err := cmd.CombinedOutput()
-			require.True(t, err == nil || script == "chaos", "%s", text) // its suites are not there
+			require.True(t, err == nil || script == "chaos", "%s", text) // The script "chaos" may fail here, because its suites do not exist.
 			got, err := os.ReadFile(noted)
 			require.NoError(t, err)
 			lines := strings.Fields(string(got))

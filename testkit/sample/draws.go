@@ -8,8 +8,8 @@ import "pgregory.net/rapid"
 // runs.
 const mostRounds = 100
 
-// Reaching checks a property with new random draws until missing returns no cases. Any fixed number of draws can miss a
-// case by chance. The test fails with the property's first failure, or if a case is never reached.
+// Reaching checks a property with new random inputs until the function missing returns no cases, because any fixed number of inputs
+// could miss a case by chance. The test fails at the property's first failure, or if a case is never reached.
 func Reaching(t rapid.TB, property func(*rapid.T), missing func() []string) {
 	t.Helper()
 	for range mostRounds {
@@ -20,7 +20,7 @@ func Reaching(t rapid.TB, property func(*rapid.T), missing func() []string) {
 	t.Fatalf("%d rounds of draws never reached %q", mostRounds, missing())
 }
 
-// Uncounted returns the missing argument of Reaching for a property that counts its cases by name.
+// Uncounted returns a function for Reaching's parameter missing. It lists the cases whose count is still zero.
 func Uncounted(counts map[string]int, cases ...string) func() []string {
 	return func() (missing []string) {
 		for _, name := range cases {

@@ -43,7 +43,7 @@ func Unavailable(t testing.TB, why string) {
 	t.Skip(why)
 }
 
-// Of returns all cases, or under -short only the first.
+// Of returns all cases, or only the first one under -short.
 func Of[T any](cases ...T) []T {
 	if testing.Short() {
 		return cases[:min(1, len(cases))]
@@ -51,7 +51,7 @@ func Of[T any](cases ...T) []T {
 	return cases
 }
 
-// Count returns all, or under -short only some.
+// Count returns the parameter all, or the parameter some under -short.
 func Count(some, all int) int {
 	if testing.Short() {
 		return some

@@ -1,5 +1,4 @@
-// This file cuts off, pauses and kills agents. Their jobs must continue or be retried, and never run twice at the same
-// time.
+// This file partitions, pauses and kills agents. Their jobs must continue or be retried, and never run twice at the same time.
 
 package scenario
 
@@ -30,8 +29,8 @@ func (w *World) agentNamed(t testing.TB, name string) *fleet.Agent {
 	return nil
 }
 
-// alone wraps a script so that it fails if two copies run at once. The job's own processes hold the lock, so the check
-// reflects what really ran.
+// alone wraps a script in a file lock, so that it fails if two copies run at once. The job's own processes hold the lock,
+// so the check reflects what really ran.
 func (w *World) alone(t testing.TB, name, script string) string {
 	t.Helper()
 	return "exec 9>" + w.place(t, name+".lock") + "; flock -n 9 || { echo two at a time; exit 66; }\n" + script
@@ -47,8 +46,8 @@ type CutOff struct {
 	dropped uint64
 }
 
-// CutAgent cuts an agent off from all daemons while it runs a job. It returns when the fleet has noticed, because until then
-// the scheduler may lease further jobs to the agent, and their first attempts are lost.
+// CutAgent partitions an agent from all daemons while it runs a job. It returns when the fleet has noticed, because until
+// then the scheduler may lease further jobs to the agent, and their first attempts are lost.
 func CutAgent(t testing.TB, w *World, agent string) *CutOff {
 	c := &CutOff{w: w, agent: agent, goOn: w.gate(t, "cut")}
 	c.run = w.submit(t, "cut-off", shell("work", w.alone(t, "cut", "echo before; "+c.goOn.wait()+"; echo after"), agent))
@@ -59,9 +58,8 @@ func CutAgent(t testing.TB, w *World, agent string) *CutOff {
 	return c
 }
 
-// Mend lets the job finish while its agent is disconnected, and restores the link when span has passed since the cut.
-// The span must be shorter than a lease. Mend asserts that the job had one attempt, whose completion and log were
-// accepted afterwards.
+// Mend lets the job finish while its agent is disconnected, and heals the partition once it has lasted for span. The span must be shorter
+// than a lease. Mend asserts that the job had one attempt, whose completion and log were accepted afterwards.
 func (c *CutOff) Mend(t testing.TB, span time.Duration) {
 	c.goOn.open(t)
 	elapse(t, span-time.Since(c.since))
@@ -75,7 +73,7 @@ func (c *CutOff) Mend(t testing.TB, span time.Duration) {
 	t.Logf("%s was cut off for %s, and ended its job meanwhile", c.agent, span)
 }
 
-// hangs is a job that never ends in its first attempt and ends at once in the second.
+// hangs returns a job that never ends in its first attempt, and ends at once in the second.
 func (w *World) hangs(t testing.TB, name string) (job runner.JobSpec, marked string) {
 	marked = w.place(t, name+".attempt")
 	return shell("work", w.alone(t, name, "[ $FORGEYARD_ATTEMPT = 1 ] || exit 0; touch "+marked+"; while :; do sleep 0.1; done")), marked
@@ -130,7 +128,7 @@ func exists(file string) bool {
 	return err == nil
 }
 
-// marked lists the processes of this machine whose environment holds a text.
+// marked lists the processes on this machine whose environment contains the given text.
 func marked(t testing.TB, text string) (pids []string) {
 	t.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*/environ")

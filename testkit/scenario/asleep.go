@@ -19,9 +19,8 @@ import (
 // answersWithin is the longest that a daemon may take to report on the cluster, whatever the state of PostgreSQL.
 const answersWithin = 500 * time.Millisecond
 
-// PausePostgres pauses PostgreSQL with SIGSTOP, so that sessions stay open but get no replies. Raft must keep its
-// leader and term, daemons must serve requests that need no database, and no submission may be acknowledged. Work must
-// resume by itself afterwards.
+// PausePostgres pauses PostgreSQL with SIGSTOP for the given time, so that sessions stay open but get no replies. Raft must keep its leader and term,
+// daemons must serve requests that need no database, and no submission may be acknowledged. Work must resume by itself afterwards.
 func PausePostgres(t testing.TB, w *World, away time.Duration) {
 	for range tries {
 		if w.pausePostgres(t, away) {
@@ -98,7 +97,7 @@ func PauseFollower(t testing.TB, w *World, asleep time.Duration) {
 		w.moreLeases(t, 10)
 		after := w.waitAllHealthy(t, leader)
 		_, last := w.owner(t, 0)
-		if same(before, during) { // otherwise overload caused an election while only one follower was left
+		if same(before, during) { // A difference means that overload caused an election while only one follower was running.
 			require.True(t, same(before, after), "the daemon that woke disturbed the others: term %d -> %d", before.Term, after.Term)
 			require.Equal(t, epoch, last, "the role took an extra epoch")
 			t.Logf("%s slept %s: term %d, epoch %d of %s", follower.Name, asleep, after.Term, last, owner.Name)
@@ -111,7 +110,7 @@ func PauseFollower(t testing.TB, w *World, asleep time.Duration) {
 
 func same(a, b health.ClusterStatus) bool { return a.Term == b.Term && a.Leader.Node == b.Leader.Node }
 
-// bystander returns a daemon that is not among others.
+// bystander returns a daemon other than the given ones.
 func (w *World) bystander(t testing.TB, others ...*fleet.Node) *fleet.Node {
 	t.Helper()
 	taken := map[fsm.NodeID]bool{}

@@ -20,16 +20,16 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
-// logStore is the file of the log, of the term and of the vote, below a daemon's data directory.
+// logStore is the file with the Raft log, term and vote, relative to a daemon's data directory.
 const logStore = "raft/raft.db"
 
-// RefusedSync is a fault of FailDisk: fsync answers EIO.
+// RefusedSync returns a fault for FailDisk that makes fsync fail with EIO.
 func RefusedSync() disk.Fault { return disk.Fault{Op: disk.Sync, Errno: unix.EIO} }
 
-// RefusedWrite is a fault of FailDisk: a write answers EIO.
+// RefusedWrite returns a fault for FailDisk that makes a write fail with EIO.
 func RefusedWrite() disk.Fault { return disk.Fault{Op: disk.Write, Errno: unix.EIO} }
 
-// HungSync is a fault of FailDisk: fsync never answers.
+// HungSync returns a fault for FailDisk that makes fsync hang.
 func HungSync() disk.Fault { return disk.Fault{Op: disk.Sync, Delay: disk.Hang} }
 
 // FailDisk injects one disk fault into the Raft log of a follower, and then of the leader, under load. Each daemon must
@@ -129,7 +129,7 @@ func (w *World) failDisk(t testing.TB, victim *fleet.Node, p *disk.Process, faul
 		within(t, 5*time.Second, died, step(t, successor, after, trace.Active).Mono, "active on "+successor.Name+" after the disk of "+victim.Name+" failed")
 	}
 	w.moreLeases(t, 10)
-	stop() // there may be no new acknowledgements, because the victim keeps any scope that it held until it is back
+	stop() // Do not wait for new acknowledgements. There may be none, because the victim keeps any exclusive scope that it held until it is back.
 	require.NoError(t, victim.Resume(ctx))
 	w.waitAllHealthy(t, victim)
 	w.agree(t, seen())

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 )
 
-// Listener follows GET /v1/events from daemon to daemon.
+// Listener is a client that follows GET /v1/events, and moves to another daemon whenever its stream breaks.
 type Listener struct {
 	w *World
 
@@ -30,7 +30,7 @@ type Listener struct {
 	lost  int                // streams that ended
 }
 
-// heard is one event as the client got it, or one row of the outbox.
+// heard is one event, either as the client received it or as stored in the outbox table.
 type heard struct {
 	XID  uint64
 	Seq  int64
@@ -136,7 +136,7 @@ func (l *Listener) take(id, data string) {
 	l.heard = append(l.heard, heard{c.XID, c.Seq, m.Kind, string(m.Data)})
 }
 
-// Cut drops the connection; the client continues with another daemon.
+// Cut closes the current stream, after which the client continues with another daemon.
 func (l *Listener) Cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -128,7 +128,7 @@ func (w *World) cancelled(t testing.TB, run string) {
 	require.NoError(t, err)
 }
 
-// lostQuorum matches what a daemon reports without a quorum; see also statusSaysWhy.
+// lostQuorum matches the reasons that a daemon reports when it has no quorum. See also statusSaysWhy.
 var lostQuorum = regexp.MustCompile(`unreachable|no leader|majority|contact`)
 
 // WhyNobodySchedules kills all daemons but one. The survivor must report that there is no scheduler, and why. It must

@@ -41,7 +41,7 @@ func FillDisk(t testing.TB, w *World) {
 	successor, after := w.ownerOtherThan(t, victim, before)
 	require.Greater(t, after, before)
 	eventually(t, victim.Name+" says that its disk fails", func() bool { return logged(t, victim, cluster.ErrStoreFailed.Code) > told })
-	stop() // not earlier, because the disk probe may move the role while the log still has room
+	stop() // Stop only now, because the disk probe may move the role before the Raft log has run out of room.
 	w.moreLeases(t, 10)
 	state := victim.State()
 	if state == "dead" {
@@ -51,7 +51,7 @@ func FillDisk(t testing.TB, w *World) {
 	}
 
 	require.NoError(t, victim.FreeDisk())
-	if victim.State() == "running" { // its watchdog may still make it exit, or it may recover
+	if victim.State() == "running" { // The daemon may still be ended by its watchdog, or it may recover.
 		waitHealthyOrDead(t, w, successor, victim)
 	}
 	if victim.State() == "dead" {
@@ -77,8 +77,8 @@ type acknowledged struct {
 	epoch fsm.Epoch
 }
 
-// entries commits Raft entries until stop is called, by requesting garbage collections. Each acquires and releases a
-// scope under a new epoch. seen returns the acknowledgements so far.
+// entries keeps committing Raft entries until stop is called. It does so by requesting garbage collections, each of which acquires
+// and releases an exclusive scope under a new epoch. The function seen returns the acknowledgements so far.
 func (w *World) entries(t testing.TB) (seen func() acknowledged, stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -125,7 +125,7 @@ func (w *World) ownerOtherThan(t testing.TB, n *fleet.Node, above fsm.Epoch) (*f
 	}
 }
 
-// waitHealthyOrDead waits until witness reports n as healthy, or n has exited.
+// waitHealthyOrDead waits until the daemon witness reports n as healthy, or n has exited.
 func waitHealthyOrDead(t testing.TB, w *World, witness, n *fleet.Node) {
 	t.Helper()
 	eventually(t, n.Name+" recovers or ends", func() bool {

@@ -23,8 +23,8 @@ type jobSet struct {
 	goOn   map[string]gate   // job → the gate that lets it finish; nil if first attempts hang
 }
 
-// startJobSet starts count jobs on as many agents. Held jobs wait for their gates;
-// others never end in their first attempt and end at once in the second.
+// startJobSet starts count jobs, each on its own agent. If held is true, the jobs wait until their gates open. Otherwise
+// they hang in their first attempt, and end at once in the second.
 func startJobSet(t testing.TB, w *World, name string, count int, held bool) *jobSet {
 	t.Helper()
 	mark := fmt.Sprintf("%s-%d", name, now())
@@ -75,7 +75,7 @@ func (h *jobSet) job(t testing.TB, name string) runner.Job {
 	return h.w.job(t, h.run, name)
 }
 
-// undisturbed requires that a job ended well in its one attempt, with its whole log.
+// undisturbed asserts that a job succeeded in its first attempt, and that its log is complete.
 func (h *jobSet) undisturbed(t testing.TB, name string) {
 	t.Helper()
 	eventually(t, "the log of "+name+" is whole", func() bool { return h.job(t, name).Leases[0].LogFinal })
@@ -86,8 +86,8 @@ func (h *jobSet) undisturbed(t testing.TB, name string) {
 	require.Equal(t, map[int]int{1: 1}, h.w.starts(t, j.ID), "starts of %s", name)
 }
 
-// CutAgents cuts count agents off from all daemons for a span that is shorter than a lease. Their jobs finish
-// meanwhile; the completions and logs must be accepted afterwards, without a retry. It returns how many agents it hit.
+// CutAgents partitions count agents from all daemons for a time that is shorter than a lease. Their jobs finish meanwhile; the
+// completions and logs must be accepted afterwards, without a retry. It returns how many agents it partitioned.
 func CutAgents(t testing.TB, w *World, count int, span time.Duration) int {
 	h := startJobSet(t, w, "cut", count, true)
 	since, dropped := time.Now(), w.Relay().Dropped()
@@ -146,7 +146,7 @@ func KillDaemonsOfAgents(t testing.TB, w *World, count int) (hit int) {
 	return hit
 }
 
-// linked is the id of the daemon that holds an agent's link, "" when none does.
+// linked returns the ID of the daemon to which an agent is connected, or "" if there is none.
 func (w *World) linked(t testing.TB, agent string) (node string) {
 	t.Helper()
 	require.NoError(t, w.Query(bounded(t), `SELECT coalesce(node, '') FROM forge.agents WHERE id = $1`, []any{agent}, &node))
@@ -158,7 +158,7 @@ type AgentFault struct {
 	Make, Undo func(testing.TB, *World, *fleet.Agent)
 }
 
-// PauseFault stops the agent's process; its job continues until its supervisor ends it.
+// PauseFault returns a fault that pauses the agent's process. Its job keeps running until the supervisor kills it.
 func PauseFault() AgentFault {
 	return AgentFault{
 		Make: func(t testing.TB, _ *World, a *fleet.Agent) { require.NoError(t, a.Pause(bounded(t))) },
@@ -166,7 +166,7 @@ func PauseFault() AgentFault {
 	}
 }
 
-// CutFault cuts the agent off from all daemons.
+// CutFault returns a fault that partitions the agent from all daemons.
 func CutFault() AgentFault {
 	return AgentFault{
 		Make: func(_ testing.TB, w *World, a *fleet.Agent) { w.CutAgent(a.Name) },
@@ -207,7 +207,7 @@ func LoseLeases(t testing.TB, w *World, count int, span time.Duration, fault Age
 	return len(h.agents)
 }
 
-// hit lists the agents that were hit.
+// hit lists the agents into which the fault was injected.
 func (h *jobSet) hit() (agents []string) {
 	for _, a := range h.agents {
 		agents = append(agents, a)

@@ -17,8 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// stopsWithin is how soon an isolated leader has stopped its roles:
-// cluster.ConfirmationBound.
+// stopsWithin is the time within which an isolated leader must stop its roles. It equals cluster.ConfirmationBound.
 const stopsWithin = 500 * time.Millisecond
 
 // stopBound returns stopsWithin, or more if the daemon has lengthened its timeouts after earlier faults.
@@ -31,9 +30,9 @@ func stopBound(t testing.TB, n *fleet.Node) time.Duration {
 	return stopsWithin
 }
 
-// IsolateOwner cuts the leader, which owns the role, off from all daemons under load, not from PostgreSQL. It stops its
-// role by itself, the majority takes the role over, and a late write of the old epoch, sent through the isolated
-// daemon's proxy, is FENCED. After the partition heals, the daemon is a follower.
+// IsolateOwner partitions the leader, which owns the role, from all other daemons under load, but not from PostgreSQL. The leader must
+// stop its role by itself, and the majority must take the role over. A late write with the old epoch, sent through the isolated
+// daemon's proxy, must be refused as FENCED. After the partition heals, the daemon must be a follower.
 func IsolateOwner(t testing.TB, w *World) {
 	w.moreLeases(t, 20)
 	dropped := w.dropped(t)
@@ -54,14 +53,14 @@ func IsolateOwner(t testing.TB, w *World) {
 	t.Logf("epoch %d of %s -> %d of %s", before, owner.Name, after, successor.Name)
 }
 
-// IsolateOwnerBy is IsolateOwner with links that are cut in another way. The fleet's daemons need network namespaces.
+// IsolateOwnerBy is like IsolateOwner, but implements the partition in the given way. The fleet's daemons need network namespaces.
 func IsolateOwnerBy(t testing.TB, w *World, how fleet.Cutting) {
 	require.True(t, w.CutBy(how), "the daemons have no networks of their own")
 	defer w.CutBy(fleet.Drop)
 	IsolateOwner(t, w)
 }
 
-// dropped counts the packets dropped on cut links.
+// dropped counts the packets that partitions have dropped.
 func (w *World) dropped(t testing.TB) uint64 {
 	t.Helper()
 	n, err := w.Dropped()
@@ -69,7 +68,7 @@ func (w *World) dropped(t testing.TB) uint64 {
 	return n
 }
 
-// lateWriteIsFenced does what a delayed fenced batch of the old owner would do.
+// lateWriteIsFenced sends a write with the old owner's epoch, as a delayed batch would, and asserts that PostgreSQL refuses it.
 func lateWriteIsFenced(t testing.TB, owner *fleet.Node, epoch fsm.Epoch) {
 	t.Helper()
 	ctx := bounded(t)

@@ -21,7 +21,7 @@ import (
 // gate is a file that jobs wait for until the scenario creates it.
 type gate string
 
-// place is a path of this name that jobs and scenarios share.
+// place returns the path of a file with this name that both the jobs and the scenario can access.
 func (w *World) place(t testing.TB, name string) string {
 	t.Helper()
 	dir := filepath.Join(w.Dir(), "shared")
@@ -45,7 +45,7 @@ func (g gate) open(t testing.TB) {
 // wait is the shell command that waits for the gate.
 func (g gate) wait() string { return "until [ -e " + string(g) + " ]; do sleep 0.05; done" }
 
-// shell is a job of one shell script for the agents that carry the labels.
+// shell returns a job that runs one shell script on an agent with the given labels.
 func shell(name, script string, labels ...string) runner.JobSpec {
 	return runner.JobSpec{Name: name, Argv: []string{"sh", "-c", script}, Labels: labels}
 }
@@ -133,7 +133,7 @@ func (w *World) ended(t testing.TB, run string, want runner.RunState) runner.Run
 	return got
 }
 
-// waitsFor waits until a daemon names the reason why a job waits, and returns it.
+// waitsFor waits until a daemon reports the given reason why a job is waiting, and returns it.
 func (w *World) waitsFor(t testing.TB, run, job string, code scheduler.ReasonCode) (found scheduler.Reason) {
 	t.Helper()
 	eventually(t, job+" waits for "+string(code), func() bool {

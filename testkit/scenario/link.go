@@ -1,5 +1,4 @@
-// This file cuts a follower that owns the role off from the leader for a second. Exactly one command must end its
-// epoch.
+// This file partitions a follower that owns the role from the leader for a second. Exactly one Raft command must end its epoch.
 
 package scenario
 
@@ -15,9 +14,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// CutOwnersLeaderLink cuts the link between the leader and the follower that owns the role for at least 1 s. The guard
-// is revoked, one committed command ends its epoch (the owner's bump or release, or the leader's release of a silent
-// owner), and the role is active again under a higher epoch without intervention.
+// CutOwnersLeaderLink partitions the follower that owns the role from the leader for at least 1 s. The owner's guard must be
+// revoked, and exactly one committed command must end its epoch: the owner's renewal or release, or the leader's release of a
+// silent owner. The role must then become active again under a higher epoch, without intervention.
 func CutOwnersLeaderLink(t testing.TB, w *World) {
 	ctx := bounded(t)
 	var leader *fleet.Node
@@ -42,10 +41,10 @@ func CutOwnersLeaderLink(t testing.TB, w *World) {
 	own := steps(t, owner, epoch, trace.Bump, trace.Release)
 	s, err := successor.Status(ctx)
 	require.NoError(t, err)
-	vacated, later := 0, s.Leader.Epoch.Epoch > epoch // a new leader grants all roles again, so there is no command to count
+	vacated, later := 0, s.Leader.Epoch.Epoch > epoch // A new leader grants all roles again, so then there is no single command to count.
 	for _, r := range s.RoleRows {
 		if l := r.LastRelease; r.Role == role && l != nil {
-			later = later || l.Epoch > epoch // a later epoch hides the one that we look for
+			later = later || l.Epoch > epoch // A later epoch hides the one that this check looks for.
 			if l.Epoch == epoch && l.Code == placement.CodeOwnerSilent {
 				vacated = 1
 			}

@@ -15,8 +15,7 @@ import (
 
 func contains(b []byte, text string) bool { return bytes.Contains(b, []byte(text)) }
 
-// CancelTree cancels a run whose job has left its process group, its session and
-// its parents, and ignores SIGTERM. Not one process of it is left.
+// CancelTree cancels a run whose job has left its process group, its session and its parents, and ignores SIGTERM. None of its processes may survive.
 func CancelTree(t testing.TB, w *World) {
 	const variable = "TREE_OF"
 	word := variable + "=" + w.Dir() // unique among the fleets on this machine

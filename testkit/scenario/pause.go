@@ -13,9 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// PauseOwner stops the role's owner for 10 s under load and wakes it. Another
-// process has the role under a higher epoch by then. The first check of the old
-// guard after waking is refused, and the guard is revoked within 100 ms.
+// PauseOwner pauses the role's owner for 10 s under load, and then resumes it. By then another process must have the role under a higher
+// epoch. The old guard's first check after resuming must fail, and the guard must be revoked within 100 ms.
 func PauseOwner(t testing.TB, w *World) {
 	w.moreLeases(t, 20)
 	owner, before := w.pausedOwner(t)

@@ -48,8 +48,8 @@ type Pipeline struct {
 	followers map[string]*follower // by job; "" follows the whole run
 }
 
-// StartPipeline uploads a source tree and submits a chain of three jobs, in which test consumes the output of build. It
-// puts word wherever user text is allowed. The log followers connect to the leader first.
+// StartPipeline uploads a source tree and submits a chain of three jobs, in which test consumes the output of build. It puts the
+// given word into every field that accepts user text. The log followers connect to the leader first.
 func StartPipeline(t testing.TB, w *World, word string) *Pipeline {
 	ctx := bounded(t)
 	dir := t.TempDir()
@@ -96,7 +96,7 @@ func StartPipeline(t testing.TB, w *World, word string) *Pipeline {
 	return p
 }
 
-// half waits until the log of a job was shown up to the middle, where the job waits.
+// half waits until the first half of a job's log has been shown. The job waits at that point.
 func (p *Pipeline) half(t testing.TB, job string) {
 	t.Helper()
 	p.followers[job].shows(t, fmt.Sprintf("%s line %d", job, printedLines/2))
@@ -125,7 +125,7 @@ func (p *Pipeline) KillDaemonOfAgentAt(t testing.TB, job string) {
 	require.Fail(t, "the agent is linked to no daemon of the fleet", id)
 }
 
-// without kills a daemon and starts it again once the job's completion was accepted by another one.
+// without kills a daemon, and restarts it after another daemon has accepted the job's completion.
 func (p *Pipeline) without(t testing.TB, n *fleet.Node, job string) {
 	t.Helper()
 	t.Logf("%s is killed while %s runs", n.Name, job)

@@ -15,9 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// StopPostgres stops the server under load and restarts it after away. The daemons and Raft must keep running, the role
-// must stop without flapping between daemons, and work must resume by itself. Settle later checks that nothing was lost
-// or ran twice.
+// StopPostgres stops the server under load and restarts it after the duration away. The daemons and Raft must keep running, the role must stop
+// without flapping between daemons, and work must resume by itself. Settle later checks that nothing was lost or ran twice.
 func StopPostgres(t testing.TB, w *World, away time.Duration) {
 	w.moreLeases(t, 20)
 	ctx := bounded(t)
@@ -62,8 +61,7 @@ func StopIdlePostgres(t testing.TB, w *World) {
 	w.ended(t, w.submitSpec(t, fleet.ShellRun("after", 4, "true")), runner.RunSucceeded)
 }
 
-// windows is how many back-off windows (1, 2, 4, … s) begin within a span: one
-// move is allowed in each.
+// windows returns how many backoff periods (1 s, 2 s, 4 s and so on) begin within a time span. The role may move once in each.
 func windows(span time.Duration) (n int) {
 	for w := time.Second; span > 0; w *= 2 {
 		span -= w
@@ -72,12 +70,11 @@ func windows(span time.Duration) (n int) {
 	return n
 }
 
-// CutOwnerFromPostgres cuts only the leader off from PostgreSQL while it owns the role: it gives the role up within 10
-// s, and another daemon has it active within 12 s. Placement is sticky: the follower keeps it when the connection is
-// restored.
+// CutOwnerFromPostgres disconnects only the leader from PostgreSQL while it owns the role. It must give the role up within 10 s, and
+// another daemon must have it active within 12 s. The role must stay on that follower when the connection is restored.
 func CutOwnerFromPostgres(t testing.TB, w *World) {
 	w.moreLeases(t, 20)
-	var resets uint64 // the owner's count before the cut
+	var resets uint64 // the number of the owner's connections that had been reset before the fault
 	b := w.injectFault(t, w.leadingOwner(t),
 		func(n *fleet.Node) { resets = n.Proxy().Resets(); n.Proxy().Cut() },
 		func(n *fleet.Node) { n.Proxy().Heal() })
@@ -85,7 +82,7 @@ func CutOwnerFromPostgres(t testing.TB, w *World) {
 	within(t, 10*time.Second, cut, b.ended.Mono, owner.Name+" gave the role up")
 	var epoch fsm.Epoch
 	successor := owner
-	for epoch = before; successor.Name == owner.Name; { // it may renew before its report says that PostgreSQL is gone
+	for epoch = before; successor.Name == owner.Name; { // The owner may renew its epoch before its health report says that PostgreSQL is unreachable.
 		successor, epoch = w.owner(t, epoch)
 	}
 	within(t, 12*time.Second, cut, step(t, successor, epoch, trace.Active).Mono, "active on "+successor.Name)

@@ -18,10 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/history"
 )
 
-// LoseQuorum cuts every daemon off from the others; agents and PostgreSQL stay
-// reachable. Jobs that run complete and are accepted, new ones wait, nothing is
-// granted, and `forgeyard cluster status` says why with exit status 4. There must
-// be no other traffic.
+// LoseQuorum partitions all daemons from each other, while agents and PostgreSQL stay reachable. Running jobs must complete and be accepted, new ones must
+// wait, and nothing may be granted. `forgeyard cluster status` must explain that, with exit status 4. There must be no other traffic.
 func LoseQuorum(t testing.TB, w *World, running int) {
 	require.NoError(t, w.WaitTerminal(bounded(t)))
 	ctx := bounded(t)

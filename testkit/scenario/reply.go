@@ -64,8 +64,8 @@ func (w *World) loseLeaseReply(t testing.TB, tail bool) bool {
 	return made > 0
 }
 
-// loseOwnersReply arms the proxy of the role's current owner until a reply is dropped. It returns that daemon and the
-// event that ended its epoch.
+// loseOwnersReply keeps telling the PostgreSQL proxy of the role's current owner to drop a reply, until one is dropped. It
+// returns that daemon and the event that ended its epoch.
 func (w *World) loseOwnersReply(t testing.TB, tail bool) (*fleet.Node, trace.Event) {
 	t.Helper()
 	for range tries {
@@ -98,7 +98,7 @@ func LoseCompletionReply(t testing.TB, w *World) {
 	t.Logf("a reply to completions of %s was lost", n.Name)
 }
 
-// loseReply arms the proxy of a daemon that has agents connected.
+// loseReply tells the PostgreSQL proxy of a daemon that has agents to drop the reply to the given statement.
 func (w *World) loseReply(t testing.TB, sql string) (*fleet.Node, uint64) {
 	t.Helper()
 	var found *fleet.Node
@@ -119,7 +119,7 @@ func (w *World) loseReply(t testing.TB, sql string) (*fleet.Node, uint64) {
 // waitReplyLost waits until the reply has been dropped. It needs ongoing work.
 func (w *World) waitReplyLost(t testing.TB, n *fleet.Node, before uint64) {
 	t.Helper()
-	for i := 0; ; i++ { // its agents may have moved, so give every agent short jobs to reach those that remain
+	for i := 0; ; i++ { // The daemon's agents may have moved, so give short jobs to every agent in order to reach those that remain.
 		if n.Proxy().LostReplies() > before {
 			return
 		}
@@ -133,7 +133,7 @@ func (w *World) waitReplyLost(t testing.TB, n *fleet.Node, before uint64) {
 func LoseSubmissionReply(t testing.TB, w *World) {
 	nodes, key := w.Nodes(), fmt.Sprintf("lost-%d", now())
 	runs := func() int { return w.count(t, `SELECT count(*) FROM forge.runs WHERE idempotency_key = $1`, key) }
-	// After an outage of PostgreSQL, a daemon refuses submissions until its queue limit counts again, up to 2 s later.
+	// After a PostgreSQL outage, a daemon refuses submissions for up to 2 s, until it has counted the queue again.
 	for i := range nodes {
 		w.ended(t, w.Accepted(t, i, fleet.ShellRun("before", 1, "true")).ID, runner.RunSucceeded)
 	}

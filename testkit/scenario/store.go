@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// largeLog prints too much for a completion to carry, so its log needs the artifact store.
+// largeLog is a script that prints too much for a completion message to carry, so its log needs the artifact store.
 const largeLog = "seq 5000"
 
 // StoreAway makes the artifact store's directory disappear, like a lost mount. Jobs that do not need the store must
@@ -55,8 +55,8 @@ func StoreAway(t testing.TB, w *World) {
 	t.Logf("meanwhile: %s", note)
 }
 
-// Canary asserts that word, which marks user input and job output, is in no daemon's Raft files. As a control, it also
-// searches for a string that must be there.
+// Canary asserts that the given word, which marks user input and job output, is in no daemon's Raft files. As a control,
+// it also searches for a string that must be there.
 func Canary(t testing.TB, w *World, word string) {
 	require.Positive(t, w.count(t, `SELECT count(*) FROM forge.runs WHERE name LIKE $1 || '%'`, word))
 	for _, n := range w.Nodes() {
@@ -79,7 +79,7 @@ func NoEntries(t testing.TB, w *World, word string) {
 	require.Zero(t, added, "a run was proposed to Raft")
 }
 
-// settledIndex is the applied index once two readings of all daemons agree.
+// settledIndex returns the applied Raft index, once two consecutive readings of all daemons agree.
 func (w *World) settledIndex(t testing.TB) (index uint64) {
 	t.Helper()
 	eventually(t, "the log rests", func() bool {

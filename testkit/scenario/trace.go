@@ -27,7 +27,7 @@ func traceOf(t testing.TB, n *fleet.Node) []trace.Event {
 	return slices.DeleteFunc(events, func(e trace.Event) bool { return e.Role != role && e.Kind != trace.Exit })
 }
 
-// step waits for a daemon's step of an epoch and returns it.
+// step waits for a daemon's trace event of the given kind and epoch, and returns it.
 func step(t testing.TB, n *fleet.Node, epoch fsm.Epoch, kind trace.Kind) trace.Event {
 	t.Helper()
 	ctx := bounded(t)
@@ -45,7 +45,7 @@ func step(t testing.TB, n *fleet.Node, epoch fsm.Epoch, kind trace.Kind) trace.E
 	}
 }
 
-// steps counts a daemon's steps of an epoch.
+// steps counts a daemon's trace events of the given kinds and epoch.
 func steps(t testing.TB, n *fleet.Node, epoch fsm.Epoch, kinds ...trace.Kind) (count int) {
 	t.Helper()
 	for _, e := range traceOf(t, n) {
@@ -56,8 +56,7 @@ func steps(t testing.TB, n *fleet.Node, epoch fsm.Epoch, kinds ...trace.Kind) (c
 	return count
 }
 
-// moves counts the grants between two instants that went to another daemon than
-// the grant before; all daemons' grants count.
+// moves counts the grants of the role between two instants, in all daemons' traces, and how many of them went to a different daemon than the previous grant.
 func (w *World) moves(t testing.TB, from, to int64) (moves, grants int) {
 	t.Helper()
 	var all []trace.Event
@@ -81,9 +80,8 @@ func (w *World) moves(t testing.TB, from, to int64) (moves, grants int) {
 	return moves, grants
 }
 
-// checkOrder requires of every epoch in every trace that one process had it, that it ended inactive → cancel →
-// invalidate, that its loops ended before its role instance did, and that the next epoch in the same process began
-// after that.
+// checkOrder checks every epoch in every trace. Only one process may have had it. It must have ended in the order inactive, cancel, invalidate. Its
+// loops must have ended before its role instance did, and the next epoch in the same process must have begun after that.
 func (w *World) checkOrder(t testing.TB) {
 	t.Helper()
 	had := map[fsm.Epoch]fsm.IncarnationID{}

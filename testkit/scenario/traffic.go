@@ -16,15 +16,14 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/history"
 )
 
-// The queue is filled up by trafficBatch jobs when it holds fewer than trafficLow.
+// The traffic submits trafficBatch more jobs whenever fewer than trafficLow are queued.
 const (
 	trafficLow   = 60
 	trafficBatch = 60
 )
 
-// Traffic submits jobs through all running daemons in turn until stop is called,
-// which the end of the test does too. Refused submissions are part of a fault:
-// the next daemon is asked.
+// Traffic keeps submitting jobs through all running daemons in turn, until stop is called or the test ends. Refused
+// submissions are expected during a fault, and the next daemon is tried.
 func (w *World) Traffic(t testing.TB) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var work sync.WaitGroup

@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
-// Slack multiplies every stated bound that a scenario asserts.
+// Slack is the factor by which scenarios relax every documented time limit that they assert.
 const Slack = 5
 
 // Bound is how long one scenario may take before it counts as stuck.
@@ -33,7 +33,7 @@ const Bound = 3 * time.Minute
 // role is the role whose ownership the scenarios follow.
 const role = fsm.SchedulerLeader
 
-// World is a running fleet whose daemons trace and whose history is recorded.
+// World is a running test fleet whose daemons write traces, and whose database history is recorded.
 type World struct {
 	*fleet.Fleet
 
@@ -41,7 +41,7 @@ type World struct {
 
 	mu    sync.Mutex
 	acked []string                      // runs of the traffic that a daemon acknowledged
-	told  map[uuid.UUID]history.Outcome // what the client of each submission was told
+	told  map[uuid.UUID]history.Outcome // the outcome that the client of each submission received
 }
 
 // Start runs a fleet that ends with the test. Its logs are kept when the test failed.
@@ -132,7 +132,7 @@ func (w *World) waitAllHealthy(t testing.TB, n *fleet.Node) health.ClusterStatus
 // now is this instant on the time scale of the traces.
 func now() int64 { return trace.Mono(time.Now()) }
 
-// within requires a span at most Slack times the stated bound.
+// within asserts that the time between from and to is at most Slack times the documented limit.
 func within(t testing.TB, bound time.Duration, from, to int64, what string) {
 	t.Helper()
 	took := time.Duration(to - from)
@@ -153,7 +153,7 @@ func eventually(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-// elapse waits for a span that is part of a fault.
+// elapse sleeps for the duration of a fault.
 func elapse(t testing.TB, d time.Duration) {
 	t.Helper()
 	select {

@@ -49,7 +49,7 @@ func TestChaosSeeds(t *testing.T) {
 	}
 }
 
-// drawForChaos gives every fourth seed a schedule that is long enough to break the bound on progress.
+// drawForChaos generates a seed's fault schedule. Every fourth seed gets one that is longer than progressBound, so that a stall can be detected.
 func drawForChaos(seed uint64) Schedule {
 	if seed%4 == 0 {
 		return drawRough(seed)

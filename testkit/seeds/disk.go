@@ -14,12 +14,12 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 )
 
-// stopping is longer than a daemon takes to stop, even if its disk hangs.
+// stopping is a time longer than any daemon needs to stop, even if its disk hangs.
 const stopping = 15 * time.Second
 
 var errDisk = errors.New("the disk fails, as was ordered")
 
-// disk holds the storage faults of one node index, across all incarnations.
+// disk holds the storage faults of the node at one index. They persist across restarts of the daemon.
 type disk struct {
 	mu   sync.Mutex
 	rnd  *rand.Rand
@@ -35,7 +35,7 @@ func newDisk(seed uint64, place int) *disk {
 	return &disk{rnd: rand.New(rand.NewPCG(seed, uint64(place)))}
 }
 
-// below returns the value for daemon.Outside.Disk.
+// below returns the wrappers that inject this disk's faults, for daemon.Outside.Disk.
 func (d *disk) below() daemon.Disk {
 	return daemon.Disk{
 		Log:       func(log raftnode.Log) raftnode.Log { return sickLog{log, d} },

@@ -1,4 +1,4 @@
-// This file counts the effects of faults. Each must occur in some seed, or the checks would pass trivially.
+// This file counts the effects of faults. Each effect must occur for at least one seed, or the checks would pass trivially.
 
 package seeds
 
@@ -13,7 +13,7 @@ import (
 // The effects. They are counted beside the faults, over all seeds of a run.
 const (
 	Takeover       Kind = "takeover"             // the scheduler's fence was raised again
-	Refusal        Kind = "fenced refusal"       // a guard refused its holder: FENCED
+	Refusal        Kind = "fenced refusal"       // a write was refused as FENCED, because its guard's epoch was over
 	UnknownOutcome Kind = "unknown outcome"      // a proposal whose outcome its caller did not learn
 	Election       Kind = "election"             // the leader's term changed during a seed
 	LedEarly       Kind = "leader elected early" // elected before the election timeout
@@ -45,7 +45,7 @@ type listener struct {
 	tally *Tally
 
 	mu       sync.Mutex
-	campaign uint64 // the term in which it last campaigned early
+	campaign uint64 // the term in which the daemon last started an early election
 }
 
 // hear processes one log record. attr returns a numeric attribute by name.
@@ -56,7 +56,7 @@ func (l *listener) hear(message string, attr func(name string) uint64) {
 	case saysCampaign:
 		l.campaign = attr("term")
 	case saysLeads:
-		if l.campaign > 0 && attr("term") == l.campaign+1 { // another campaign would have another term
+		if l.campaign > 0 && attr("term") == l.campaign+1 { // Any other election would have a different term.
 			l.tally.Add(LedEarly, 1)
 		}
 	case saysCompacted:

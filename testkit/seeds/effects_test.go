@@ -33,7 +33,7 @@ func TestEffectsAreCountedFromLogs(t *testing.T) {
 	require.Contains(t, tally.effects(), "snapshot installed: 2, hand-over failed: 0")
 }
 
-// A restart records the end of an incarnation without a response, which must not count as a proposal.
+// A restart is recorded as an operation without a response, but must not be counted as a proposal with an unknown outcome.
 func TestRestartDoesNotCountAsAnUnknownOutcome(t *testing.T) {
 	vacated := linear.Grant{Kind: linear.Vacate, Role: fsm.SchedulerLeader, Outcome: linear.Unknown}
 	lost := linear.Grant{Kind: linear.Renew, Role: fsm.SchedulerLeader, Outcome: linear.Unknown}
@@ -42,7 +42,7 @@ func TestRestartDoesNotCountAsAnUnknownOutcome(t *testing.T) {
 	require.Equal(t, 1, unanswered([]linear.Grant{vacated, lost, done}))
 }
 
-// A transfer counts only if it began, and counts as cut off only if it was still in progress.
+// A leadership transfer counts only if it began. It counts as interrupted by a partition only if it was still in progress then.
 func TestTransferCountsOnlyIfItBegan(t *testing.T) {
 	failed := cluster.ErrNoQuorum.Wrap(nil, "leadership was not handed over")
 	for _, none := range []error{cluster.ErrNotLeader, cluster.ErrEngineClosed, raftnode.ErrStoreStalled.Wrap(nil, "leadership cannot be handed over")} {

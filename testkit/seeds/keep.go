@@ -37,8 +37,7 @@ var tables = [...]string{
 	"forge.channels", "forge.promotions", "forge.publications", "forge.deploy_targets", "forge.deployments", "forge.deploy_receipts",
 }
 
-// failed reports whether the run failed or ended in the middle: a test that panics
-// is cleaned up before it counts as failed.
+// failed reports whether the run failed or was aborted. It checks for an abort too, because a panicking test runs its cleanups before it is marked as failed.
 func (w *world) failed() bool { return w.t.Failed() || !w.judged }
 
 // keepFiles saves the directories of daemons and agents of a failed run before the fleet removes them.

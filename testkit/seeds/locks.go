@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 )
 
-// These are a scope that any member may acquire, and the pause between two steps.
+// These are the exclusive scope that the administrator uses, which any member may acquire, and the pause between two steps.
 const (
 	lockScope = fsm.TrustRootRotation
 	lockPause = 250 * time.Millisecond
@@ -64,7 +64,7 @@ func (l *locks) act(ctx context.Context, engine cluster.Backend) {
 			_, _ = l.propose(ctx, engine, fsm.CompleteExclusiveOperation{Scope: lockScope, Owner: x.Owner, Incarnation: x.Incarnation, Epoch: x.Epoch})
 			return
 		}
-		start.Abandoned = x.Epoch // refused while its owner still runs
+		start.Abandoned = x.Epoch // Try to take the operation over. That is refused while its owner is still running.
 	}
 	call := trace.Mono(time.Now())
 	commit, err := l.propose(ctx, engine, start)

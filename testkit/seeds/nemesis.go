@@ -1,4 +1,4 @@
-// This file implements the nemesis, which injects the faults of a schedule and undoes each when it is due.
+// This file implements the nemesis, the fault injector, which injects the faults of a schedule and undoes each when it is due.
 
 package seeds
 
@@ -27,13 +27,13 @@ type nemesis struct {
 	w     *world
 	undos []undo
 	asked chan func()   // functions to run on the test's goroutine
-	cuts  map[*cut]bool // the cuts that are in force
-	lost  bool          // a disk was lost already
+	cuts  map[*cut]bool // the partitions that are currently active
+	lost  bool          // whether a disk has already been lost
 
 	progress progress
 }
 
-// cut is a set of blocked link directions, with their packet counts from before the cut.
+// cut is one network partition: a set of blocked link directions, with their packet counts from before it began.
 type cut struct {
 	kind  Kind
 	links map[[2]string]int
@@ -87,7 +87,7 @@ func (n *nemesis) attend() {
 	}
 }
 
-// unhang ends the hanging of a daemon's disk, and counts the fault if a write has waited.
+// unhang ends the hang of a daemon's disk, and counts the fault if it has blocked any write.
 func (n *nemesis) unhang(node *bubble.Node) {
 	ill := n.w.disks[node.Place()]
 	if _, _, hung := ill.counts(); hung > 0 && ill.hanging() {
@@ -182,7 +182,7 @@ func (n *nemesis) victim(s Step) *bubble.Node {
 	return nil
 }
 
-// sever cuts links of a daemon for the duration of the step.
+// sever partitions a daemon for the duration of the step.
 func (n *nemesis) sever(s Step, one *bubble.Node) {
 	nodes := n.w.fleet.Nodes
 	if one == nil {
@@ -225,7 +225,7 @@ func (n *nemesis) sever(s Step, one *bubble.Node) {
 	})
 }
 
-// enforce applies the cuts of all active faults to the network.
+// enforce applies the partitions of all active faults to the network.
 func (n *nemesis) enforce() {
 	n.w.fleet.Net.HealAll()
 	for c := range n.cuts {
@@ -235,8 +235,7 @@ func (n *nemesis) enforce() {
 	}
 }
 
-// takeDown stops or kills a daemon, and starts it again after the step's duration: on its disk, or as a new node where
-// the disk was lost.
+// takeDown stops or kills a daemon, and restarts it after the step's duration. If the step loses the disk, a new node takes its place.
 func (n *nemesis) takeDown(s Step) {
 	node := n.victim(s)
 	if node == nil || s.Kind == LoseDisk && n.lost {
@@ -309,7 +308,7 @@ func (n *nemesis) slowDown(d *disk, s Step) {
 	})
 }
 
-// delay pauses a daemon, as far as the others can tell, or makes its links slow.
+// delay makes a daemon look paused to the others by holding its packets, or makes its links slow.
 func (n *nemesis) delay(s Step) {
 	node, network := n.victim(s), n.w.fleet.Net
 	if node == nil {

@@ -9,12 +9,11 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 )
 
-// progressBound is the longest time without the start of a job, while two voters can write to disk and reach each other
-// and an agent can reach them. Slow disks, slow or lossy links, pauses and one hung disk do not extend it. A fault that
-// can depose the leader resets the timer.
+// progressBound is the longest allowed time between two job starts, as long as two voters can write to disk and reach each other, and an agent can reach them.
+// Slow disks, slow or lossy links, pauses and one hung disk do not extend it. A fault that can depose the leader resets the timer.
 const progressBound = 45 * time.Second
 
-// progress is the state of the check.
+// progress is the state of the check that jobs keep starting.
 type progress struct {
 	since   time.Time // when a job last started or the timer was last reset
 	started int
@@ -40,7 +39,7 @@ func (n *nemesis) checkProgress() {
 func (n *nemesis) canWork() bool {
 	var voters []*bubble.Node
 	for _, node := range n.w.fleet.Nodes {
-		_, replacement := n.w.tokens[node] // it may have no vote yet
+		_, replacement := n.w.tokens[node] // A replacement node may not be a voter yet.
 		if node.Running() && !replacement && n.w.disks[node.Place()].stores() {
 			voters = append(voters, node)
 		}
@@ -57,7 +56,7 @@ func (n *nemesis) canWork() bool {
 	return false
 }
 
-// linked reports whether no cut separates two addresses in either direction.
+// linked reports whether no partition separates two addresses in either direction.
 func (n *nemesis) linked(a, b string) bool {
 	for c := range n.cuts {
 		_, there := c.links[[2]string{a, b}]

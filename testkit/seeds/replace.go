@@ -60,7 +60,7 @@ func (w *world) recordRemoved(ctx context.Context, gone fsm.NodeID) error {
 	return history.AddRemoved(ctx, c, gone.String())
 }
 
-// until tries act on each daemon in turn until it succeeds.
+// until calls the function act with each daemon in turn, until it succeeds.
 func (w *world) until(what string, act func(ctx context.Context, i int) error) bool {
 	ctx, cancel := context.WithTimeout(w.ctx, memberTimeout)
 	defer cancel()
@@ -78,8 +78,7 @@ func (w *world) until(what string, act func(ctx context.Context, i int) error) b
 	return false
 }
 
-// removeMember removes a node that is gone, step by step, on the leader; the steps that
-// were taken before are not taken again.
+// removeMember removes a lost node through the leader, one membership step at a time. It skips the steps that an earlier attempt has completed.
 func (w *world) removeMember(ctx context.Context, engine cluster.Backend, gone fsm.NodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

@@ -17,7 +17,7 @@ type replicas struct {
 	differ  []string
 }
 
-// state is the state after an entry, as the first replica reported it.
+// state is the hash of the coordination state after one Raft entry, as the first replica reported it.
 type state struct {
 	hash  [32]byte
 	first string

@@ -51,7 +51,7 @@ const (
 	deployEvery  = time.Second     // the pause between two deployments
 	pushEvery    = 8 * time.Second // the pause between two pushes; each costs real time, in git
 	rolloutEvery = 8 * time.Second
-	roundEvery   = 4 * time.Second // between two rounds of the application: secret, certificate, gate and task
+	roundEvery   = 4 * time.Second // the pause between two rounds of the application workload, which changes a secret, a certificate, a gate and a task
 
 	// These are the numbers of log entries between snapshots and kept after one. They are small, so that a node that is
 	// new or was down for a few seconds needs a snapshot.
@@ -198,7 +198,7 @@ func (w *world) begin(db *pgtest.Database) {
 	w.app.Start(w.ctx, func(n int) *http.Client { return w.node(n).Client() }, hosts, roundEvery)
 }
 
-// configure makes snapshots as often as some seconds of traffic allow, and prepares releases, deployments, builds and the application.
+// configure makes a daemon take Raft snapshots every few seconds of traffic, and sets it up for releases, deployments, builds and the application workload.
 func (w *world) configure(cfg *config.Config) {
 	cfg.Cluster.Snapshots.Entries = compactAfter
 	w.releases.Configure(cfg)
@@ -248,13 +248,13 @@ func (w *world) runFaults() {
 	w.fleet.Heal()
 }
 
-// again injects one fault of a kind while no other step is active.
+// again injects one more fault of the given kind, while no other fault is active.
 func (w *world) again(kind Kind) {
 	i := slices.IndexFunc(w.schedule.Steps, func(s Step) bool { return s.Kind == kind })
 	step := w.schedule.Steps[i]
 	step.At, step.Who = 0, Leader
 	if kind == CutTransfer {
-		step.Pick = uint64(atOnce) // the random delay was too long
+		step.Pick = uint64(atOnce) // Use the shortest delay, because the random one was too long to interrupt the transfer.
 	}
 	w.awaitLeader()
 	w.nemesis.run([]Step{step}, step.Lasts+time.Second)

@@ -58,13 +58,13 @@ type Step struct {
 	Lasts time.Duration // how long the fault lasts before it is undone; 0 when there is nothing to undo
 	Kind  Kind
 	Who   int           // a node index or Leader; the next node is used if that one is not eligible
-	Other int           // the other end of a cut, as an offset from the victim's index
+	Other int           // the other end of a partition, as an offset from the victim's index
 	Share float64       // for FailingLog, the fraction of writes that fail
 	By    time.Duration // for SlowLog, the maximum delay
 	Pick  uint64        // selects the victim of CrashActor, CutAgent and KillAgent, the direction of CutOneWay, and the delay of CutTransfer
 }
 
-// Schedule is everything that is done to one fleet. It follows from the seed alone.
+// Schedule lists all faults that are injected into one fleet. It is determined by the seed alone.
 type Schedule struct {
 	Seed    uint64
 	Length  time.Duration // duration of the fault phase
@@ -88,7 +88,7 @@ func stepLimits() []faultLimits {
 		{Stop, 4, time.Second, 8 * time.Second},
 		{Kill, 4, time.Second, 8 * time.Second},
 		{KillAgent, 3, time.Second, 6 * time.Second},
-		{LoseDisk, 1, 2 * time.Second, 6 * time.Second}, // losing two of three disks could lose committed entries
+		{LoseDisk, 1, 2 * time.Second, 6 * time.Second}, // At most one, because losing two of three disks could lose committed entries.
 		{SlowLog, 4, 3 * time.Second, 10 * time.Second},
 		{FailingLog, 4, 2 * time.Second, 8 * time.Second},
 		{HungLog, 1, 15 * time.Second, 16 * time.Second}, // longer than the engine tolerates
@@ -98,7 +98,7 @@ func stepLimits() []faultLimits {
 		{Transfer, 4, 0, 0},
 		{CutTransfer, 4, time.Second, 6 * time.Second},
 		{shortPause, 12, 150 * time.Millisecond, 1200 * time.Millisecond},
-		{slowLinks, 2, 5 * time.Second, 45 * time.Second}, // long enough for the daemon to count as sick
+		{slowLinks, 2, 5 * time.Second, 45 * time.Second}, // This is long enough for the others to classify the daemon as slow (sick).
 		{slowDisks, 1, 5 * time.Second, 45 * time.Second},
 	}
 }

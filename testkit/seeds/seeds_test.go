@@ -35,7 +35,7 @@ func TestFixedSeedsProduceTheirFaultsAndEffects(t *testing.T) {
 	if testing.Short() { // one seed does not draw every fault
 		return
 	}
-	// Amid other faults the timers may be as quick as an early election, so the leader is also killed on its own.
+	// Among other faults, a timeout may trigger an election as quickly as an early election would. So also test killing the leader with no other fault.
 	t.Run("only-the-leader-is-killed", func(t *testing.T) {
 		Run(t, Schedule{Seed: 1, Length: shortFaultPhase, Steps: []Step{{At: 2 * time.Second, Kind: Kill, Who: Leader, Lasts: 3 * time.Second}}}, total)
 	})
@@ -45,7 +45,7 @@ func TestFixedSeedsProduceTheirFaultsAndEffects(t *testing.T) {
 	}
 }
 
-// A daemon that is told to stop while its log hangs is started again, also when the hang ends in that very instant.
+// A daemon that is stopped while its log hangs is restarted, even if the hang ends at the same instant.
 func TestDaemonStoppedWhileItsLogHangsIsRestarted(t *testing.T) {
 	sample.Costly(t)
 	Run(t, Schedule{Seed: 1, Length: 20 * time.Second, Steps: []Step{
@@ -54,9 +54,8 @@ func TestDaemonStoppedWhileItsLogHangsIsRestarted(t *testing.T) {
 	}}, NewTally())
 }
 
-// drawRough draws a schedule that is longer than progressBound, and in which a majority can always write to disk and
-// communicate. All disks are slow, and the leader is killed or cut off, or its disk hangs. Pauses and slow links are
-// added.
+// drawRough draws a schedule that is longer than progressBound, and in which a majority can always write to disk and communicate. All
+// disks are slow, and the leader is killed or partitioned, or its disk hangs. Pauses and slow links are added.
 func drawRough(seed uint64) Schedule {
 	const length = progressBound + 10*time.Second
 	s := Draw(seed, length)

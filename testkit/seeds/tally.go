@@ -16,8 +16,7 @@ const (
 	aSeed = "a seed"
 )
 
-// Tally counts faults and effects by kind. Network conditions and cuts are counted in packets, disk faults in writes,
-// and everything else in occurrences.
+// Tally counts faults and effects by kind. Network conditions and partitions are counted in packets, disk faults in writes, and everything else in occurrences.
 type Tally struct {
 	mu    sync.Mutex
 	count map[Kind]int
@@ -40,7 +39,7 @@ func (t *Tally) Counts() map[Kind]int {
 	return maps.Clone(t.count)
 }
 
-// Missing lists the kinds of wanted that never happened, in order.
+// Missing lists, in order, the kinds in the map wanted that never happened.
 func (t *Tally) Missing(wanted map[Kind]int) (missing []Kind) {
 	have := t.Counts()
 	for kind, n := range wanted {

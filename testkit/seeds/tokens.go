@@ -39,8 +39,8 @@ func (w *world) token(ctx context.Context, node string, id membership.AddRequest
 	return ""
 }
 
-// raceForToken lets two certificates of one new node and a stranger redeem the
-// token at the same time. One of the two may win, the stranger never.
+// raceForToken lets two processes with different certificates for the same new node, and a third with another node's
+// certificate, redeem one join token at the same time. One of the first two may win, but never the third.
 func (w *world) raceForToken(ctx context.Context, twins [2]*bubble.Stranger, thief *bubble.Stranger) {
 	token := w.token(ctx, "twins", membership.AddRequest{Node: twins[0].ID})
 	if token == "" {

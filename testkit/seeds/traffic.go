@@ -103,7 +103,7 @@ func (tr *traffic) draw(most time.Duration) time.Duration {
 	return time.Duration(tr.rnd.Float64() * float64(most))
 }
 
-// fill submits a run of jobs that each take as long as given, through whichever daemon answers.
+// fill submits a run with the given number of jobs that each take the given time, through any daemon that answers.
 func (tr *traffic) fill(ctx context.Context, jobs int, each time.Duration) {
 	tr.mu.Lock()
 	key := tr.newKey()
@@ -115,7 +115,7 @@ func (tr *traffic) fill(ctx context.Context, jobs int, each time.Duration) {
 	tr.submit(ctx, 0, key, spec)
 }
 
-// newKey draws the key of a submission and notes its outcome as open; the caller holds mu.
+// newKey generates a submission's idempotency key, and records its outcome as unknown. The caller holds mu.
 func (tr *traffic) newKey() (key uuid.UUID) {
 	for n := range key {
 		key[n] = byte(tr.rnd.Uint32())
@@ -125,7 +125,7 @@ func (tr *traffic) newKey() (key uuid.UUID) {
 	return key
 }
 
-// next draws a run: a job or two that others need, one in four of which fails at first.
+// next generates a random run, with one or two jobs that others depend on. One in four of those fails in its first attempt.
 func (tr *traffic) next(i int) (uuid.UUID, runner.RunSpec) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
@@ -233,7 +233,7 @@ func (w *work) Run(ctx context.Context, task runner.Task, output io.Writer) runn
 	}
 }
 
-// twice lists the leases that were started more than once, and says how many were started.
+// twice returns how many leases were started, and lists those that were started more than once.
 func (w *work) twice() (started int, twice []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -16,7 +16,7 @@ const (
 	transferTimeout = 5 * time.Second
 	// cutWithin is the longest delay between the request and the partition. A transfer takes a few round trips.
 	cutWithin = 8 * time.Millisecond
-	// atOnce is shorter than the first round trip of a transfer.
+	// atOnce is a delay shorter than the first round trip of a leadership transfer.
 	atOnce = time.Millisecond
 )
 
@@ -55,8 +55,8 @@ func (n *nemesis) handOver(s Step) {
 	})
 }
 
-// handedOver returns the kinds to count for the result of a transfer. amid means that the leader was partitioned before
-// it responded. No transfer begins on a node that is not the leader, is closed, or has a hung disk.
+// handedOver returns the kinds to count for the result of a transfer. The parameter amid means that the leader was partitioned
+// before it responded. No transfer begins on a node that is not the leader, is closed, or has a hung disk.
 func handedOver(err error, amid bool) (kinds []Kind) {
 	for _, none := range []error{cluster.ErrNotLeader, cluster.ErrEngineClosed, raftnode.ErrStoreStalled} {
 		if errors.Is(err, none) {

@@ -21,8 +21,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/linear"
 )
 
-// Bounds of the second phase, in virtual time from the end of the last fault. A
-// role that was given up again and again waits for up to a minute.
+// These are the time limits of the recovery phase, in virtual time from the end of the last fault. A role that was given
+// up repeatedly backs off for up to a minute.
 const (
 	roleBound = 90 * time.Second
 	workBound = 3 * time.Minute
@@ -38,13 +38,13 @@ const (
 	leastTakeover   = 1 // the minimum number of the administrator's operations
 )
 
-// This is the traffic that recover itself adds.
+// These count the runs and leases that the method recover itself adds.
 const (
 	ownRuns   = daemons + 1    // one through each daemon, and the one that fills all slots
 	ownLeases = agents * slots // leases of the run that fills all slots
 )
 
-// recover is the second phase: every fault is over, and the fleet must continue by itself.
+// recover is the second phase of a run. All faults are over, and the fleet must recover by itself.
 func (w *world) recover() {
 	healed := time.Now()
 	w.note("all faults are over")
@@ -52,7 +52,7 @@ func (w *world) recover() {
 	w.await("the role is active", roleBound, func() bool { return w.owners() == 1 })
 	roles := time.Since(healed)
 	w.traffic.stop()
-	w.app.Stop(w.ctx, w.super) // its last round ends while the other traffic does
+	w.app.Stop(w.ctx, w.super) // Stop the application workload now, so that its last round ends together with the other traffic.
 	w.await("every promotion has finished", workBound, w.releases.Stop)
 	w.await("all daemons run the last deployment", workBound, func() bool {
 		w.removeStrangers()
@@ -95,7 +95,7 @@ func (w *world) recover() {
 		w.schedule.Seed, roles.Round(time.Millisecond), time.Since(healed).Round(time.Millisecond), w.ended)
 }
 
-// await lets virtual time pass until ok, and restarts daemons that end by themselves.
+// await lets virtual time pass until the function ok returns true, and meanwhile restarts daemons that exit by themselves.
 func (w *world) await(what string, bound time.Duration, ok func() bool) {
 	w.t.Helper()
 	begun := time.Now()

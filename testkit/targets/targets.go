@@ -1,5 +1,4 @@
-// Package targets generates deployments for a fleet in a bubble, and checks the invariants of deployment targets
-// afterwards.
+// Package targets generates deployments of policy modules for a fleet in a synctest bubble, and checks their invariants afterwards.
 package targets
 
 import (
@@ -40,7 +39,7 @@ type Traffic struct {
 	mu       sync.Mutex
 	finished bool
 	live     int          // the last version that went live
-	answered map[int]bool // versions whose code has answered
+	answered map[int]bool // the versions that some daemon has reported running
 	problems error
 }
 
@@ -105,7 +104,7 @@ func (t *Traffic) deploy(version int) bool {
 	return target.State == deploy.Live
 }
 
-// version is what the code of the nth daemon answers; 0 when it does not.
+// version returns the version that the nth daemon's deployed module reports, or 0 if it does not answer.
 func (t *Traffic) version(n int) int {
 	var r deploy.HookResult
 	t.call(n, http.MethodPost, deploytest.VersionHook, "", nil, &r)
@@ -113,7 +112,7 @@ func (t *Traffic) version(n int) int {
 	return version
 }
 
-// watch notes a daemon that still answers with old code after another one has answered with newer code.
+// watch records a violation if a daemon still runs old code after another daemon has answered with newer code.
 func (t *Traffic) watch(until context.Context) {
 	for n, newest := 0, 0; until.Err() == nil; n++ {
 		if version := t.version(n); version > 0 {

@@ -53,7 +53,7 @@ func run(args []string) (code int, err error) {
 		return 1, err
 	}
 	defer func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // a starved machine takes long to remove the files of many databases
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // An overloaded machine takes long to remove the files of many databases.
 		defer cancel()
 		if serr := srv.Stop(ctx); serr != nil {
 			code, err = max(code, 1), errors.Join(err, serr)
@@ -71,7 +71,7 @@ func run(args []string) (code int, err error) {
 	for {
 		select {
 		case sig := <-signals:
-			// An error means the command has just ended; done says how.
+			// An error means that the command has just exited, and the channel done has its result.
 			_ = cmd.Process.Signal(sig)
 		case err := <-done:
 			return status(cmd.ProcessState, err)

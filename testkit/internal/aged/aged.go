@@ -1,4 +1,4 @@
-// Package aged gives a fleet years of history, by copying its newest real rows.
+// Package aged simulates years of history in a fleet's database, by copying its newest real rows.
 package aged
 
 import (

@@ -1,4 +1,4 @@
-// This file runs Pebble as the certificate authority of a fleet in virtual time.
+// This file runs Pebble, an ACME test server, as the certificate authority of a fleet in virtual time.
 
 package application
 
@@ -22,7 +22,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// callTime is how long an answer of the authority or the receiver takes, so that faults fall between effect and answer.
+// callTime is the latency of the certificate authority and the notification receiver, so that a fault can strike after a
+// call has taken effect but before its response.
 const callTime = 100 * time.Millisecond
 
 var quiet = log.New(io.Discard, "", 0)

@@ -43,7 +43,7 @@ const (
 	retry       = 500 * time.Millisecond
 )
 
-// Traffic is the client, the certificate authority and the receiver of notifications.
+// Traffic acts as the fleet's client, its certificate authority and its receiver of notifications.
 type Traffic struct {
 	keyFile, hookFile config.SecretRef
 	authority         *authority
@@ -60,7 +60,7 @@ type Traffic struct {
 	received map[string]bool // ids of notifications
 }
 
-// New keeps its keys in dir. Call it outside the bubble.
+// New returns a Traffic that keeps its keys in dir. Call it outside the synctest bubble.
 func New(t testing.TB, dir string) *Traffic {
 	file := func(name, text string) config.SecretRef {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
@@ -97,7 +97,7 @@ func (t *Traffic) RoundTrip(req *http.Request) (*http.Response, error) {
 	return httptest.NewRecorder().Result(), nil
 }
 
-// Start runs rounds until Stop, on hosts that get the label of package rollouts. daemon returns the n-th, modulo their number.
+// Start runs rounds until Stop, on hosts that get the label of package rollouts. The function daemon returns a client for the n-th daemon, modulo their number.
 func (t *Traffic) Start(ctx context.Context, daemon func(n int) *http.Client, hosts []*hosttest.Host, every time.Duration) {
 	t.daemon, t.hosts = daemon, hosts
 	t.work.Go(func() {
@@ -141,7 +141,7 @@ func (t *Traffic) round(ctx context.Context, n int) {
 		"tasks: {report: {run: [%t, take=1s], cron: '* * * * *'}}", n%2 == 0)
 	t.persist(ctx, func(d rollouts.Daemon) error { _, err := d.Release(ctx, project, version, service); return err })
 
-	// The promotion is requested first, so that it waits at the gate. A rollout that faults have reverted fails it.
+	// Request the promotion before the rollout, so that it waits at the staging gate. If faults make the rollout revert, the promotion fails.
 	t.persist(ctx, func(d rollouts.Daemon) error {
 		var list release.History
 		if err := d.Get(ctx, "/v1/channels/"+channel, &list); err != nil || list.Channel.Version == version {
@@ -182,7 +182,7 @@ func (t *Traffic) Stop(ctx context.Context, c *pgx.Conn) (settled bool) {
 // Wait returns when the client has ended.
 func (t *Traffic) Wait() { t.work.Wait() }
 
-// Counts says what the traffic has got done.
+// Counts holds the amounts of work that the traffic has completed.
 type Counts struct{ Certificates, Tasks, Gates, Notifications int }
 
 const verdictSQL = `

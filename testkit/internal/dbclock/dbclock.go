@@ -9,13 +9,12 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Step is the most by which the database's clock lags. It never runs ahead, so a lease cannot expire in the database
-// before it expires for its agent.
+// Step is the maximum by which the database's clock lags behind virtual time. It never runs ahead, so a lease cannot
+// expire in the database before it expires for its agent.
 const Step = 500 * time.Millisecond
 
-// clockSQL makes the sequence for coordination.clock(), which every session and
-// every snapshot sees at once. The function has no FROM clause, so that PostgreSQL
-// inlines it like the real one, instead of planning it again in each statement.
+// clockSQL makes coordination.clock() read the time from a sequence, whose value every session and every snapshot sees at once. The function
+// has no FROM clause, so that PostgreSQL inlines it like the real one, instead of planning it again in each statement.
 const clockSQL = `
 CREATE SEQUENCE public.harness_clock MINVALUE 0;
 SELECT setval('public.harness_clock', 0);
@@ -30,7 +29,7 @@ AS 'SELECT pg_catalog.timestamptz ''%s'' + pg_catalog.pg_sequence_last_value(''p
 		zero.Format(time.RFC3339))
 }
 
-// Clock keeps the database's clock.
+// Clock keeps the database's clock in step with virtual time.
 type Clock struct {
 	begun time.Time
 	conn  *pgx.Conn
@@ -62,7 +61,7 @@ func (c *Clock) run(ctx context.Context) error {
 			return nil
 		case <-step.C:
 		}
-		// Not under ctx: a statement that is cancelled half-way would break the connection.
+		// Do not use ctx, because cancelling a statement halfway would break the connection.
 		if _, err := c.conn.Exec(context.WithoutCancel(ctx), `SELECT setval('public.harness_clock', $1)`, time.Since(c.begun).Microseconds()); err != nil {
 			return fmt.Errorf("move the clock: %w", err)
 		}

@@ -130,7 +130,7 @@ type refusal struct {
 	code, message string
 }
 
-// admit counts a request and decides its fate. The caller must call answered before it sends the response.
+// admit counts a request and decides its fate. The caller must call the returned function answered before it sends the response.
 func (p *Proxy) admit(r *http.Request) (delay time.Duration, refused *refusal, answered func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -76,7 +76,7 @@ ISSUE_INDEXER_TYPE = db
 LEVEL = Warn
 `
 
-// Start starts a Gitea whose lists have pages of two entries. It ends with the test.
+// Start starts a Gitea that returns lists in pages of two entries, to exercise paging. It stops when the test ends.
 func Start(t testing.TB) *Server {
 	t.Helper()
 	program, dir := programs.Find(t, "gitea"), t.TempDir()

@@ -1,4 +1,4 @@
-// This file makes the archive of an image that no fleet has yet.
+// This file creates an image archive with new layers, which no fleet has stored yet.
 
 package pushes
 

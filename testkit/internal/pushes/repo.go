@@ -27,16 +27,16 @@ type Repo struct {
 // Files are the changes of a commit, by path. Use Link, Executable or Submodule for entries that are not plain files.
 type Files map[string]string
 
-// Link is a symbolic link's content.
+// Link returns the value in Files for a symbolic link.
 func Link(target string) string { return "\x00120000" + target }
 
-// Executable is a program's content.
+// Executable returns the value in Files for an executable file.
 func Executable(text string) string { return "\x00100755" + text }
 
-// Submodule is a submodule's content.
+// Submodule returns the value in Files for a submodule at the given commit.
 func Submodule(commit string) string { return "\x00160000" + commit }
 
-// Deleted removes a file or folder.
+// Deleted is the value in Files that removes a file or folder.
 const Deleted = "\x00000000"
 
 // NewRepo makes an empty repository.

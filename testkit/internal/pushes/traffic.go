@@ -23,8 +23,8 @@ import (
 type Traffic struct {
 	repo     *Repo
 	file     string
-	last     string // the last commit; valid once done
-	err      error  // valid once done
+	last     string // the last commit that was pushed; valid once the pushes have ended
+	err      error  // valid once the pushes have ended
 	stopping atomic.Bool
 	done     atomic.Bool
 	work     sync.WaitGroup

@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// The environment, and the label of its hosts.
+// These are the name of the test environment, and the label of its hosts.
 const (
 	Environment = "shop/production"
 	Label       = "env=production"
@@ -81,7 +81,7 @@ func (d Daemon) Release(ctx context.Context, project, version, service string) (
 	return file, d.Post(ctx, "/v1/releases", request, nil)
 }
 
-// Traffic deploys a new version at a fixed pace. Every third one does not start.
+// Traffic deploys a new version at a fixed pace. Every third version fails to start.
 type Traffic struct {
 	hosts    []*hosttest.Host
 	stopping atomic.Bool
@@ -89,7 +89,7 @@ type Traffic struct {
 	work     sync.WaitGroup
 }
 
-// Start labels the hosts, sets the environment and deploys until Stop. daemon returns the n-th, modulo their number.
+// Start labels the hosts, sets the environment and deploys until Stop. The function daemon returns a client for the n-th daemon, modulo their number.
 func Start(ctx context.Context, daemon func(n int) *http.Client, hosts []*hosttest.Host, every time.Duration) *Traffic {
 	t := &Traffic{hosts: hosts}
 	t.work.Go(func() {
@@ -142,7 +142,7 @@ func (t *Traffic) Stop(ctx context.Context, c *pgx.Conn) (settled bool) {
 // Wait returns when the deployments have ended.
 func (t *Traffic) Wait() { t.work.Wait() }
 
-// Verdict checks the receipts: one for each rollout that began, each with the state of its rollout and with the
+// Verdict checks the rollouts' receipts. Each rollout that began must have exactly one, with the rollout's state and the
 // revision that was live before it. It returns how many rollouts went live.
 func Verdict(ctx context.Context, c *pgx.Conn) (live int, err error) {
 	var wrong []string

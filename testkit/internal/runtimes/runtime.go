@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// BaseImage has BusyBox in /bin, and neither ENTRYPOINT nor CMD. Every Runtime that Each passes has it.
+// BaseImage is a test image with BusyBox in /bin, and neither ENTRYPOINT nor CMD. Every Runtime that Each provides already has it.
 const BaseImage = "localhost/base:test"
 
 const (
@@ -50,7 +50,7 @@ func start(t testing.TB, kind Kind) *Runtime {
 
 // SecondStore returns the same runtime with an empty store, as another machine would have. Its Env selects it.
 func (r *Runtime) SecondStore(t testing.TB) *Runtime {
-	dir, err := os.MkdirTemp("", "store") // removed with the namespaces' folder, because it has mounts and other users' files
+	dir, err := os.MkdirTemp("", "store") // This is removed later together with the namespaces' folder, because it contains mounts and other users' files.
 	require.NoError(t, err)
 	second := &Runtime{Kind: r.Kind, dir: dir}
 	if r.Kind == Docker {
@@ -105,7 +105,7 @@ func (r *Runtime) Sh(t testing.TB, script string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// ImportBase makes BaseImage. more is a script that adds files to its root folder.
+// ImportBase creates BaseImage. The parameter more is a script that adds files to the image's root folder.
 func (r *Runtime) ImportBase(t testing.TB, more string) {
 	t.Helper()
 	r.Sh(t, fmt.Sprintf(`cd %s; mkdir bin; mkdir -m 1777 tmp; cp "$(command -v busybox)" bin

@@ -54,9 +54,8 @@ const kindVariable = "FORGEYARD_TEST_RUNTIME"
 //go:embed enter.sh
 var enterScript string
 
-// Each runs test as a parallel subtest for each of kinds; none means all three. It makes t parallel too. The caller
-// must do nothing else, because the caller runs again in each new process. test may call t.Setenv. make core uses only
-// the first of the kinds.
+// Each runs the function test as a parallel subtest for each of the given runtimes, or for all three if none is given. It marks t as parallel too. The calling
+// test must do nothing else, because it runs again in each new process. The function may call t.Setenv. `make core` uses only the first runtime.
 func Each(t *testing.T, test func(*testing.T, *Runtime), kinds ...Kind) {
 	if tier.Current() == tier.Core {
 		kinds = orAll(kinds)[:1]
@@ -145,7 +144,7 @@ func runInside(t testing.TB, kind Kind, args ...string) string {
 	cmd := exec.CommandContext(t.Context(), "unshare", append(unshare, args...)...)
 	cmd.Env = append(os.Environ(), kindVariable+"="+string(kind))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	runtime.LockOSThread() // Pdeathsig fires when the thread that forked ends
+	runtime.LockOSThread() // Lock the thread, because Pdeathsig kills the child as soon as the thread that forked it exits.
 	defer runtime.UnlockOSThread()
 	out, err := cmd.CombinedOutput()
 	if err != nil {

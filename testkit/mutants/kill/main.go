@@ -26,7 +26,7 @@ func main() {
 	}
 }
 
-// run tries the named mutants, all without a name.
+// run tries the named mutants, or all of them if no name is given.
 func run(ctx context.Context, only []string) (err error) {
 	dir, err := os.MkdirTemp("", "forgeyard-mutants")
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/order"
 )
 
-// ending is one way in which an epoch ends.
+// ending is a test case for one way in which a role's epoch can end.
 type ending struct {
 	name    string
 	cause   string // the cause that the trace records
@@ -97,7 +97,7 @@ func (n *node) endBy(e ending, role fsm.Role) {
 	require.Empty(n.t, n.exits.all())
 }
 
-// A closing process gives its roles up in the same order.
+// A daemon that shuts down revokes its roles in the same order.
 func TestRevocationOrderHoldsAtShutdown(t *testing.T) {
 	inBubble(t, chaosSeed(t), actors.Budget{}, func(t *testing.T, n *node) {
 		for _, w := range n.roles {

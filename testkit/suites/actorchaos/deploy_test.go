@@ -44,7 +44,7 @@ func TestDeploymentsSurviveKilledActors(t *testing.T) {
 					case stored <- struct{}{}:
 					default:
 					}
-					<-time.After(5 * time.Millisecond) // the kill lands in this phase
+					<-time.After(5 * time.Millisecond) // Wait briefly, so that the kill hits this phase.
 				}
 			},
 		})

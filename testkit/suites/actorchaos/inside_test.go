@@ -25,13 +25,13 @@ import (
 
 const injected = "an injected panic"
 
-// tripwire makes goroutines panic if their stack matches, when they read from PostgreSQL or read the clock.
+// tripwire makes a goroutine panic when it reads from PostgreSQL or reads the clock, if its stack matches a pattern.
 type tripwire struct {
 	mu    sync.Mutex
 	armed []*regexp.Regexp
 }
 
-// arm adds one panic. It takes parts of the stack, from the innermost function outwards.
+// arm plants one panic. Its arguments are substrings of the stack trace, from the innermost function outwards.
 func (w *tripwire) arm(parts ...string) {
 	for i := range parts {
 		parts[i] = regexp.QuoteMeta(parts[i])
@@ -97,7 +97,7 @@ func (w *wires) equip(out *daemon.Outside) {
 	}
 }
 
-// inFlight is on the stack while the answer to a transaction that has been sent is read.
+// inFlight is the function that is on the stack while a goroutine reads the reply to a transaction that it has sent.
 const inFlight = "pgx/v5.(*pipelineBatchResults).Close"
 
 func TestDaemonsSurvivePanicsDuringWork(t *testing.T) {
@@ -106,7 +106,7 @@ func TestDaemonsSurvivePanicsDuringWork(t *testing.T) {
 	withBusyFleet(t, 3, w.equip, func(d busyDaemon) {
 		t := d.t // the bubble's testing.T
 		victims := []struct{ row, function string }{
-			// A worker of each pool. This fleet has no forge to report to, so the suite of builds has that pool.
+			// These entries cover one worker of each pool. The pool that reports commit statuses is tested in suites/builds, because this fleet has no forge.
 			{"roles/SourceCoordinator/*/observe/", "(*observer).poll"},
 			{"roles/SourceCoordinator/*/build/", "(*Coordinator).advance"},
 			{"roles/ReleaseCoordinator/*/promote/", "release/internal/coordinator.(*workers).start"},
@@ -114,7 +114,7 @@ func TestDaemonsSurvivePanicsDuringWork(t *testing.T) {
 			{"roles/DeploymentCoordinator/*/certificates/", "issuer.(*attempt)"},
 			{"roles/DeploymentCoordinator/*/rollouts/", "(*run).storeStep"},
 			{"roles/DeploymentCoordinator/*/tasks/", "(*taskRun).storeCommands"},
-			// These entries are loops, while their workers run.
+			// These entries make loops panic while their workers are running.
 			{"roles/DeploymentCoordinator/*/rollouts", "(*focus).read"},
 			{"roles/SchedulerLeader/*/lease", "(*Scheduler).LeaseBatch"},
 			// These entries are services.

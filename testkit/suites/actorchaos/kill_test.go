@@ -25,7 +25,7 @@ type victim struct {
 	name   string
 	prefix string // prefix of its path
 	depth  int    // number of segments in its path
-	// spacing is the pause between kills, for kinds whose exhausted restart budget would make the process exit.
+	// spacing is the pause between two kills. It is needed for the kinds of actor whose exhausted restart budget would make the process exit.
 	spacing time.Duration
 	kill    func(*node, fsm.Role) bool
 }
@@ -84,8 +84,8 @@ func (n *node) disturb(role fsm.Role) {
 
 var errLostReply = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST-002", Message: "the reply is lost", OutcomeUnknown: true}
 
-// Whatever is killed and however often, all roles work again by themselves under
-// higher epochs, no two epochs' loops ever overlap, and the process lives on.
+// Whichever actor is killed and however often, all roles recover by themselves under higher epochs. The loops of two
+// epochs never overlap, and the process keeps running.
 func TestRolesRecoverWhicheverActorIsKilled(t *testing.T) {
 	counts := record.Begin(t, suite)
 	rounds, seed := chaosRounds(t), chaosSeed(t)
@@ -113,8 +113,7 @@ func TestRolesRecoverWhicheverActorIsKilled(t *testing.T) {
 	}
 }
 
-// The root's death ends the process, once, so that another node can own what
-// this one can no longer control.
+// If the root actor dies, the process exits exactly once, so that another node can take over the roles that this one no longer controls.
 func TestDeathOfTheRootActorStopsTheProcess(t *testing.T) {
 	counts := record.Begin(t, suite)
 	rounds, seed := chaosRounds(t), chaosSeed(t)
@@ -127,7 +126,7 @@ func TestDeathOfTheRootActorStopsTheProcess(t *testing.T) {
 			n.random(time.Second)
 			require.Equal(t, []int{actors.ExitRootDied}, n.exits.all())
 			require.Equal(t, 1, n.panics.count("root", 1))
-			_ = n.system.Crash("root") // a process that is told to end may take a moment
+			_ = n.system.Crash("root") // The process may take a moment to exit after it was told to.
 			n.random(time.Second)
 			require.Equal(t, []int{actors.ExitRootDied}, n.exits.all(), "the process is told to end once")
 		})
@@ -135,8 +134,8 @@ func TestDeathOfTheRootActorStopsTheProcess(t *testing.T) {
 	counts.Add("root killed", rounds)
 }
 
-// Without a watcher, a leader supervisor or their supervisor no role can be
-// controlled: beyond the budget the process ends, once.
+// No role can be controlled without the watcher, the leader supervisor or their supervisor. So if one of them exhausts its
+// restart budget, the process exits, exactly once.
 func TestProcessExitsWhenASupervisorExhaustsItsRestarts(t *testing.T) {
 	seed := chaosSeed(t)
 	for _, path := range []string{"coordination", "watcher", "leader"} {

@@ -42,8 +42,7 @@ type node struct {
 	exits   exits
 }
 
-// inBubble runs a test on a fresh node in virtual time. At its end it stops the
-// node, checks its whole trace, and that nothing is left of it.
+// inBubble runs a test on a fresh node in virtual time. Afterwards it stops the node, checks its whole trace, and checks that nothing was leaked.
 func inBubble(t *testing.T, seed uint64, budget actors.Budget, body func(*testing.T, *node)) {
 	t.Helper()
 	before := goleak.IgnoreCurrent()
@@ -120,7 +119,7 @@ func (n *node) settle(d time.Duration) {
 // random advances virtual time by a random duration up to the given limit.
 func (n *node) random(most time.Duration) { n.settle(time.Duration(n.rng.Int64N(int64(most)))) }
 
-// eventually waits up to five virtual minutes until ok holds.
+// eventually waits up to five virtual minutes until the function ok returns true.
 func (n *node) eventually(what string, ok func() bool) {
 	n.t.Helper()
 	for begun := time.Now(); ; n.settle(10 * time.Millisecond) {
@@ -134,7 +133,7 @@ func (n *node) eventually(what string, ok func() bool) {
 	}
 }
 
-// active waits until exactly the committed epoch of a role works, and returns it.
+// active waits until a role runs under its committed epoch and no other, and returns that epoch.
 func (n *node) active(role fsm.Role) (epoch fsm.Epoch) {
 	n.t.Helper()
 	n.eventually(role.String()+" is active", func() bool {
@@ -175,7 +174,7 @@ func (n *node) vacate(role fsm.Role) {
 	_, _ = n.backend.Propose(context.Background(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.ReleaseRole{
 		Leader: v.LeaderEpoch, Role: role, ExpectedEpoch: g.Epoch, Node: g.Owner, Incarnation: g.Incarnation,
 		Code: "FY-TEST-001", Reason: "the test moves it",
-	}}) // refused when the owner renewed its epoch in between: then nothing moves
+	}}) // The command is refused if the owner has renewed its epoch meanwhile, and the role then stays.
 }
 
 // exits records the requests to exit the process.

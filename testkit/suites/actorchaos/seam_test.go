@@ -37,7 +37,7 @@ func (b *backend) regain() {
 	b.confirmed = time.Time{}
 }
 
-// regenerate shows every later view in the next generation, as a recovered cluster does.
+// regenerate makes all later views report the next generation, as after a disaster recovery.
 func (b *backend) regenerate() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -62,7 +62,7 @@ func (b *backend) View() cluster.View {
 	return v
 }
 
-// Propose fails without contact, as the engine of a fleet does.
+// Propose fails while contact with the quorum is lost, as a Raft engine would.
 func (b *backend) Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, error) {
 	b.mu.Lock()
 	lost := !b.confirmed.IsZero()
@@ -73,7 +73,7 @@ func (b *backend) Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, 
 	return b.Backend.Propose(ctx, p)
 }
 
-// trees is the service as the actor system sees it; it can refuse one guard.
+// trees wraps the coordination service that the actor system uses, so that a test can make it refuse one guard.
 type trees struct {
 	cluster.Trees
 
@@ -101,8 +101,8 @@ func (t *trees) AcquireRole(ctx context.Context, role fsm.Role) (cluster.RoleGua
 	return t.Trees.AcquireRole(ctx, role)
 }
 
-// planner is cluster/placement without its memory of failures: the test is about
-// how roles end, not about how long they wait. It can hold its plans back.
+// planner is cluster/placement without its backoff after failures, because the test is about how roles end and not about
+// how long they wait. It can also withhold its plans.
 type planner struct{ held atomic.Bool }
 
 func (p *planner) begin() actors.Planner { return p }

@@ -1,4 +1,4 @@
-// This file tests the actor tree of a busy daemon: every goroutine belongs to a row, and every row survives a panic.
+// This file tests the actor tree of a busy daemon: every goroutine belongs to an entry (row) of the tree, and the daemon survives a panic in any entry.
 
 package actorchaos
 
@@ -71,7 +71,8 @@ func withBusyFleet(t *testing.T, size int, equip func(*daemon.Outside), test fun
 					releases.Equip(out)
 					app.Equip(out)
 					equip(out)
-					out.Source.At = func(source.Step) { <-time.After(100 * time.Millisecond) } // so that its workers can be seen
+					// Slow the steps down, so that the workers stay in the tree long enough to be seen.
+					out.Source.At = func(source.Step) { <-time.After(100 * time.Millisecond) }
 				},
 			})
 		})
@@ -88,7 +89,7 @@ func withBusyFleet(t *testing.T, size int, equip func(*daemon.Outside), test fun
 		app.Start(ctx, client, d.Hosts, 2*time.Second)
 		t.Cleanup(func() { builds.Wait(); releases.Wait(); deployments.Wait(); app.Wait() })
 		for _, pattern := range []string{"services/host-links/*", "services/agent-sessions/agent:*", "roles/DeploymentCoordinator/*/certificates/*"} {
-			if size == 1 { // otherwise the links may be to any daemon
+			if size == 1 { // In a larger fleet, the hosts and agents may be connected to any daemon.
 				d.await(pattern)
 			}
 		}
@@ -116,7 +117,7 @@ func withBusyFleet(t *testing.T, size int, equip func(*daemon.Outside), test fun
 	})
 }
 
-// find returns the first row whose path matches the pattern.
+// find returns the first entry of the actor tree whose path matches the pattern.
 func find(tree []actors.ActorInfo, pattern string) (row actors.ActorInfo, found bool) {
 	for _, row := range tree {
 		if matched, _ := path.Match(pattern, row.Path); matched {
@@ -126,8 +127,8 @@ func find(tree []actors.ActorInfo, pattern string) (row actors.ActorInfo, found 
 	return row, false
 }
 
-// await returns a matching row once one runs, with the tree of that moment. It skips rows that do not run, since a
-// worker that has panicked after its last step stays in the tree for two minutes.
+// await waits until a matching entry of the actor tree is running, and returns it with the tree at that moment. It skips entries that
+// are not running, since a worker that has panicked after its last step stays in the tree for two minutes.
 func (d busyDaemon) await(pattern string) (row actors.ActorInfo, tree []actors.ActorInfo) {
 	d.t.Helper()
 	d.Await(pattern+" runs", func() (found bool) {
@@ -144,14 +145,14 @@ func runs(row actors.ActorInfo) bool {
 
 var epochInPath = regexp.MustCompile(`^(roles/\w+|leader)/\d+`)
 
-// victims lists the permanent rows, with * for an epoch, and one worker of each of several pools.
+// victims returns path patterns for the actors to crash: all permanent entries of the tree, with * for an epoch, and one worker of each of several pools.
 func (d busyDaemon) victims() (patterns []string) {
 	sampled := map[string]bool{}
 	for _, row := range d.node.Actors().Tree() {
 		if row.Kind == actors.KindRoot || row.Kind == actors.KindWorker && row.Role != 0 {
 			continue
 		}
-		// The sample has a loop of each role, and one row of every other kind.
+		// The reduced sample has one loop of each role, and one entry of every other kind.
 		group := string(row.Kind)
 		if row.Kind == actors.KindLoop {
 			group += row.Role.String()
@@ -163,7 +164,7 @@ func (d busyDaemon) victims() (patterns []string) {
 	return append(patterns, "roles/SourceCoordinator/*/build/*", "roles/DeploymentCoordinator/*/certificates/*", "roles/ReleaseCoordinator/*/promote/global")
 }
 
-// crash makes a row panic, and waits until the tree shows that: in the row's restarts, or in its parent's.
+// crash makes an actor panic, and waits until the tree shows a restart of it or of its parent.
 func (d busyDaemon) crash(pattern string) {
 	victim, before := d.await(pattern)
 	require.NoError(d.t, d.node.Actors().Crash(victim.Path))
@@ -186,7 +187,7 @@ func TestDaemonSurvivesAPanicInEachActor(t *testing.T) {
 			d.crash(pattern)
 			require.Empty(d.t, d.node.Ended(), pattern)
 			<-time.After(500 * time.Millisecond)
-			if strings.HasPrefix(pattern, "services/agent-sessions") { // its parts restart together, and share its budget
+			if strings.HasPrefix(pattern, "services/agent-sessions") { // Its parts restart together and share one restart budget, so wait longer.
 				<-time.After(3 * time.Second)
 			}
 		}
@@ -200,7 +201,7 @@ func TestDaemonSurvivesAPanicInEachActor(t *testing.T) {
 // daemonLabel marks the goroutines that descend from the daemon's start. An actor's label replaces it.
 const daemonLabel = "daemon"
 
-// outsideTheTree explains the daemon's goroutines that have no actor, by the beginning of their outermost function.
+// outsideTheTree lists the daemon's goroutines that legitimately have no actor, keyed by a prefix of their outermost function, with the reason.
 var outsideTheTree = map[string]string{
 	"transport":             "connections and streams, over which Raft runs; a stream of an agent or a host belongs to the service that handles it",
 	"cluster/raftnode":      "Raft, which the tree follows",
@@ -260,7 +261,7 @@ func explained(function string) bool {
 }
 
 // runsAModule reports whether the daemon or the transport has started a subsystem's code without an actor, as
-// Module.Background would. A request of the API is no such case.
+// Module.Background would. API requests do not count.
 func runsAModule(functions [][]string) bool {
 	outermost := functions[len(functions)-1][1]
 	return (strings.HasPrefix(outermost, "cmd/forgeyard/daemon") || strings.HasPrefix(outermost, "transport")) &&

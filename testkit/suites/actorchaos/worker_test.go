@@ -32,7 +32,7 @@ const (
 // worker is one role under observation.
 type worker struct {
 	role   fsm.Role
-	breaks chan struct{} // each value makes the brittle loop panic
+	breaks chan struct{} // each value makes the loop named brittle panic
 
 	mu      sync.Mutex
 	rng     *rand.Rand
@@ -41,8 +41,8 @@ type worker struct {
 	overlap bool
 	writes  []fsm.Epoch // the epochs of the writes that passed the guard, in order
 	refused int
-	early   bool // a context ended before its guard was inactive
-	deaf    bool // the deaf loop always takes the whole time
+	early   bool // whether a context was cancelled before its guard became inactive
+	deaf    bool // whether the loop that ignores cancellation always does so for the full time
 	above   bool // whether the next raise fails because the fence is above its epoch
 }
 
@@ -210,8 +210,7 @@ func (w *worker) refusals() int {
 	return w.refused
 }
 
-// requireSound asserts that loops of two epochs never ran at a time, and no write of an old epoch came after one of a
-// newer.
+// requireSound asserts that loops of two epochs never ran at the same time, and that no write of an old epoch followed one of a newer epoch.
 func (w *worker) requireSound(t *testing.T) {
 	t.Helper()
 	w.mu.Lock()

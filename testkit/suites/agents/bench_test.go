@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file measures what a cache saves and what a container costs, each beside the same work by hand.
+// This file measures the time that a cache saves and that a container costs, each compared with doing the same work by hand.
 
 package agents
 
@@ -22,8 +22,7 @@ const moduleEnv = "FORGEYARD_BENCH_MODULE"
 
 func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
-// timeJob returns the milliseconds from a job's acceptance to its completion: its source, caches and
-// container are within them.
+// timeJob returns the milliseconds from a job's acceptance to its completion: that includes preparing its source, caches and container.
 func (s *site) timeJob(b *testing.B, a *agent, job string, flags ...string) (ms float64) {
 	id := s.submit(b, a, job, flags...)
 	s.ends(b, id, "succeeded")

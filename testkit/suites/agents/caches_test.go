@@ -117,7 +117,7 @@ func killed(t *testing.T, s *site) {
 	s.succeeds(t, a, "cache: [idle]\nrun: test -e idle/f")
 }
 
-// marks adds a build's event and commit to the cache, after it has printed and damaged what was there.
+// marks is a job script that prints and corrupts the cache's contents, and then adds the build's event and commit to it.
 const marks = `
 on: {push: {branches: [main, side]}, pull_request: {}}
 jobs:

@@ -91,7 +91,7 @@ run: |
   echo "inherited $(cat /proc/[0-9]*/environ | grep -c 'FORGEYARD_[BT]')"`, key, private))
 	require.Contains(t, log, "found []\nneighbours 0\ninherited 0\n")
 
-	// The agent reads outputs and caches outside the container, where these links would lead somewhere.
+	// The agent reads outputs and caches outside the container, where these symlinks would point to its own files.
 	log = s.fails(t, a, fmt.Sprintf(`
 cache: [deps, deep/data]
 outputs: [{name: a, path: key, when: always}, {name: b, path: dir/agent.key, when: always}, {name: c, path: "dir/*.key", when: always}]
@@ -149,7 +149,7 @@ steps:
 }
 
 func killedAgent(t *testing.T, s *site, p podman) {
-	// It also kills the process that would end the container when its input closes.
+	// stubborn is a job that ignores SIGTERM. It also kills the process that would end the container when its input closes.
 	const stubborn = inImage + "attempt_limit: 1\nrun: trap '' TERM; kill -KILL -1 || true; touch started; sleep 600"
 	a := s.agent(t, "killed", p.flags()...)
 	id := s.submit(t, a, stubborn)

@@ -23,7 +23,7 @@ const (
 	runArgs = "--network none --pull never --ulimit nofile=1024:1024 --ulimit nproc=4096:4096"
 )
 
-// podman is the program and its global options.
+// podman is the podman command line, with its global options.
 type podman []string
 
 func newPodman(t testing.TB) podman {
@@ -77,7 +77,7 @@ func (p podman) run(t testing.TB, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// flags make an agent use it.
+// flags returns the flags that make an agent use this Podman.
 func (p podman) flags(more ...string) []string {
 	return append([]string{"--container-runtime", strings.Join(p, " "), "--container-args", runArgs}, more...)
 }

@@ -43,7 +43,7 @@ chmod -R a+rX root; tar -cf postgres.tar -C root .`, "sh", bin.Postgres)
 	p.run(t, "import", "--quiet", "--change", "USER=999", "--change", `CMD=["/bin/sh","-e","/start"]`, filepath.Join(dir, "postgres.tar"), postgresImage)
 }
 
-// webService serves its WORD on a port, after a second.
+// webService returns a service that starts listening after a second, and serves the given word on a port.
 func webService(word string, port int) string {
 	return fmt.Sprintf(`{image: %s, port: %d, env: {WORD: %s}, argv: [sh, -c, 'echo starting $WORD; sleep 1; echo $WORD >/index.html; exec httpd -f -p %[2]d -h /']}`, serverImage, port, word)
 }

@@ -24,7 +24,7 @@ import (
 
 const patience = 2 * time.Minute
 
-// site is shared by subtests, which each pass their own t.
+// site is a test fleet that several subtests share. Each passes its own t to the methods.
 type site struct {
 	*fleet.Fleet
 	binary string
@@ -47,7 +47,7 @@ func newSite(t testing.TB, forges ...string) *site {
 	return s
 }
 
-// agent carries its name as a label. Its key and its --dir, "data", are in dir.
+// agent is a running agent, whose name is also one of its labels. Its key and its data directory, "data", are in dir.
 type agent struct {
 	*fleet.Process
 	name, dir, binary string

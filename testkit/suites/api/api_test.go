@@ -31,7 +31,7 @@ import (
 // its own.
 var areas = []func(*world){askRuns, askAgents, askReleases, askBuilds, askDeployments, askEnvironments, askSecrets, askDomains, askBeyondScopes, askDiagnosis, askAdministration}
 
-// onlyRefused are the routes whose success needs more than this fleet has. Their refusal is validated.
+// onlyRefused lists the routes that cannot succeed in this test fleet. Only their error responses are validated.
 var onlyRefused = map[string]string{
 	"GET /v1/login":                     "a sign-in provider",
 	"POST /v1/login":                    "a sign-in provider",
@@ -54,8 +54,8 @@ type world struct {
 	ctx   context.Context
 	dir   string
 	api   *client.Client // a client of the first daemon's API
-	admin *client.Client // a client of its administration socket, which is another caller and may step up
-	run   string         // has succeeded, with the output "app"
+	admin *client.Client // a client of its administration socket, which counts as another caller and has admin rights
+	run   string         // the ID of a run that has succeeded with the output "app"
 }
 
 func TestEveryRouteAnswersAsDocumented(t *testing.T) {
@@ -119,13 +119,13 @@ func must[T any](doc T, err error) func(*world) T {
 	}
 }
 
-// ok is must for a call whose answer is only validated.
+// ok is like must, for a call whose result the test does not need.
 func (w *world) ok(_ any, err error) {
 	w.t.Helper()
 	assert.NoError(w.t, err)
 }
 
-// refused is for a call that a daemon has to refuse.
+// refused asserts that a daemon has refused a call.
 func (w *world) refused(_ any, err error) {
 	w.t.Helper()
 	var refusal *client.Error

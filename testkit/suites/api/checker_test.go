@@ -51,7 +51,7 @@ func newChecker(t *testing.T, document []byte) *checker {
 	return c
 }
 
-// checked is a transport to a daemon.
+// checked is an HTTP transport to a daemon that validates each request and response.
 type checked struct {
 	*checker
 	next http.RoundTripper
@@ -67,7 +67,7 @@ func (c checked) RoundTrip(r *http.Request) (*http.Response, error) {
 		ExcludeRequestBody: route.Operation.RequestBody == nil || !isJSON(r.Header) || route.Operation.RequestBody.Value.Content["*/*"] != nil,
 	}}
 	for _, name := range pathParameter.FindAllStringSubmatch(route.Path, -1) {
-		in.PathParams[name[1]] = "any" // they are plain strings
+		in.PathParams[name[1]] = "any" // Any value will do, because path parameters are plain strings.
 	}
 	for name := range r.URL.Query() {
 		assert.NotNil(c.t, route.Operation.Parameters.GetByInAndName("query", name), "%s lacks the parameter %s", pattern, name)

@@ -27,7 +27,7 @@ func askDiagnosis(w *world) {
 	askHealth(w)
 }
 
-// askHealth is repeated while nodes are down, when its answers have other fields and values.
+// askHealth calls the health routes. It is called again while nodes are down, because the responses then have other fields and values.
 func askHealth(w *world) {
 	c, ctx := w.api, w.ctx
 	w.ok(c.ClusterStatus(ctx))

@@ -26,7 +26,7 @@ func (w *world) token(name string, permissions ...access.Permission) string {
 	return must(w.admin.CreateServiceToken(w.ctx, model.ServiceTokenRequest{Name: name, Permissions: permissions, TTLSeconds: 86400}))(w).Token
 }
 
-// limitedTo has every permission that can be limited, and run.read for releases of runs.
+// limitedTo returns every permission that can be scoped, limited to the given resources. It adds run.read, which creating a release from a run needs.
 func limitedTo(repository, project, environment string) []access.Permission {
 	scopes := map[string]string{"repo": repository, "build": repository, "release": project, "env": environment, "secret": "repo/" + repository}
 	limited := []access.Permission{access.RunRead}
@@ -50,7 +50,7 @@ func (b bearer) RoundTrip(r *http.Request) (*http.Response, error) {
 	return b.next.RoundTrip(r)
 }
 
-// scoped is a transport to a daemon.
+// scoped is an HTTP transport that sends each request first with the out-of-scope token, and then with the in-scope one.
 type scoped struct {
 	*checker
 	next, outsider, insider http.RoundTripper
@@ -87,20 +87,20 @@ func (s scoped) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	defer answer.Body.Close()
 	text, err := io.ReadAll(answer.Body)
 	require.NoError(s.t, err)
-	if pattern == "GET /v1/cli" { // the program is the same for every project
+	if pattern == "GET /v1/cli" { // The binary is the same for every project, so there is nothing to hide.
 		assert.True(s.t, bytes.HasPrefix(text, []byte("\x7fELF")))
 	} else if scope == "any" && answer.StatusCode < 300 {
 		assert.NotRegexp(s.t, `shop|"app"|web-1`, string(text), "%s shows it to an outsider", pattern)
 	} else {
 		assert.Contains(s.t, string(text), access.ErrDenied.Code, "%s lets an outsider in", pattern)
 	}
-	if pattern == "GET /v1/hosts" { // the areas also look for hosts that no environment has
+	if pattern == "GET /v1/hosts" { // Other tests also list hosts that belong to no environment.
 		return s.next.RoundTrip(again())
 	}
 	return s.insider.RoundTrip(again())
 }
 
-// askBeyondScopes tries the settings by which a limited caller could reach further, and reads whole lists.
+// askBeyondScopes tries the settings through which a scoped caller could reach other resources, and reads unfiltered lists.
 func askBeyondScopes(w *world) {
 	as := func(permissions ...access.Permission) *client.Client {
 		return must(client.NewWithTransport([]string{"http://localhost"}, bearer{w.token("limited", permissions...), w.Nodes[0].Client().Transport}))(w)

@@ -1,7 +1,6 @@
 //go:build e2e
 
-// This file measures what three years of history cost: the pages that everyday work reads, and the time and memory of
-// cleaning.
+// This file measures what three years of history cost: the database pages that everyday work reads, and the time and memory of cleaning.
 
 package benchmarks
 
@@ -26,7 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-// shippingFleet has five projects. Each has a production, and a staging that follows a channel. A release has 16 files.
+// shippingFleet is a fleet with five projects. Each has a production environment, and a staging environment that follows a channel. Each release has 16 files.
 type shippingFleet struct {
 	*fleet.Fleet
 	b       *testing.B
@@ -108,8 +107,8 @@ func (f *shippingFleet) pages(script, pattern string) (pages float64) {
 	return pages
 }
 
-// BenchmarkAgedReads reports the pages that a fleet with a history reads, and their ratio to those of a new fleet.
-// The fleets have a receiver and a retention, which deletes nothing yet, so that their periodic work counts too.
+// BenchmarkAgedReads reports how many database pages a fleet with a long history reads, and the ratio to a new fleet. Both fleets have a
+// notification receiver and a retention policy that deletes nothing yet, so that their periodic work counts too.
 func BenchmarkAgedReads(b *testing.B) {
 	var fresh map[string]float64
 	for _, perDay := range []int{0, 30, 300} {
@@ -150,7 +149,7 @@ func (f *shippingFleet) storeOldFiles(count int) {
 	}
 }
 
-// BenchmarkAgedCleaning times a collection that finds no garbage, the manual's prune of each project, and the collection after it.
+// BenchmarkAgedCleaning times a garbage collection that finds nothing, pruning each project as the manual describes, and the collection after that.
 func BenchmarkAgedCleaning(b *testing.B) {
 	var smaller map[string]float64
 	for _, perDay := range []int{30, 300} {

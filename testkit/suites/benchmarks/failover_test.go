@@ -29,11 +29,11 @@ const (
 	// Early elections are at least ten seconds apart.
 	earlyTrials = 13
 	earlyRest   = early.Rest + 300*time.Millisecond
-	// settle lets every voter find its leader and get a reply to a probe, without which there is no early election.
+	// settle is the time that every voter gets to find its leader and have a probe answered, which an early election requires.
 	settle = 1500 * time.Millisecond
-	// undisturbed is how long nothing is asked after a fault: each query starts a PostgreSQL process.
+	// undisturbed is how long the benchmark sends no queries after a fault, because each query starts a PostgreSQL process.
 	undisturbed = 250 * time.Millisecond
-	// outage is how long a cut continues after the failover. Repeated shorter cuts would make the fleet lengthen its timers.
+	// outage is how long a partition continues after the failover. Repeated shorter partitions would make the fleet lengthen its timeouts.
 	outage     = 5 * time.Second
 	trialBound = time.Minute
 	// A trial needs work in the queue at the fault, or there is nothing to lease afterwards.
@@ -73,7 +73,7 @@ func BenchmarkFailoverKill(b *testing.B) {
 	failovers(b, startFleet(b), kind{trials: trials, queued: jobsPerTrial, crowded: true}, killed, resumed)
 }
 
-// BenchmarkFailoverKillQuick is the same with the timers that docs/operations.md gives for a quick failover.
+// BenchmarkFailoverKillQuick is like BenchmarkFailoverKill, with the timers that docs/operations.md recommends for a quick failover.
 func BenchmarkFailoverKillQuick(b *testing.B) {
 	f := startFleetWith(b, fleet.Options{Timers: quickTimers})
 	failovers(b, f, kind{trials: trials, queued: jobsPerTrial, crowded: true}, killed, resumed)
@@ -83,9 +83,8 @@ func killed(_ *fleet.Fleet, n *fleet.Node) error { return n.Kill() }
 
 func resumed(ctx context.Context, _ *fleet.Fleet, n *fleet.Node) error { return n.Resume(ctx) }
 
-// BenchmarkFailoverEarly is the same with network namespaces, where a dead process's port refuses packets, so elections
-// are early. PostgreSQL syncs, as in production. The work arrives with the fault: starting jobs would take the
-// processors from what is measured.
+// BenchmarkFailoverEarly is like BenchmarkFailoverKill with network namespaces, where a dead process's port refuses packets, so that elections start early.
+// PostgreSQL syncs, as in production. The jobs are submitted only at the fault, because starting them earlier would take CPU from what is measured.
 func BenchmarkFailoverEarly(b *testing.B) {
 	if !fleet.Privileged() {
 		b.Skip("not privileged: a relay between the daemons swallows refusals, so the elections wait for the timers")
@@ -107,7 +106,7 @@ func BenchmarkFailoverEarly(b *testing.B) {
 	require.GreaterOrEqual(b, campaigns, b.N*earlyTrials*9/10, "the timers were measured, too")
 }
 
-// BenchmarkFailoverCut cuts the owner off from the other daemons; it still reaches PostgreSQL and the agents.
+// BenchmarkFailoverCut partitions the scheduler's owner from the other daemons. It still reaches PostgreSQL and the agents.
 func BenchmarkFailoverCut(b *testing.B) {
 	failovers(b, startFleet(b), kind{trials: trials, queued: jobsPerTrial}, func(f *fleet.Fleet, n *fleet.Node) error { return f.Partition(n.Name, false) },
 		func(_ context.Context, f *fleet.Fleet, n *fleet.Node) error {
@@ -147,7 +146,8 @@ type steps struct {
 
 	noticed, campaigned, elected, barrier, granted, raised, reconciled, leased time.Duration
 	active                                                                     time.Duration // when the last of the lost daemon's roles became active
-	moved                                                                      time.Duration // the last agent that linked to another daemon; 0 if none had to
+	// when the last agent reconnected to another daemon; 0 if none had to
+	moved time.Duration
 }
 
 func trial(b *testing.B, f *fleet.Fleet, i int, k kind, fault func(*fleet.Fleet, *fleet.Node) error, repair func(context.Context, *fleet.Fleet, *fleet.Node) error) steps {
@@ -240,7 +240,7 @@ func dissect(b *testing.B, f *fleet.Fleet, old *fleet.Node, epoch fsm.Epoch, at 
 	return s
 }
 
-// moment is how long after at a daemon traced a step of a role's epoch; 0 when it did not.
+// moment returns how long after the time at a daemon traced an event of a role's epoch, or 0 if it did not.
 func moment(b *testing.B, n *fleet.Node, role fsm.Role, epoch fsm.Epoch, kind trace.Kind, at time.Time) time.Duration {
 	events, err := trace.Read(n.TraceFile())
 	require.NoError(b, err)

@@ -18,10 +18,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// BenchmarkPlannedHandOver transfers leadership 100 times, with jobs in the queue.
-// gap is from the first old role instance that goes inactive to the last new one that
-// is active. An old instance can be fenced in SQL before it goes inactive, so
-// from-grant, which starts at the first new grant if that is earlier, is the upper bound.
+// BenchmarkPlannedHandOver transfers leadership 100 times, with jobs in the queue. The metric gap is the time from the first old role
+// instance that goes inactive to the last new one that is active. An old instance can be fenced in SQL before it goes inactive, so the
+// metric from-grant, which starts at the first new grant if that is earlier, is the upper bound.
 func BenchmarkPlannedHandOver(b *testing.B) {
 	f := startFleet(b)
 	var changes []admin.Change

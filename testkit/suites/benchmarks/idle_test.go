@@ -25,9 +25,8 @@ const (
 	idleFor   = 15 * time.Second // how long CPU time is counted
 )
 
-// BenchmarkIdleDaemon reports resident memory, CPU and context switches of the leader and of the busier follower
-// in a fleet without work. Where it is privileged the daemons reach each other directly, as in production. Otherwise
-// a relay is between them, which passes no lifelines.
+// BenchmarkIdleDaemon reports resident memory, CPU and context switches of the leader and of the busier follower in a fleet without work. With root privileges
+// the daemons reach each other directly, as in production. Otherwise a UDP relay is between them, which does not carry their idle TCP connections (lifelines).
 func BenchmarkIdleDaemon(b *testing.B) { idleDaemons(b, fleet.Options{}, idleFor) }
 
 // BenchmarkIdleDaemonQuick measures an idle daemon with the short timers of BenchmarkFailoverKillQuick.
@@ -35,7 +34,8 @@ func BenchmarkIdleDaemonQuick(b *testing.B) {
 	idleDaemons(b, fleet.Options{Timers: quickTimers}, idleFor)
 }
 
-// BenchmarkIdleDaemonReporting has a receiver, so the fleet runs doctor's checks. It measures one whole period of them.
+// BenchmarkIdleDaemonReporting measures an idle daemon with a notification receiver, which makes it run doctor's checks
+// periodically. It measures one whole period.
 func BenchmarkIdleDaemonReporting(b *testing.B) {
 	idleDaemons(b, fleet.Options{Receivers: []string{quietReceiver(b)}}, 45*time.Second)
 }

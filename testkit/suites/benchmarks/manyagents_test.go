@@ -122,7 +122,7 @@ func agentEndpoint(b *testing.B, f *fleet.Fleet, id string) *transport.Endpoint 
 // awaitCount waits until a query returns want.
 func awaitCount(ctx context.Context, b *testing.B, f *fleet.Fleet, want int, sql string) {
 	b.Helper()
-	conn, err := pgx.Connect(ctx, f.DSN(postgres.Superuser)) // one for all polls: a new one costs as much as a short job
+	conn, err := pgx.Connect(ctx, f.DSN(postgres.Superuser)) // Use one connection for all polls, because opening one costs as much as a short job.
 	require.NoError(b, err)
 	defer conn.Close(ctx)
 	tick := time.NewTicker(20 * time.Millisecond)

@@ -90,7 +90,7 @@ plugin "raw_exec" {
 
 type nomad struct {
 	dir    string
-	inside chan func() // runs on the one thread that is in the namespace
+	inside chan func() // takes functions to run on the only thread that is in the network namespace
 	api    *http.Client
 	agents [nomadServers + nomadClients]*exec.Cmd
 	jobs   int
@@ -269,7 +269,7 @@ func (n *nomad) submit(b *testing.B, i, count int, script string) {
 	n.await(b, "a job", func() bool { return n.offer(b.Context(), i, count, script) == nil })
 }
 
-// offer is one attempt of submit. The attempts up to a success name the same job.
+// offer makes one attempt to submit a job. All attempts until one succeeds use the same job name.
 func (n *nomad) offer(ctx context.Context, i, count int, script string) error {
 	quoted, err := json.Marshal(script)
 	if err != nil {

@@ -43,7 +43,7 @@ func BenchmarkRough(b *testing.B) {
 	rough(b, daemons{startFleetWith(b, fleet.Options{Unrelayed: true, Fsync: true})})
 }
 
-// rough runs the pauses last, because they lengthen a fleet's timeouts for some minutes.
+// rough runs the benchmarks with slow disks and pauses. The pauses come last, because they lengthen a fleet's timeouts for some minutes.
 func rough(b *testing.B, s servers) {
 	for _, fsync := range []time.Duration{10, 50, 150, 500} {
 		b.Run(fmt.Sprintf("Fsync%d", fsync), func(b *testing.B) {

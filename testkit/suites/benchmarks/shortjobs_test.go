@@ -27,7 +27,7 @@ const (
 	shortJobs     = 600 // the number of jobs in one round
 	shortRounds   = 3
 	firstCommands = 100
-	// quietFor lets the work that follows a job end before the next submission.
+	// quietFor is the pause before the next submission, so that the background work after a job has ended.
 	quietFor = 40 * time.Millisecond
 )
 
@@ -101,7 +101,7 @@ func BenchmarkShortJobs(b *testing.B) {
 	b.ReportMetric(median(ratios), "x-xargs")
 }
 
-// xargsRate is how many of the same scripts a second this machine runs with nothing around them.
+// xargsRate returns how many of the same scripts per second this machine runs under xargs, without Forgeyard.
 func xargsRate(b *testing.B) float64 {
 	clock := newClockFile(b)
 	cmd := exec.Command("xargs", "-P4", "-n1", "sh", "-c", clock.script())

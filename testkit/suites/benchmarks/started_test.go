@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// submissions are made one after the other, each once the one before has ended, to every daemon in turn.
+// submissions is the number of jobs. Each is submitted after the previous one has ended, to each daemon in turn.
 const submissions = 300
 
 // BenchmarkSubmitToStarted times the stages of each job from the start of its submission, on a durable PostgreSQL: its
@@ -37,7 +37,7 @@ func BenchmarkSubmitToStarted(b *testing.B) {
 			run, err := f.Submit(ctx, i, spec)
 			require.NoError(b, err)
 			answered = append(answered, time.Since(at))
-			<-time.After(40 * time.Millisecond) // polling opens a connection, which would take a core from the job's start
+			<-time.After(40 * time.Millisecond) // Wait before polling, which opens a connection and would compete with the job's start for a core.
 			require.NoError(b, f.WaitTerminal(ctx))
 			var job, text string
 			var insertedAt, leasedAt, acceptedAt time.Time

@@ -30,8 +30,8 @@ type transferSite struct {
 	versions int
 }
 
-// transfers returns the commands that move a new file of the given size, by the name of their figure.
-// Like Forgeyard, curl's side hashes the file and syncs it.
+// transfers returns the commands that move a new file of the given size, keyed by the name of their metric. Like
+// Forgeyard, curl's side hashes the file and syncs it.
 func (s *transferSite) transfers(size int) map[string]*exec.Cmd {
 	s.versions++
 	version := fmt.Sprint(s.versions)
@@ -64,7 +64,7 @@ func (s *transferSite) medians(size int) map[string]time.Duration {
 	return medians
 }
 
-// together moves one file in all ways at once. Under loss they take minutes, and compete for neither the line nor the CPU.
+// together transfers one file by all methods concurrently. With packet loss they take minutes, and compete for neither bandwidth nor CPU.
 func (s *transferSite) together(size int) map[string]time.Duration {
 	times := map[string]time.Duration{}
 	var mu sync.Mutex

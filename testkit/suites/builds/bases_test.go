@@ -1,4 +1,4 @@
-// This file tests that a source that is a base and its changes gives each job exactly the commit's tree.
+// This file tests that each job gets exactly its commit's files when the source is stored as a base archive plus changes.
 
 package builds
 
@@ -29,7 +29,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// grove is a repository that is large enough for a base, with a submodule, and the trees that its jobs have seen.
+// grove is a test repository with a submodule, large enough to be stored as a base plus changes. It also records the files that its jobs have seen.
 type grove struct {
 	*world
 	random   *rand.Rand
@@ -59,7 +59,7 @@ func (g *grove) noise(size int) string {
 	return string(content)
 }
 
-// agent lists each job's tree as git ls-tree would, with its empty folders, and then spoils it.
+// agent starts an agent that lists each job's files as `git ls-tree` would, including empty folders, and then corrupts them.
 func (g *grove) agent(name string, labels ...string) *bubble.Agent {
 	return g.StartAgentWith(name, 1, runner.ExecutorFunc(func(_ context.Context, task runner.Task, _ io.Writer) runner.Exit {
 		var tree []string
@@ -119,7 +119,7 @@ func (g *grove) requireTree(commit string) model.Build {
 	return b
 }
 
-// change pushes one random commit. Its paths are few, so files, folders and links often take each other's place.
+// change pushes one random commit. It uses few paths, so that files, folders and symlinks often replace each other.
 func (g *grove) change() string {
 	names := []string{"a", "a/a", "a/b", "a/b/c", "b", "b/ä \xff", "c/d/e"}
 	name, other, files := names[g.random.IntN(len(names))], names[g.random.IntN(len(names))], pushes.Files{}
@@ -199,7 +199,7 @@ func keptBases(a *bubble.Agent) []string {
 	return files
 }
 
-// preparedTree waits until the agent has a tree of the newest base.
+// preparedTree waits until the agent has unpacked the newest base in advance, and returns that directory.
 func (g *grove) preparedTree(a *bubble.Agent) string {
 	var base string
 	require.NoError(g.t, g.sql.QueryRow(g.t.Context(), `SELECT encode(digest, 'hex') FROM (`+newestBase+`) b`).Scan(&base))
@@ -241,7 +241,7 @@ func seededTrees(t *testing.T, commits int) {
 		}
 		for len(g.history) < commits {
 			tree := g.preparedTree(agent)
-			held, err := os.Open(filepath.Join(tree, "bulk")) // so that no other file gets its inode
+			held, err := os.Open(filepath.Join(tree, "bulk")) // Keep the file open, so that no other file can reuse its inode.
 			require.NoError(t, err)
 			ready, err := held.Stat()
 			require.NoError(t, err)
@@ -312,7 +312,7 @@ func TestSharedSourceTreesSurviveRetentionAndFailover(t *testing.T) {
 		}
 		last := g.requireTree(g.change())
 
-		// The other runs lose their sources as retention would take them, and the next owner prunes at its start.
+		// Remove the other runs' sources, as the retention policy would. The next coordinator prunes the bases when it starts.
 		g.asSuperuser(fmt.Sprintf(`UPDATE forge.runs SET source = NULL WHERE id NOT IN ('%s', '%s');
 			UPDATE forge.source_changes SET needed_at = needed_at - interval '2 days'`, waiting.Run, last.Run))
 		owner, epoch := g.ActiveAbove(role, 0, g.Nodes...)
@@ -330,12 +330,11 @@ func TestSharedSourceTreesSurviveRetentionAndFailover(t *testing.T) {
 			return err != nil
 		})
 
-		g.head = g.history[0] // the new owner's mirror never gets the base's commit
+		g.head = g.history[0] // Go back in history, so that the new coordinator's mirror never gets the base's commit.
 		g.requireTree(g.push(trunk, pushes.Files{"bulk": pushes.Deleted, "fewer": strings.Repeat("x", 280<<10)}))
 		require.Equal(t, 2, g.bases())
 
-		// An agent with the maximum number of labels cannot announce that it keeps bases, so it looks like one of an
-		// earlier release.
+		// An agent with the maximum number of labels cannot announce that it caches base archives, so it looks like an agent of an earlier release.
 		labels := []string{"late"}
 		for len(labels) < 32 {
 			labels = append(labels, fmt.Sprint("label-", len(labels)))

@@ -1,7 +1,6 @@
 //go:build e2e
 
-// This file measures how long a push takes to a job and a job to its status, and what idle repositories cost. All
-// against a real Gitea.
+// This file measures the time from a push to a job, the time from a job to its commit status, and the cost of idle repositories, against a real Gitea.
 
 package builds
 
@@ -42,7 +41,7 @@ func BenchmarkPushToJob(b *testing.B) {
 				head = repo.Commit(trunk, head, pushes.Files{buildFile: "jobs: {test: {run: 'date +began=%s%N; sleep 1'}}"})
 				repo.Git("push", "--quiet", "origin", "main")
 				pushed := time.Now()
-				<-time.After(900 * time.Millisecond) // asking earlier would take the processor from what is measured
+				<-time.After(900 * time.Millisecond) // Wait before polling, which would take CPU from what is measured.
 				var ended time.Time
 				for ended.IsZero() {
 					<-time.After(2 * time.Millisecond)
@@ -57,7 +56,8 @@ func BenchmarkPushToJob(b *testing.B) {
 				require.NoError(b, err)
 				started = append(started, time.Unix(0, began).Sub(pushed))
 			}
-			for unit, all := range map[string][]time.Duration{"started-p50-ms": started[1:], "status-p50-ms": reported[1:]} { // the first one clones
+			// Skip the first sample, which includes cloning the repository.
+			for unit, all := range map[string][]time.Duration{"started-p50-ms": started[1:], "status-p50-ms": reported[1:]} {
 				slices.Sort(all)
 				b.ReportMetric(all[len(all)/2].Seconds()*1000, unit)
 			}
@@ -66,8 +66,8 @@ func BenchmarkPushToJob(b *testing.B) {
 	}
 }
 
-// BenchmarkIdleRepositories reports the daemon's CPU time, its children's included, while it polls 500 repositories
-// for a minute. They are rows for one repository of Gitea under 500 spellings of its name, which ignores case.
+// BenchmarkIdleRepositories reports the daemon's CPU time, its children's included, while it polls 500 repositories for a
+// minute. They are all the same Gitea repository, under 500 spellings of its name that differ only in case.
 func BenchmarkIdleRepositories(b *testing.B) {
 	const name, count = "repository", 500
 	m := newTeam(b, "1m")
@@ -82,7 +82,7 @@ func BenchmarkIdleRepositories(b *testing.B) {
 		for bit := range spelling {
 			spelling[bit] ^= byte(i>>bit&1) << 5
 		}
-		var id int64 // the API refuses a second spelling
+		var id int64 // Insert the rows directly, because the API refuses a second spelling of a name.
 		require.NoError(b, m.fleet.Query(b.Context(), `INSERT INTO forge.repositories (name, forge, rights, added_by) SELECT $1, forge, rights, added_by FROM forge.repositories LIMIT 1 RETURNING id`,
 			[]any{owner + "/" + string(spelling)}, &id))
 	}

@@ -31,14 +31,14 @@ type timedRepo struct {
 	starts     string
 	pushes     int
 	green      time.Duration // from the end of the last command to the status at Gitea, after the last push
-	webhook    time.Duration // how long after the last push Gitea has sent it
+	webhook    time.Duration // the time from the last push until Gitea sent its webhook
 }
 
 func (m *team) timedRepo(name string) *timedRepo {
 	return &timedRepo{Repo: m.create(name), m: m, name: owner + "/" + name, starts: m.t.TempDir()}
 }
 
-// atGitea is the server's own copy. Filling that directly avoids the hooks that Gitea runs for each ref.
+// atGitea returns the path of Gitea's own copy of the repository. Writing to it directly avoids the hooks that Gitea runs for each ref.
 func (r *timedRepo) atGitea() string {
 	return filepath.Join(filepath.Dir(r.m.gitea.TokenFile), "data", "gitea-repositories", r.name+".git")
 }
@@ -100,7 +100,7 @@ func (f medians) report(b *testing.B, ratio, dividend, divisor string) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// largeRepo has the Go toolchain's src folder. Its first build has made the base, and the one agent has that.
+// largeRepo returns a repository with the Go toolchain's src folder. Its first build has already created the base archive, which the only agent has cached.
 func largeRepo(b *testing.B) (*team, *timedRepo) {
 	m := newTeamWith(b, "1m", fleet.Options{Agents: 1})
 	r := m.timedRepo("large")
@@ -136,7 +136,7 @@ func (r *timedRepo) rest(b *testing.B, count int) (trees []string) {
 	return trees
 }
 
-// clones times as many clones of depth 1 at once.
+// clones measures how long n concurrent clones of depth 1 take.
 func (r *timedRepo) clones(b *testing.B, n int) time.Duration {
 	dir := b.TempDir()
 	defer os.RemoveAll(dir)

@@ -125,7 +125,7 @@ func TestEachScheduledTimeStartsOneBuild(t *testing.T) {
 		commit := w.push(trunk, pushes.Files{buildFile: "on:\n  schedule: [{name: nightly, cron: '30 2 * * *', zone: Europe/Berlin}]\n" + oneJob})
 		w.reaches(commit, model.Filtered)
 		w.Await("the schedule is stored", func() bool { return len(w.repository(shop).Schedules) == 1 })
-		// Clocks skip 02:30 on 29 March 2026, and show it twice on 25 October.
+		// Daylight saving time skips 02:30 on 29 March 2026, and repeats it on 25 October.
 		for _, c := range []struct {
 			now  string
 			want []string

@@ -44,7 +44,7 @@ func TestMissedOrRepeatedWebhooksNeitherLoseNorRepeatBuilds(t *testing.T) {
 
 		w.head = second
 		third, began := w.push(trunk, nil), time.Now()
-		for range 5 { // late and repeated ones, of this push and the earlier ones
+		for range 5 { // Send late and repeated webhooks, for this push and for earlier ones.
 			w.hook(shop, hookSecret)
 			<-time.After(100 * time.Millisecond)
 		}
@@ -70,7 +70,7 @@ func TestForgeOutageIsReportedAndBuildsResumeAfterIt(t *testing.T) {
 		w.hook(shop, hookSecret)
 		w.Await("the repository is failing", func() bool { return w.repository(shop).Error != "" })
 		require.Equal(t, model.CauseFetchFails, w.why("main").Cause)
-		w.reaches(topic, model.Succeeded) // a failed fetch does not read as a deleted branch
+		w.reaches(topic, model.Succeeded) // The failed fetch must not have been taken for a deleted branch.
 		<-time.After(92 * time.Second)
 		var codes []string
 		for _, f := range w.via.Await("there are findings", func(s health.ClusterStatus) bool { return len(s.Findings) > 2 }).Findings {
@@ -82,7 +82,7 @@ func TestForgeOutageIsReportedAndBuildsResumeAfterIt(t *testing.T) {
 
 		require.NoError(t, os.Rename(w.repo.Dir+".away", w.repo.Dir))
 		pushed := w.push(trunk, nil)
-		w.reaches(pushed, model.Succeeded) // although the API is still away
+		w.reaches(pushed, model.Succeeded) // The build succeeds although the forge's API is still down.
 		w.forge.with(func() { w.forge.down = false })
 		w.shows(topic, "forgeyard/push", model.StatusSuccess)
 		w.shows(pushed, "forgeyard/push", model.StatusSuccess)
@@ -132,7 +132,7 @@ func TestGitHubAppBuildsPullRequestsFromAPaginatedList(t *testing.T) {
 		for i := range 2*perPage + 1 {
 			w.shows(w.openPull(fmt.Sprint("topic-", i), false, nil), "forgeyard/pull_request", model.StatusSuccess)
 		}
-		for _, hidden := range []int{3, 0} { // the list shifts between two pages
+		for _, hidden := range []int{3, 0} { // A pull request is skipped when the list changes between two pages.
 			w.forge.with(func() { w.forge.hidden = hidden })
 			w.hook(shop, hookSecret)
 			<-time.After(2 * time.Second)

@@ -33,7 +33,7 @@ const (
 	patience = 3 * time.Minute
 )
 
-// team is a fleet of one daemon and two agents, and a Gitea. Only webhooks tell the fleet of a push in time.
+// team is a fleet of one daemon and two agents, and a Gitea. It polls so rarely that only webhooks can report a push in time.
 type team struct {
 	t     testing.TB
 	gitea *giteatest.Server
@@ -101,7 +101,7 @@ func (m *team) shows(commit, context, state string) {
 	m.await(context+" is "+state, func() bool { return m.gitea.Status(shop, commit, context) == state })
 }
 
-// inventory prints the variables and every file with its kind, time and content, as the job sees them.
+// inventory is a job script that prints its variables, and every file with its type, time and content.
 const inventory = `
 jobs:
   look:
@@ -213,7 +213,7 @@ func TestTeamWorksWithGitea(t *testing.T) {
 	repo.Git("push", m.gitea.PushURL("reader", "reader/shop"), "idea")
 	m.gitea.Call("reader", http.MethodPost, "/repos/acme/shop/pulls", giteatest.Object{"title": "Idea", "head": "reader:idea", "base": "main"}, nil)
 	b = m.reaches("pull/2", forked, model.Waiting)
-	for _, topic := range []string{"a", "b"} { // the third open one is on the second page
+	for _, topic := range []string{"a", "b"} { // The third open pull request is on the second page of Gitea's list.
 		repo.Commit("refs/heads/agit", fixed, pushes.Files{topic: ""})
 		repo.Git("push", m.gitea.PushURL("reader", shop), "agit:refs/for/main/"+topic)
 	}

@@ -50,7 +50,7 @@ type gitHub struct {
 	limitedUntil time.Time
 	whileLimited int            // requests received while rate-limited
 	delay        time.Duration  // the delay of the next status, which takes effect even if its sender has timed out
-	hidden       int            // a pull request that the list skips
+	hidden       int            // the number of a pull request that the list omits
 	id           int            // the id that every repository has
 	noPulls      bool           // pull requests are switched off
 	posts        map[string]int // statuses, by commit

@@ -18,7 +18,7 @@ import (
 func TestPlannedBuildCannotUseARevokedRight(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
-		waits := w.push(trunk, pushes.Files{buildFile: greedy}) // no agent has secrets
+		waits := w.push(trunk, pushes.Files{buildFile: greedy}) // This build waits, because no agent has secrets.
 		w.reaches(waits, model.Running)
 		w.grant(model.RightsRequest{Secrets: &[]model.SecretRight{{Refs: "branch:main", Names: []string{"OTHER"}}}})
 		require.Contains(t, w.reaches(waits, model.Cancelled).Reason, "main lost its right to the secret TOKEN")

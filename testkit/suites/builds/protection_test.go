@@ -29,7 +29,7 @@ func (w *world) agentsOf(b model.Build) map[string]string {
 	return agents
 }
 
-// requireExposed requires that a build has released with the warning, and that doctor has the finding.
+// requireExposed asserts that a build has released with the warning that untrusted agents may have built it, and that doctor reports that too.
 func (w secretWorld) requireExposed(b model.Build, why string) {
 	w.t.Helper()
 	require.Len(w.t, b.Releases, 1)
@@ -54,7 +54,8 @@ func TestReleaseIsBuiltOnTheTrustedAgent(t *testing.T) {
 		vault := w.agent("vault", nil)
 		w.Await("the trusted agent connects", func() bool { return w.count(`SELECT count(*) FROM forge.agents`) == 2 })
 		const beside = "  lint: {argv: [lint]}\nrelease:"
-		_, err := w.sql.Exec(t.Context(), `UPDATE forge.repositories SET rights = rights - 'prefer_trusted'`) // as an earlier release adds it
+		// Make the repository look as if an earlier release had added it.
+		_, err := w.sql.Exec(t.Context(), `UPDATE forge.repositories SET rights = rights - 'prefer_trusted'`)
 		require.NoError(t, err)
 		older := w.reaches(w.push(trunk, pushes.Files{buildFile: strings.Replace(releasing, "release:", beside, 1)}), model.Succeeded)
 		w.requireExposed(older, "repo set acme/shop --require-trusted")
@@ -117,7 +118,7 @@ func TestAgentThatBecomesTrustedDiscardsItsCaches(t *testing.T) {
 		left, err := filepath.Glob(filepath.Join(dir, "cache", "*", "left-1"))
 		require.NoError(t, err)
 		require.Empty(t, left)
-		w.trust("agent", true) // as each fleet apply does
+		w.trust("agent", true) // Trust the agent again, as each `fleet apply` does.
 		require.Contains(t, cached(), "deps/left-3")
 	})
 }

@@ -1,4 +1,4 @@
-// This file tests the statuses of environments, the gate, and notifications.
+// This file tests the commit statuses of environments, the staging gate before a promotion, and notifications.
 
 package builds
 
@@ -52,7 +52,7 @@ type message struct {
 	at                 time.Time
 }
 
-// receivers are a chat and a webhook. answer, if set, decides what the chat's next request gets.
+// receivers simulates a chat and a webhook. The function answer, if set, decides the response to the chat's next request.
 type receivers struct {
 	mu       sync.Mutex
 	attempts []message
@@ -88,7 +88,7 @@ func (r *receivers) answerWith(decide func(*http.Request) (*http.Response, error
 	r.answer = decide
 }
 
-// of returns the requests to one receiver: all attempts, or only those that it has taken, without repetitions.
+// of returns the requests to one receiver. It returns all attempts, or only the accepted ones without duplicates.
 func (r *receivers) of(receiver string, attempts bool) (found []message) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -144,7 +144,7 @@ func (s *staged) ship(run string) (commit string) {
 	return s.push(trunk, pushes.Files{buildFile: stagedRelease, "service.yaml": run + "\nhealth: {http: /up, within: 3s, steady: 200ms}\ndrain: 1s\n# after " + s.head})
 }
 
-// promotionOf waits until the commit's promotion to production is in a state, and its reason contains says.
+// promotionOf waits until the commit's promotion to production is in a state, and its reason contains the text in says.
 func (s *staged) promotionOf(commit string, state release.State, says string) (p release.Promotion) {
 	s.t.Helper()
 	id := s.reaches(commit, model.Succeeded).Releases[1].Promotion

@@ -33,7 +33,7 @@ import (
 
 const (
 	publishing = "jobs: {publish: {argv: [publish], secrets: [TOKEN, KEY]}}"
-	// canary is a part of every value, and must be found nowhere.
+	// canary is part of every secret's value, so that the test can check that no value has leaked.
 	canary = "canary-7f3a91"
 	token  = `it's "` + canary + `" $HOME\n`
 )
@@ -84,7 +84,7 @@ func (w secretWorld) printingAgent(name string) *bubble.Agent {
 	})
 }
 
-// gets builds main, and requires that its job has had the values.
+// gets builds the branch main, and asserts that its job received the secrets' values.
 func (w secretWorld) gets() model.Build {
 	w.t.Helper()
 	b := w.reaches(w.push(trunk, pushes.Files{buildFile: publishing}), model.Succeeded)
@@ -111,7 +111,7 @@ func (w secretWorld) answer(path string) string {
 	return string(text)
 }
 
-// requireNowhere searches every table, and every file below the folders.
+// requireNowhere asserts that the canary is in no table, and in no file below the folders.
 func (w secretWorld) requireNowhere(folders ...string) {
 	require.Zero(w.t, w.count(`
 SELECT count(*) FROM pg_tables WHERE schemaname IN ('forge', 'coordination')
@@ -146,7 +146,7 @@ func TestStoredSecretsReachOnlyTheirJobs(t *testing.T) {
 		require.Contains(t, w.why("main").Message, "no trusted agent exists")
 		require.Empty(t, w.startsOf(waiting), "an agent that is not trusted has run it")
 
-		// This agent has no room for the label of stored secrets, so it declares what a released one does.
+		// This agent has too many labels to add the one for stored secrets, so it looks like an agent of an earlier release.
 		w.trust("released", true)
 		released := w.agent("released", func(cfg *runner.AgentConfig) {
 			for i := range runs.MaxLabels - 2 {
@@ -190,7 +190,7 @@ WITH copied AS (UPDATE forge.secret_versions v SET ciphertext = o.ciphertext FRO
 		w.act(w.builds(other)[0], "rerun")
 		w.failsWith(other, "FY-SECRET-003")
 
-		// The run imitates a build as far as a caller can. Only trusted agents are left to take it.
+		// This run imitates a build as closely as an API caller can. Only trusted agents are left to run it.
 		w.trust("plain", true)
 		var byHand runs.RunDocument
 		spec := runs.RunSpec{Name: "acme/shop#1", Jobs: []runs.JobSpec{
@@ -251,7 +251,7 @@ func TestMissingSecretKeysAreReportedAndKeysCanBeRotated(t *testing.T) {
 		_, err = w.api.EncryptSecrets(t.Context(), ids[1])
 		require.ErrorContains(t, err, "is not this daemon's first key")
 
-		// The second page fails, as if the daemon had died before it.
+		// Make re-encrypting the second page of secrets fail, as if the daemon had died before it.
 		w.writeKeys(next, old)
 		_, err = w.sql.Exec(t.Context(), `ALTER TABLE forge.secret_versions ADD CONSTRAINT dies CHECK (name <> 'TOKEN') NOT VALID`)
 		require.NoError(t, err)
@@ -267,7 +267,7 @@ func TestMissingSecretKeysAreReportedAndKeysCanBeRotated(t *testing.T) {
 		w.writeKeys(next)
 		w.gets()
 
-		// A subsystem's own kind of scope is in no list, and the check of the keys covers it.
+		// A secret with a subsystem's own kind of scope appears in no list, but the check of the keys must cover it.
 		_, err = w.sql.Exec(t.Context(), `INSERT INTO forge.secrets VALUES ('inner', 'x', 'HIDDEN', 1, false, ''); INSERT INTO forge.secret_versions VALUES ('inner', 'x', 'HIDDEN', 1, 'another', '')`)
 		require.NoError(t, err)
 		require.NotContains(t, w.answer("/v1/secrets"), "HIDDEN")

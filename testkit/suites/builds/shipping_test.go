@@ -1,5 +1,4 @@
-// This file tests that a green build ships its own commit: caches, filters of paths, entries of release, tags and
-// groups.
+// This file tests that a successful build releases the files of its own commit. It covers caches, path filters, release entries, tags and concurrency groups.
 
 package builds
 
@@ -75,7 +74,7 @@ func makeWithACache(t *testing.T, pushCount int) {
 		for n := range pushCount {
 			ref, files, kind := trunk, maps.Clone(history[len(history)-1]), []string{"push", "push", "revert", "branch", "tag"}[random.IntN(5)]
 			name := []string{"a", "b", "c"}[random.IntN(3)]
-			if n == 5 { // so that a short series has one too
+			if n == 5 { // Do this early, so that a short series of pushes has this case too.
 				kind = "revert"
 			}
 			switch kinds[kind]++; {
@@ -137,7 +136,7 @@ func TestPathFilterComparesWithTheLastBuiltCommitOfTheRef(t *testing.T) {
 		w.reaches(w.push(trunk, pushes.Files{"README": "forced"}), model.Succeeded)
 		w.reaches(mistake, model.Succeeded)
 
-		old := w.newRepo("acme/old") // its branch is there before it is added, and then merges the default one
+		old := w.newRepo("acme/old") // This repository has a branch before it is added to the fleet. That branch then merges the default branch.
 		base := old.Commit(trunk, "", pushes.Files{buildFile: file})
 		old.Commit("refs/heads/production", base, nil)
 		w.via.Call(http.MethodPost, "/v1/repositories", model.AddRequest{Forge: "work", Name: "acme/old"}, nil)

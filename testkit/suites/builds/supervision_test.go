@@ -1,4 +1,4 @@
-// This file tests a build's worker that panics, and the fence of what other subsystems write for a build.
+// This file tests a build's worker that panics, and that the runs and releases of a build are written under the coordinator's fence.
 
 package builds
 

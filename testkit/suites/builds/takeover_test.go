@@ -40,8 +40,8 @@ func TestBuildCompletesWhenTheCoordinatorIsLostAtAnyStep(t *testing.T) {
 	}
 }
 
-// loseOwner calls begin, and takes the role from its owner when that reaches step. The old owner continues at once, or
-// after meanwhile has returned if it is paused.
+// loseOwner calls the function begin, and injects a fault into the coordinator when it reaches the given step. The old
+// coordinator then continues at once or, if the fault is a pause, after the function meanwhile has returned.
 func (w *world) loseOwner(fault string, step source.Step, begin, meanwhile func()) {
 	for _, n := range w.Nodes {
 		n.Await("all are healthy", func(s health.ClusterStatus) bool { return s.Quorum.VotersHealthy == 3 && s.Roles.Active == 3 })
@@ -82,7 +82,7 @@ func (w *world) loseOwnerAmidPush(fault string, step source.Step) {
 	push := func() { commits = append(commits, w.push(trunk, pushes.Files{buildFile: releasing})) }
 	w.loseOwner(fault, step, push, func() {
 		w.reaches(commits[0], model.Succeeded)
-		if fault == "paused" { // the old owner wakes when the channel has moved on
+		if fault == "paused" { // Wake the old coordinator only after the channel points to a newer release.
 			push()
 			w.reaches(commits[1], model.Succeeded)
 		}
@@ -117,7 +117,7 @@ func (w *world) loseOwnerAtDueTime(fault string) {
 	require.Equal(w.t, w.count(`SELECT count(DISTINCT due_at) FROM forge.builds`), w.count(scheduled))
 }
 
-// bringForward makes every schedule due now, so that the test need not pass the minute.
+// bringForward makes every schedule due now, so that the test need not wait for the next minute.
 func (w *world) bringForward() {
 	_, err := w.sql.Exec(w.t.Context(), `BEGIN; SET LOCAL session_replication_role = replica; UPDATE forge.schedules SET next_at = coordination.clock(); COMMIT`)
 	require.NoError(w.t, err)

@@ -51,7 +51,7 @@ func TestBuildsNeedRightsForSecretsReleasesAndTrustedAgents(t *testing.T) {
 			require.Empty(t, b.Releases)
 			require.Zero(t, w.count(`SELECT count(*) FROM forge.runs WHERE queue <> 'default'`))
 		}
-		branch := w.push("refs/heads/v2", nil) // named like the tags that may release
+		branch := w.push("refs/heads/v2", nil) // This branch has a name that matches the pattern of the tags that may release.
 		w.reaches(branch, model.Running)
 		<-time.After(3 * time.Second)
 		require.Equal(t, "job build: its build has no right to secrets, and every agent that fits holds some", w.why("v2").Message)
@@ -74,7 +74,7 @@ func TestBuildsNeedRightsForSecretsReleasesAndTrustedAgents(t *testing.T) {
 		sandbox := w.agent("sandbox", func(cfg *runner.AgentConfig) { cfg.Labels = labels })
 		untrusted(w.reaches(approved.Commit, model.Succeeded), "sandbox")
 
-		next := w.reaches(w.openPull("main", true, nil), model.Waiting) // the approval was of one commit
+		next := w.reaches(w.openPull("main", true, nil), model.Waiting) // The approval applied only to the earlier commit.
 		w.shows(next.Commit, "forgeyard/pull_request", model.StatusPending)
 		w.act(next, "cancel")
 		require.Empty(t, w.startsOf(w.reaches(next.Commit, model.Declined)))

@@ -46,7 +46,7 @@ const (
 	maxEntries = 50 // the limit on the entries of a commit's tree
 )
 
-// releasing builds and releases every ref that has the right. A job takes as long as the file "seconds" says.
+// releasing is a build file that builds and releases every ref that has the right to. Its job takes as long as the file "seconds" says.
 const releasing = `
 jobs:
   test: {argv: [test]}
@@ -55,14 +55,14 @@ release:
   - {project: shop, files: [build/app], promote: staging}
 `
 
-// started is what one attempt saw.
+// started records what one attempt of a job saw.
 type started struct {
-	agent, job string // job: the last argument
+	agent, job string // job is the last argument of the job's command.
 	env        map[string]string
 	files      []string
 }
 
-// trap stops the first coordinator that reaches a step, as a stopped process would.
+// trap blocks the first coordinator that reaches a given step, as if its process were paused.
 type trap struct {
 	step    source.Step
 	reached atomic.Bool
@@ -76,7 +76,7 @@ type world struct {
 	forge *gitHub
 	repo  *pushes.Repo
 	sql   *pgx.Conn
-	via   *bubble.Node // the daemon that is asked
+	via   *bubble.Node // the daemon to which the test sends its requests
 	head  string       // the head commit of main
 	data  string       // the data directory of the last daemon
 	trap  atomic.Pointer[trap]
@@ -256,7 +256,7 @@ func (w *world) builds(commit string) []model.Build {
 	return slices.DeleteFunc(l.Builds, func(b model.Build) bool { return b.Commit != commit })
 }
 
-// reaches waits until the commit's newest build is in a state, and fails if it ends in another.
+// reaches waits until the commit's newest build is in the given state, and fails the test if it ends in another.
 func (w *world) reaches(commit string, state model.State) (b model.Build) {
 	w.t.Helper()
 	w.Await(fmt.Sprintf("the build of %.7s is %s", commit, state), func() bool {

@@ -22,8 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// badStart is one way to start a daemon wrongly, over a copy of the data of a
-// node that has run before.
+// badStart is a test case for one invalid way to start a daemon. It uses a copy of the data of a node that has run before.
 type badStart struct {
 	name  string
 	spoil func(t *testing.T, s *site) (flags []string)
@@ -95,7 +94,7 @@ var badStarts = []badStart{
 	{"database with a newer schema", database(`INSERT INTO coordination.schema_version (version_id, is_applied) VALUES (99999, true)`), "FY-DB-004", 1},
 }
 
-// extra adds text to the cluster's part of the configuration.
+// extra returns a setup function that adds text to the cluster section of the configuration.
 func extra(text string) func(*testing.T, *site) []string {
 	return func(_ *testing.T, s *site) []string {
 		s.ClusterExtra = text
@@ -110,7 +109,7 @@ func certified(change func(*testing.T, *site)) func(*testing.T, *site) []string 
 	}
 }
 
-// occupied binds one of the site's addresses.
+// occupied returns a setup function that binds one of the daemon's addresses, so that it is in use.
 func occupied(network string, addr func(*site) string) func(*testing.T, *site) []string {
 	return func(t *testing.T, s *site) []string {
 		if network == "tcp" {
@@ -160,7 +159,7 @@ func execute(t *testing.T, db *pgtest.Database, sql string, args ...any) {
 	require.EqualValues(t, 1, tag.RowsAffected(), sql)
 }
 
-// seasoned is a node that has founded a cluster, run, and stopped.
+// seasoned returns a node that has created a cluster, run and stopped.
 func seasoned(t *testing.T) *site {
 	t.Helper()
 	s := newSite(t, product(t))
@@ -199,7 +198,7 @@ func TestProcessCommandsRefuseWrongArguments(t *testing.T) {
 	}
 }
 
-// An agent starts with an agent's certificate only, and leaves no directory otherwise.
+// An agent refuses to start without an agent's certificate, and then creates no directory.
 func TestAgentRefusesToStartWithoutItsCertificate(t *testing.T) {
 	s := newSite(t, product(t))
 	who := pki.Subject{Kind: pki.KindAgent, ID: "agent-1"}
@@ -227,7 +226,7 @@ func TestDataDirectoryInUseIsRefused(t *testing.T) {
 	first := veteran.start(t).leads()
 	ctx, cancel := context.WithTimeout(t.Context(), commandBound)
 	defer cancel()
-	require.NoError(t, first.Signal(syscall.SIGSTOP)) // so that only the second one could change a file
+	require.NoError(t, first.Signal(syscall.SIGSTOP)) // Pause the first daemon, so that only the second one could change a file.
 	require.NoError(t, first.WaitPaused(ctx))
 	before := tree(t, veteran.Data)
 	second := siteOf(t, veteran.exe, veteran.ca, veteran.id)
@@ -246,8 +245,7 @@ func TestDataDirectoryInUseIsRefused(t *testing.T) {
 	first.healthy()
 }
 
-// A daemon whose database is not there yet, or not Forgeyard's, keeps its place
-// in the quorum and says what is wrong: Raft never waits for PostgreSQL.
+// A daemon whose database is missing, or is not Forgeyard's, stays in the quorum and reports the problem, because Raft never waits for PostgreSQL.
 func TestUnusableDatabaseStopsRolesOnly(t *testing.T) {
 	exe := product(t)
 	for _, c := range []struct {

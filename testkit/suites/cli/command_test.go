@@ -23,8 +23,8 @@ import (
 // machine may be busy with other tests.
 const commandBound = 60 * time.Second
 
-// product is the binary under its own name in a directory of its own, so that a
-// PATH of that directory finds it: FORGEYARD_BIN, else built now.
+// product returns the path of the binary, named forgeyard and alone in its directory, so that the directory can be used as
+// PATH. It is FORGEYARD_BIN if that is set, and is built otherwise.
 func product(t testing.TB) string {
 	t.Helper()
 	out := filepath.Join(scratch(t), "forgeyard")
@@ -51,7 +51,7 @@ type outcome struct {
 	stdout, stderr string
 }
 
-// fault is the FY code of the error document that -o json puts last on standard error.
+// fault returns the error code and message of the error document that `-o json` prints last on standard error.
 func (o outcome) fault(t testing.TB) (code, message string) {
 	t.Helper()
 	lines := strings.Split(strings.TrimSpace(o.stderr), "\n")
@@ -94,7 +94,7 @@ func command(t testing.TB, exe string, env []string, args ...string) outcome {
 	return outcome{cmd.ProcessState.ExitCode(), out.String(), errs.String()}
 }
 
-// eventually waits until ok returns true.
+// eventually waits until the function ok returns true.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	require.Eventually(t, ok, commandBound, 20*time.Millisecond, what)

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// stopPromise is how long Ctrl-C may take.
+// stopPromise is the documented time within which `forgeyard dev` stops after Ctrl-C.
 const stopPromise = 20 * time.Second
 
 // dev is a running `forgeyard dev`.
@@ -117,5 +117,5 @@ func (d *dev) gone() {
 	eventually(d.t, "no process of the fleet is left", func() bool { return len(processes(d.t, d.dir)) == 0 })
 }
 
-// slack multiplies a stated bound that a test asserts.
+// slack is the factor by which the tests relax a documented time limit.
 const slack = 3

@@ -22,7 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// checkout is what the guides take for granted: a repository acme/shop with a Makefile, a program and its service.yaml.
+// checkout is a script that creates what the guides assume: a repository acme/shop with a Makefile, a program and its service.yaml.
 const checkout = `eval "$(bin/forgeyard dev env)"
 git init -q --bare -b main "$FORGEYARD_DEV/git/acme/shop.git"
 git init -q -b main shop && cd shop && ln -s ../bin bin && echo bin > .gitignore
@@ -39,14 +39,14 @@ var (
 	namedFile = regexp.MustCompile(`^# (\S+\.yaml)`)
 )
 
-// reader follows the guides in one shell.
+// reader simulates a reader who follows the guides in one shell.
 type reader struct {
 	t     *testing.T
 	shell terminal
 	dir   string
 }
 
-// run requires that a line succeeds. RUN and PROMOTION are the newest ones, and a prompt gets an answer.
+// run runs a line of a guide, and asserts that it succeeds. It replaces RUN and PROMOTION by the newest IDs, and answers any prompt.
 func (r reader) run(t require.TestingT, line string) string {
 	line = strings.NewReplacer(
 		" RUN", ` "$(forgeyard run list -o name | head -1)"`,
@@ -58,7 +58,7 @@ func (r reader) run(t require.TestingT, line string) string {
 	return out
 }
 
-// follow writes a page's files and runs its commands. instead replaces the lines that begin with one of its keys.
+// follow writes a page's files and runs its commands. A line that begins with a key of the map instead is replaced by that key's value.
 func (r reader) follow(page string, instead map[string]string) {
 	text, err := os.ReadFile("../../../docs/" + page + ".md")
 	require.NoError(r.t, err)
@@ -141,7 +141,7 @@ func TestCommandsOfTheGuidesWork(t *testing.T) {
 			"-addext 'subjectAltName=DNS:*.example.org' -out fullchain.pem -keyout privkey.pem && LINE && rm *.pem",
 	})
 
-	// Nobody else is there to approve, so the build is followed until it asks for that.
+	// No second user exists to approve, so follow the build only until it asks for approval.
 	r.run(t, "forgeyard host label host-3 env=staging")
 	r.follow("staging", map[string]string{
 		"forgeyard env set production.yaml": "sed s/staging/production/ staging.yaml > production.yaml && LINE",

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// stopsWithin is how long a daemon or an agent may take to end, beyond what it says.
+// stopsWithin is how long a daemon or an agent may take to exit, in addition to its documented timeout.
 const stopsWithin = 20 * time.Second
 
 // hang is a test case in which a command blocks on a pipe, as it would on an unresponsive file system, and then gets
@@ -80,7 +80,7 @@ var hangs = []hang{
 	}, 1, 0, 130, "interrupted"},
 }
 
-// agentOn is an agent in whose directory a file hangs.
+// agentOn returns the arguments for an agent that has a blocking pipe in place of one of its files.
 func agentOn(t *testing.T, s *site, pipe string) []string {
 	cert, key := s.issue(t, s.ca, pki.Subject{Kind: pki.KindAgent, ID: "agent-1"}, "agent", pki.Validity{})
 	dir := filepath.Join(s.dir, "agent")

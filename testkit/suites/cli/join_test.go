@@ -28,7 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// founder runs a one-node cluster with a database.
+// founder starts a daemon that creates a one-node cluster with the given database.
 func founder(t *testing.T, db *pgtest.Database) *running {
 	t.Helper()
 	s := newSite(t, product(t))
@@ -54,7 +54,7 @@ func (r *running) token(id fsm.NodeID) string {
 	return added.Token
 }
 
-// newcomer is a site that wants to join the daemon's cluster.
+// newcomer returns the files of a new node that is configured to join the daemon's cluster.
 func (r *running) newcomer(t *testing.T) *site {
 	t.Helper()
 	s := siteOf(t, r.exe, r.ca, cluster.NewNodeID())
@@ -117,7 +117,7 @@ func TestBadTokensAreRefused(t *testing.T) {
 	d.healthy()
 }
 
-// redeem uses a token as the site's node, and goes no further.
+// redeem redeems a join token as the site's node, without starting a daemon.
 func redeem(t *testing.T, s *site, token string) {
 	t.Helper()
 	identity, err := pki.Load(s.Cert, s.Key, s.CA)
@@ -140,7 +140,7 @@ func redeem(t *testing.T, s *site, token string) {
 	require.NoError(t, err)
 }
 
-// TestOversizedRequestsStoreNothing sends requests above every bound: refused with a code, and nothing is stored.
+// TestOversizedRequestsStoreNothing sends requests that exceed each size limit. Each must be refused with an error code, and store nothing.
 func TestOversizedRequestsStoreNothing(t *testing.T) {
 	d := founder(t, pgtest.New(t))
 	long := strings.Repeat("x", 40<<10)

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// tree is every path below a directory: files by their content, others by their type.
+// tree returns a snapshot of a directory, which maps each path to the file's content, or to its type if it is not a regular file.
 func tree(t testing.TB, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}

@@ -21,15 +21,14 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// fy is the stable code under which a reason is logged.
+// fy returns the FY error code under which a transport error is logged.
 func fy(c transport.Code) string {
 	_, code, _, _, _ := (&transport.Error{Code: c}).WireFields()
 	return code
 }
 
-// TestWrongCertificatesAreRefused shows each kind of certificate to each socket of a
-// running daemon, over every family it might ask for. Each is closed with its
-// reason, on the wire and in the daemon's log.
+// TestWrongCertificatesAreRefused presents each kind of certificate to each socket of a running daemon, for every RPC
+// family. The daemon must close each connection with the right reason, both on the wire and in its log.
 func TestWrongCertificatesAreRefused(t *testing.T) {
 	d := newSite(t, product(t)).start(t, "--bootstrap").leads()
 	stranger, err := pki.NewAuthority("", pki.AuthorityOptions{})
@@ -77,7 +76,7 @@ func TestWrongCertificatesAreRefused(t *testing.T) {
 			for _, family := range c.families {
 				conn := dial(t, c.socket, pair(t, issued))
 				err := conn.greet(c.says)
-				if c.want == transport.CodeWrongFamily { // all else is right, so the hello is answered
+				if c.want == transport.CodeWrongFamily { // Everything else is valid, so the daemon answers the hello.
 					require.NoError(t, err)
 					err = conn.send(frame(byte(family), 1, encoded(t, map[int]any{1: true, 2: "ping"})))
 				}
@@ -111,8 +110,8 @@ func TestWrongCertificatesAreRefused(t *testing.T) {
 	d.healthy()
 }
 
-// TestDaemonSurvivesMalformedFrames sends what no build sends, with a certificate that may connect. The daemon closes the stream, or
-// the connection for a wrong family, and keeps running.
+// TestDaemonSurvivesMalformedFrames sends malformed frames with a valid certificate. The daemon must close the stream, or
+// the connection if the RPC family is wrong, and keep running.
 func TestDaemonSurvivesMalformedFrames(t *testing.T) {
 	d := newSite(t, product(t)).start(t, "--bootstrap").leads()
 	who := pki.Node(d.ca.Cluster(), cluster.NewNodeID())
@@ -133,7 +132,7 @@ func TestDaemonSurvivesMalformedFrames(t *testing.T) {
 
 	early := dial(t, d.Cluster, cert)
 	_ = early.send(frame(byte(transport.FamilyControl), 1, encoded(t, map[int]any{1: true, 2: "ping"})))
-	early.closedWith() // nothing comes before the hello
+	early.closedWith() // A frame before the hello closes the connection.
 	for name, first := range map[string][]byte{
 		"a hello that is no CBOR": frame(helloFamily, 1, []byte{0xff, 0xff, 0xff}),
 		"a hello without end":     binary.BigEndian.AppendUint32([]byte{helloFamily, 1}, 1<<31),
@@ -181,7 +180,7 @@ func TestOversizedProposalNeverReachesTheLog(t *testing.T) {
 	require.NoError(t, err)
 	conn := dial(t, d.Cluster, cert)
 	require.NoError(t, conn.greet(hello(who)))
-	// A new leader still commits its roles. A proposal that got through would move the index in every round.
+	// Repeat in rounds, because a new leader may still be committing its roles. An accepted proposal would advance the log index in every round.
 	for round := 1; ; round++ {
 		before, ok := d.status()
 		require.True(t, ok)

@@ -30,13 +30,13 @@ const helloFamily = 0x48
 // rawBound is how long the daemon may take to answer or to close.
 const rawBound = 20 * time.Second
 
-// raw is a QUIC connection without any of the product's rules.
+// raw is a plain QUIC connection, without any of the product's protocol checks.
 type raw struct {
 	*quic.Conn
 	t testing.TB
 }
 
-// pair is a certificate for raw use.
+// pair converts an issued certificate for use with a raw connection.
 func pair(t testing.TB, issued *pki.Issued) tls.Certificate {
 	t.Helper()
 	p, err := tls.X509KeyPair(issued.CertPEM, issued.KeyPEM)
@@ -78,7 +78,7 @@ func encoded(t testing.TB, v any) []byte {
 	return b
 }
 
-// hello is what an honest holder of the certificate says.
+// hello returns the valid Hello message for a certificate's subject.
 func hello(s pki.Subject) transport.Hello {
 	return transport.Hello{Cluster: s.Cluster, ID: s.ID, Incarnation: fsm.IncarnationID(ulid.Make()), ProtocolMin: 1, ProtocolMax: 1}
 }
@@ -88,13 +88,13 @@ func (c *raw) greet(h transport.Hello) error {
 	return c.send(frame(helloFamily, 1, encoded(c.t, map[int]any{1: h})))
 }
 
-// send opens a stream, writes bytes, ends it, and returns how the other side of it ends: nil when an answer came.
+// send opens a stream, writes bytes and closes it. It returns the error with which the daemon ends the stream, or nil if the daemon replies.
 func (c *raw) send(b []byte) error {
 	_, err := c.ask(b)
 	return err
 }
 
-// ask is send that returns the payload of the frame that came back.
+// ask is like send, but returns the payload of the reply.
 func (c *raw) ask(b []byte) (payload []byte, err error) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), rawBound)
 	defer cancel()

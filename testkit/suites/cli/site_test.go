@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// site is what one daemon needs. Fields may be changed before it starts.
+// site holds the files and addresses that one daemon needs. A test may change its fields before the daemon starts.
 type site struct {
 	exe, dir string
 	ca       *pki.Authority
@@ -66,7 +66,7 @@ func (s *site) issue(t testing.TB, ca *pki.Authority, who pki.Subject, name stri
 	return cert, key
 }
 
-// branch is the same node with a copy of its data and addresses of its own.
+// branch returns a site for the same node, with a copy of its data and different addresses.
 func (s *site) branch(t testing.TB) *site {
 	t.Helper()
 	b := siteOf(t, s.exe, s.ca, s.id)

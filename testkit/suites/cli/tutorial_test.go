@@ -38,10 +38,10 @@ func lessons(t *testing.T) (all []lesson) {
 	return all
 }
 
-// onlyReads matches a block that changes nothing. The page tells the reader to repeat such a block while work is in progress.
+// onlyReads matches a block of commands that changes nothing. The tutorial tells the reader to repeat such a block while work is in progress.
 var onlyReads = regexp.MustCompile(`^((curl -s|echo|leader=\$\(forgeyard cluster status|forgeyard (build (why|show|list)|run logs|env (status|receipt)|cluster roles))\b.*\n)+$`)
 
-// varying matches what differs between two readers: ids, hashes, times, durations, sizes, and a daemon with its epoch.
+// varying matches the output that differs between two runs of the tutorial: ids, hashes, times, durations, sizes, and a daemon with its epoch.
 var varying = regexp.MustCompile(`\b([0-9A-Z]{26}|[0-9a-f]{12}|[0-9a-f]{7}|\d{4}-\S+Z|[\d.]+ (ms|s|min|[KMGT]iB)( \d+ s)?|\d+m\d\ds|node-[abc]( \d+)?)\b`)
 
 func normalized(text string) string {
@@ -64,7 +64,8 @@ func openTerminal(t *testing.T, dir string, env []string) terminal {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*commandBound)
 	cmd := exec.CommandContext(ctx, "sh")
 	cmd.Dir, cmd.Env, cmd.SysProcAttr = dir, env, &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // a stuck command holds the pipe too
+	// Kill the whole process group, because a stuck command also holds the pipe open.
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	in, err := cmd.StdinPipe()
 	require.NoError(t, err)
 	out, err := cmd.StdoutPipe()
@@ -110,7 +111,7 @@ func TestTutorialCommandsPrintWhatThePageShows(t *testing.T) {
 		}
 	}
 
-	// The reference is read from the source. This fleet has used every role, so it shows whether that misses a metric.
+	// The reference of metrics is generated from the source. This fleet has used every role, so its real metrics show whether the reference misses one.
 	t.Run("the reference lists every metric", func(t *testing.T) {
 		page, err := os.ReadFile("../../../docs/reference/metrics.md")
 		require.NoError(t, err)

@@ -35,7 +35,7 @@ func loadPage(b *testing.B, url string, times int) (took []time.Duration) {
 		require.NoError(b, err)
 		require.NoError(b, resp.Body.Close())
 		require.NotContains(b, string(page), "What to do:")
-		if i > 0 { // the first parses the templates
+		if i > 0 { // Skip the first request, which also parses the templates.
 			took = append(took, time.Since(began))
 		}
 	}

@@ -20,7 +20,7 @@ import (
 
 const markup = `<img src=x onerror=alert(1)>`
 
-// pages are the console's, each with a text that it must show of the fleet that fill makes.
+// pages lists the console's pages, each with a text that it must show for the fleet that the function fill sets up.
 var pages = [][2]string{
 	{"", "The fleet works"}, {"fleet", "own view"}, {"members", "Can stop now"}, {"leadership", "elected in term"}, {"roles?why=scheduler", "PostgreSQL has epoch"},
 	{"quorum?lose=node-b&lose=node-c", "NO QUORUM: 1 of 3"}, {"lag", "node-c"}, {"actors", "leadership-watcher"}, {"runs", markup},
@@ -108,7 +108,7 @@ func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 		b.click("button[name=confirmed]")
 	}
 	approve()
-	b.await("h1", "Refused") // the session is the requester's
+	b.await("h1", "Refused") // The approval is refused, because the signed-in user requested the promotion.
 	signIn(api)
 	approve()
 	b.await("main", "Published")

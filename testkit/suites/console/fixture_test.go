@@ -123,7 +123,7 @@ func (b *browser) await(selector, want string) {
 
 func (b *browser) click(selector string) {
 	b.t.Helper()
-	// One script finds and clicks, because the page may be loading or be replaced by an update.
+	// Find and click in one script, because the page may be loading, or be replaced by a refresh in between.
 	script := fmt.Sprintf(`(e => (e?.click(), Boolean(e)))(document.readyState == "complete" ? document.querySelector(%q) : null)`, selector)
 	for deadline := time.Now().Add(patience); ; <-time.After(poll) {
 		if clicked, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool](script)); clicked { // it fails during a navigation

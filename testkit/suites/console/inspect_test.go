@@ -22,7 +22,7 @@ type look struct {
 	width       int64
 }
 
-// rulesOfLooks are the rules of axe-core whose result depends on the theme or the width. The others run once for a page.
+// rulesOfLooks lists the axe-core rules whose result depends on the theme or the width. The other rules run only once per page.
 const rulesOfLooks = `["color-contrast", "link-in-text-block", "scrollable-region-focusable", "link-name", "button-name"]`
 
 // inspect checks the open page with axe-core, narrow and dark and then wide and light. With FORGEYARD_SCREENSHOTS, a
@@ -58,7 +58,7 @@ func (b *browser) inspect(page string) {
 	}
 }
 
-// picture inspects a page whose markup another test checks, and so only when screenshots are asked for.
+// picture is like inspect, but runs only if screenshots are requested, because another test checks this page's markup.
 func (b *browser) picture(page string) {
 	b.t.Helper()
 	if os.Getenv("FORGEYARD_SCREENSHOTS") != "" {
@@ -66,7 +66,7 @@ func (b *browser) picture(page string) {
 	}
 }
 
-// noMarkup demands that nothing of the text markup has become an element, and that no escape has reached the page.
+// noMarkup asserts that the HTML in the test string markup was escaped, and that no terminal escape sequence has reached the page.
 func (b *browser) noMarkup() {
 	b.t.Helper()
 	require.Equal(b.t, "0", b.eval(`document.querySelectorAll("main img, main script, main [onerror], main [style], main a[href^=javascript]").length`))

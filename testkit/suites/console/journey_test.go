@@ -63,7 +63,7 @@ release:
   - {project: shop, files: [package/app], only: {branches: [main]}, promote: stable}
 `
 
-// testScript prints 20,000 lines with those that announce the steps. While the file %s exists, line 7,000 is a failure.
+// testScript prints 20,000 lines, including those that announce the steps. While the file %s exists, line 7,000 reports a failure.
 const testScript = `
 mkdir report && echo '<script>document.title = "rendered"</script> 1 test failed' >report/index.html
 broken=0; [ -e %q ] && broken=1
@@ -124,7 +124,7 @@ func (m *team) git(args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// commit takes the names and contents of files in turn.
+// commit creates a commit. files holds alternating names and contents.
 func (m *team) commit(title string, files ...string) {
 	for i := 0; i < len(files); i += 2 {
 		require.NoError(m.t, os.WriteFile(filepath.Join(m.checkout, files[i]), []byte(files[i+1]), 0o600))
@@ -153,7 +153,7 @@ func (m *team) push(branch, state string) (link string) {
 	}
 }
 
-// serves waits until every host answers with a version that starts so.
+// serves waits until every host serves a version with the given prefix.
 func (m *team) serves(version string) {
 	m.t.Helper()
 	for _, h := range m.Hosts() {
@@ -163,7 +163,7 @@ func (m *team) serves(version string) {
 	}
 }
 
-// act presses the button of an action, expects its question, and confirms.
+// act clicks the button of an action, checks the text of its confirmation page, and confirms.
 func (b *browser) act(action, question string) {
 	b.t.Helper()
 	b.click(`form[action$="/` + action + `"] button`)
@@ -176,7 +176,7 @@ func (b *browser) confirm() {
 	b.leave(func() { b.click("button[name=confirmed]") })
 }
 
-// leave does something that loads another page, and waits for that page.
+// leave calls do, which navigates to another page, and waits until that page has loaded.
 func (b *browser) leave(do func()) {
 	b.t.Helper()
 	b.eval("window.left = true")
@@ -256,7 +256,7 @@ func TestUserTracesAFailedBuildInTheConsole(t *testing.T) {
 	b.follow("#outputs a")
 	b.inspect("output")
 	link := b.eval(`document.querySelector("#files a").href`)
-	b.eval(`document.querySelector("#files a").removeAttribute("download")`) // as if its address had been opened
+	b.eval(`document.querySelector("#files a").removeAttribute("download")`) // Turn the link into a plain navigation, as if the user had opened its URL.
 	require.Contains(t, b.download("#files a", "index.html"), "1 test failed")
 	require.Contains(t, b.eval("document.title"), "Output report")
 	require.Equal(t, "application/octet-stream,attachment; filename=index.html,sandbox; default-src 'none',nosniff", b.eval(fmt.Sprintf(

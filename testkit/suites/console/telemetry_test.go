@@ -76,7 +76,7 @@ func TestDaemonsExportTheirMetricsAndTraceSpans(t *testing.T) {
 	s := start(t, fleet.Options{Env: []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + otlp.URL, "OTEL_BSP_SCHEDULE_DELAY=100"}})
 	api := s.Nodes()[0].Endpoint()
 
-	// Before anything has happened: a counter that appears with its first event hides that event from increase().
+	// Scrape before anything has happened. Every counter must already exist, because increase() would miss the first event of one that appears later.
 	var scrape string
 	for _, n := range s.Nodes() {
 		resp, err := http.Get(n.Endpoint() + "/metrics")

@@ -92,7 +92,7 @@ func (m *team) releaseByHand(b *browser) {
 	b.act("rollback-channel", "Roll the channel shop/stable back to main.1-")
 	b.await("main", "rollback in shop/stable")
 
-	// A candidate that must be steady for long shows a rollout in progress.
+	// A revision that must stay healthy for a long time keeps the rollout in progress, so that the page can show it.
 	exe, err := os.Executable()
 	require.NoError(b.t, err)
 	m.cli(m.api, "release", "create", "shop", "2.0.0", "--file", m.file("service.yaml", fmt.Appendf(nil, "run: [%q, service]\nhealth: {steady: 5m}\n", exe)))
@@ -169,7 +169,7 @@ func (m *team) fork(b *browser) {
 	b.act("approve-build", "Read it first")
 	b.await("#title", "running")
 	b.picture("build-fork-approved")
-	b.act("cancel-build", "Try an idea") // the pool has no agent
+	b.act("cancel-build", "Try an idea") // The build is still waiting, because its pool has no agent.
 	b.await("#title", "cancelled")
 }
 
@@ -187,7 +187,7 @@ func (m *team) liveLog(b *browser) {
 	b.await("#L1400", "1400")
 	b.inSight(1400)
 
-	// A selection survives the refreshes, and picked lines a reload.
+	// A text selection survives the page's refreshes, and selected log lines survive a reload.
 	b.eval(`getSelection().selectAllChildren(document.querySelector("#L905 span"))`)
 	require.NoError(b.t, os.WriteFile(gate+"2", nil, 0o600))
 	b.await("#logbar", "1,600 lines")
@@ -224,7 +224,7 @@ func (m *team) liveLog(b *browser) {
 	require.Equal(b.t, "2", b.eval(`document.querySelectorAll("#runs li").length`))
 }
 
-// largeRun has 500 jobs, of which only the 400th can run, and fails.
+// largeRun checks the page of a run with 500 jobs, of which only the 400th can run, and fails.
 func (m *team) largeRun(b *browser) {
 	jobs := []runner.JobSpec{script("prepare", "true")}
 	for n := 2; n <= 500; n++ {

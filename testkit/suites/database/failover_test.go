@@ -55,7 +55,7 @@ func TestLosslessFailoverContinuesAndOldPrimaryIsRefused(t *testing.T) {
 func (s *site) tool(srv *postgres.Server, name string, args ...string) {
 	cmd, err := srv.Tool(s.t.Context(), name, args...)
 	require.NoError(s.t, err)
-	// A restore under open sessions deadlocks with them. Whoever checks first is cancelled, so let that be the daemons.
+	// A restore deadlocks with the daemons' open sessions. PostgreSQL cancels whichever session checks for deadlocks first, so make the restore check late.
 	cmd.Env = append(cmd.Environ(), "PGOPTIONS=-c deadlock_timeout=1min")
 	out, err := cmd.CombinedOutput()
 	require.NoError(s.t, err, string(out))
@@ -124,7 +124,7 @@ func TestOneCommandRecoversFromLostCommitsOrAReplacedDatabase(t *testing.T) {
 	out, exit = s.cli("events", "--run", id)
 	require.Zero(t, exit, out)
 	require.Contains(t, out, "job.succeeded")
-	// The daemon still refused the database when it made the record, so it stores it from its spool a little later.
+	// The daemon still refused the database when it wrote the audit record, so it copies the record from its local file a little later.
 	require.Eventually(t, func() bool {
 		out, _ := s.cli("audit", "list", "--action", "recover_database")
 		return strings.Contains(out, "generation 3 -> 4")

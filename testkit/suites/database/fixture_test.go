@@ -137,7 +137,7 @@ func (s *site) awaitRefusal(code string) {
 	require.Contains(s.t, out, code)
 }
 
-// recover is the operator's one command.
+// recover runs the single command with which an operator recovers the database.
 func (s *site) recover() {
 	leader, err := s.Leader(s.t.Context())
 	require.NoError(s.t, err)

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-// pgbouncer starts one in front of the server that will have its socket in a directory, and returns its DSN.
+// pgbouncer starts a PgBouncer in front of the server whose socket will be in the given directory, and returns its DSN.
 func pgbouncer(t *testing.T, server, mode string) (dsn string, cmd *exec.Cmd) {
 	dir := newDir(t)
 	require.NoError(t, os.Chmod(dir, 0o777)) // Let PgBouncer create its socket there.
@@ -68,7 +68,7 @@ func TestDaemonWorksThroughPgBouncer(t *testing.T) {
 			stop()
 			require.Empty(t, s.settle().Problems())
 
-			// Health is probed on the path that work takes.
+			// The health check must go through the pooler, as real work does.
 			require.NoError(t, pooler.Process.Kill())
 			require.Eventually(t, func() bool { return s.ready() == 0 }, patience, poll)
 		})

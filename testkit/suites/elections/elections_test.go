@@ -30,12 +30,12 @@ const (
 	suite = "elections" // name in the record of chaos runs
 	role  = fsm.SchedulerLeader
 	bound = 90 * time.Second // timeout of one step
-	// atOnce is how soon a restarted leader holds its port again.
+	// atOnce is the time within which a restarted leader must have bound its port again.
 	atOnce = 50 * time.Millisecond
-	// campaigned is what a daemon logs when it campaigns early, timedOut when its timers end.
+	// campaigned is the log message of a daemon that starts an early election, and timedOut that of one whose election timeout expires.
 	campaigned = "campaigning early"
 	timedOut   = "heartbeat timeout reached, starting election"
-	// established is what it logs when it leads after an election.
+	// established is the log message of a daemon that has become leader.
 	established = "leadership established"
 )
 
@@ -43,10 +43,10 @@ const (
 // restarts.
 type cost struct{ deaths, atOnce int }
 
-// line is one fault. It runs until ctx ends and returns what that may have cost.
+// line is a test case for one kind of fault. It runs until ctx is done, and returns how many terms and epochs the fault may legitimately have used.
 type line struct {
 	name     string
-	late     bool // refusals do not arrive: elections wait for the timers
+	late     bool // ICMP refusals do not arrive, so elections wait for the timeout
 	needsNet bool // the fault needs network namespaces
 	fault    func(ctx context.Context, t *testing.T, f *fleet.Fleet) cost
 }
@@ -79,7 +79,7 @@ func TestChaosElections(t *testing.T) {
 	}
 }
 
-// TestChaosElectionsBusy has every core busy with something else.
+// TestChaosElectionsBusy runs the election faults while every CPU core is busy with other work.
 func TestChaosElectionsBusy(t *testing.T) {
 	counts := record.Begin(t, suite)
 	run(t, start(t), line{name: "all cores are busy", fault: burn}, counts)
@@ -109,7 +109,7 @@ func run(t *testing.T, f *fleet.Fleet, l line, counts *record.Suite) {
 	require.EqualValues(t, allowed.deaths, grants, "epochs")
 	require.EqualValues(t, allowed.deaths, logged(t, f, established)-leaders, "leaders")
 	if l.late && allowed.deaths > 0 {
-		// Under the timers two candidates may split the votes: that costs a term and no leader.
+		// In an election after a timeout, two candidates may split the votes, which uses a term without electing a leader.
 		require.Zero(t, logged(t, f, campaigned))
 		require.GreaterOrEqual(t, terms, uint64(allowed.deaths))
 		require.LessOrEqual(t, terms, uint64(allowed.deaths+splits(allowed.deaths)), "terms")
@@ -252,7 +252,7 @@ func kill(t *testing.T, f *fleet.Fleet) time.Duration {
 	return took
 }
 
-// refuseProbes switches refusals on and off repeatedly, because a refusal counts only shortly after a successful probe.
+// refuseProbes switches the refusal of port probes on and off repeatedly, because a daemon acts on a refusal only shortly after a successful probe.
 func refuseProbes(ctx context.Context, t *testing.T, f *fleet.Fleet) cost {
 	for on := true; pass(ctx, 3*time.Second); on = !on {
 		require.NoError(t, f.RefuseProbes(leader(t, f), on))
@@ -267,7 +267,7 @@ func refuseProbes(ctx context.Context, t *testing.T, f *fleet.Fleet) cost {
 	return cost{}
 }
 
-// dropICMP has processes die unnoticed: no refusal arrives.
+// dropICMP returns a fault in which processes die while ICMP is dropped, so that their peers get no refusal.
 func dropICMP(death func(*testing.T, *fleet.Fleet) int) func(context.Context, *testing.T, *fleet.Fleet) cost {
 	return func(ctx context.Context, t *testing.T, f *fleet.Fleet) (c cost) {
 		if f.Namespaced() {

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file tests daemons that cannot reach each other.
+// This file tests network partitions between daemons.
 
 package faults
 

@@ -97,7 +97,7 @@ jobs:
   last: {when: always, run: "true"}
 `
 
-// grouped notes when it starts and ends, and runs until the file go-NAME is there.
+// grouped returns a run file in a concurrency group. Its job records when it starts and ends, and runs until the file go-NAME exists.
 func grouped(name, concurrency string) string {
 	return fmt.Sprintf(`
 concurrency: %[2]s
@@ -127,7 +127,7 @@ func TestMatrixRerunsAndConcurrencyGroupsSurviveAFailover(t *testing.T) {
 	refusal, _ := m.try("run", "rerun", first, "--job", "tset")
 	require.Contains(t, refusal, "FY-RUN-008")
 
-	// The leader dies while one run of a group has the turn, two wait, and a rerun has just been submitted.
+	// The leader dies while one run of a concurrency group is running, two are waiting, and a rerun has just been submitted.
 	one, two, three := m.submit(grouped("one", "deploy")), m.submit(grouped("two", "deploy")), m.submit(grouped("three", "deploy"))
 	m.touch("go-two")
 	m.touch("go-three")

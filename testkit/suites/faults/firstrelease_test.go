@@ -28,7 +28,7 @@ func TestMixedFleetWithTheFirstReleaseKeepsJobFields(t *testing.T) {
 	activationWaitsForEveryBuild(t, o)
 }
 
-// releasedBuildsDropNoJobField leaves the first follower upgraded.
+// releasedBuildsDropNoJobField checks that daemons of the old release pass new job fields on. It leaves the first follower upgraded.
 func releasedBuildsDropNoJobField(t *testing.T, o installation) {
 	nodes := o.leaderLast()
 	node, leader := nodes[0], nodes[2]
@@ -38,7 +38,7 @@ func releasedBuildsDropNoJobField(t *testing.T, o installation) {
 	refusal, _ := o.try("run", "submit", file, "--endpoint", node.Endpoint())
 	require.Contains(t, refusal, `"when"`)
 
-	// An upgraded daemon takes the run and stops, so that only released ones schedule and deliver it.
+	// An upgraded daemon accepts the run and then stops, so that only daemons of the old release schedule and deliver it.
 	o.replace(node, o.current)
 	o.run("run", "submit", file, "--endpoint", node.Endpoint())
 	o.stop(node)

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// installation is operated with this build's CLI. Its processes start from a link, as they do on a host.
+// installation is a fleet that the test operates with this build's CLI. Its processes start through a symlink to the binary, as they do on a real machine.
 type installation struct {
 	operator
 	link, previous, current string

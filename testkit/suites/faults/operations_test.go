@@ -116,7 +116,7 @@ func TestRunbookReplacesADeadVoter(t *testing.T) {
 	o.expect(0, "replaced", "run", "exec", "--", "echo", "replaced")
 }
 
-// It runs alone: a steady client does not slow down for a busy machine.
+// This test does not run in parallel, because its client keeps a fixed request rate even on a busy machine.
 func TestPlannedWorkFailsNoRequest(t *testing.T) {
 	w := scenario.Start(t, fleet.Options{Hosts: 1, Agents: 1, Env: []string{fleet.CheapJobs}})
 	o := operatorOf(t, w.Fleet)

@@ -94,8 +94,8 @@ func (o operator) stop(n *fleet.Node) {
 	o.await(n.Name+" stops", func() bool { return n.State() == "dead" })
 }
 
-// restart stops a daemon and starts it again. It returns once every daemon knows
-// the new process, and so its build: /readyz and a healthy quorum can come sooner.
+// restart stops a daemon and starts it again. It returns once every daemon knows the new process and its version, which
+// can be later than /readyz or a healthy quorum.
 func (o operator) restart(n *fleet.Node) {
 	o.t.Helper()
 	ctx, cancel := context.WithTimeout(o.t.Context(), time.Minute)

@@ -12,9 +12,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// TestJobScenariosPassOnRealProcesses shares one fleet, because starting it takes longer than most scenarios. The client of the events listens
-// all the time; an agent is cut off while the pipeline runs on the others. No time is asserted here, so that it may run
-// beside TestFleetRecoversFromKilledAndPausedAgents, which mostly waits.
+// TestJobScenariosPassOnRealProcesses runs all its scenarios on one fleet, because starting it takes longer than most scenarios. A
+// client follows the event stream throughout, and one agent is partitioned while the pipeline runs on the others. No time is asserted
+// here, so that it may run beside TestFleetRecoversFromKilledAndPausedAgents, which mostly waits.
 func TestJobScenariosPassOnRealProcesses(t *testing.T) {
 	t.Parallel()
 	const agents, slots = 3, 3
@@ -54,7 +54,7 @@ func TestJobScenariosPassOnRealProcesses(t *testing.T) {
 	w.Settle(t, 100)
 }
 
-// TestFleetRecoversFromKilledAndPausedAgents has leases of 12 s, so that an agent loses one while it is watched.
+// TestFleetRecoversFromKilledAndPausedAgents uses leases of 12 s, so that one can expire during the test.
 func TestFleetRecoversFromKilledAndPausedAgents(t *testing.T) {
 	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Nodes: 1, Agents: 2, Env: []string{scenario.LeaseEnv}})

@@ -29,7 +29,7 @@ func (o operator) store(name string) {
 	o.run("run", "submit", file, "--wait")
 }
 
-// reads requires that what store left can be read through one daemon.
+// reads asserts that the log and the artifact that the method store created can be read through the given daemon.
 func (o operator) reads(n *fleet.Node, name string) {
 	var id string
 	require.NoError(o.t, o.Query(o.t.Context(), `SELECT id FROM forge.runs WHERE name = $1`, []any{name}, &id))
@@ -50,7 +50,7 @@ func (o operator) publish(n *fleet.Node, version string) {
 	o.expect(0, "Published", "release", "promote", "app", version, "--to", "stable", "--wait", "--endpoint", n.Endpoint())
 }
 
-// requireHeldBack requires that an upgraded daemon names the one that keeps the newest feature version from being activated.
+// requireHeldBack asserts that an upgraded daemon reports which old daemon prevents the activation of the newest feature version.
 func (o operator) requireHeldBack(upgraded, old *fleet.Node, build string) {
 	for _, command := range []string{"members", "versions", "doctor"} {
 		text, _ := o.try("cluster", command, "--endpoint", upgraded.Endpoint())
@@ -77,7 +77,8 @@ func (o operator) requireEveryJobRanOnce() {
 	require.Equal(o.t, verdict.Submitted, verdict.LeasesMade, "no job was leased twice")
 }
 
-// newFieldsAvoidReleasedBuilds needs one upgraded daemon, an upgraded first agent, and a second one of the second release.
+// newFieldsAvoidReleasedBuilds checks that jobs with new fields do not go to old agents. It needs an upgraded daemon, an
+// upgraded first agent, and a second agent of the second release.
 func newFieldsAvoidReleasedBuilds(o installation, upgraded *fleet.Node) {
 	m := team{o.operator, o.t.TempDir()}
 	refusal, _ := o.try("run", "submit", m.file(`jobs: {a: {run: "true", allow_failure: true}}`), "--endpoint", upgraded.Endpoint())
@@ -88,7 +89,7 @@ func newFieldsAvoidReleasedBuilds(o installation, upgraded *fleet.Node) {
 	require.NotContains(o.t, shown, o.Agents()[1].Name)
 }
 
-// It runs alone: a steady client does not slow down for a busy machine.
+// This test does not run in parallel, because its client keeps a fixed request rate even on a busy machine.
 func TestFleetUpgradesFromThePreviousRelease(t *testing.T) {
 	o := startReleased(t, released.Binary(t), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true, Git: true, Hosts: 2})
 	oldCLI, nodes := o.oldCLI(), o.leaderLast()
@@ -184,7 +185,7 @@ func TestFirstReleaseUpgradesAfterAllDaemonsWereStopped(t *testing.T) {
 		o.stop(n)
 	}
 	o.install(o.current)
-	dump, err := pgx.Connect(t.Context(), o.DSN("postgres")) // holds a migration up, as pg_dump does
+	dump, err := pgx.Connect(t.Context(), o.DSN("postgres")) // This session blocks a migration, as pg_dump would.
 	require.NoError(t, err)
 	_, err = dump.Exec(t.Context(), `BEGIN; LOCK forge.runs IN ACCESS SHARE MODE`)
 	require.NoError(t, err)

@@ -31,7 +31,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
 
-// The process keeps its first version in a file that only its own user can read.
+// The test application stores the first version that ran in a file that only its own user can read.
 const (
 	upgradedImage   = "USER 1234\nCMD umask 077; cd $FORGEYARD_DATA; [ -e first ] || printf $FORGEYARD_VERSION >first; exec httpd -f -p $PORT"
 	upgradedService = `image: image
@@ -68,7 +68,7 @@ func TestUpgradeKeepsAnApplicationServing(t *testing.T) {
 }
 
 func upgradeApplication(t *testing.T, commit string) {
-	previous := released.BinaryOf(t, commit) // it cannot be built without a network, so the first process builds it for the second
+	previous := released.BinaryOf(t, commit) // Build the old binary here, before entering the namespace without a network, where it could not be built.
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const staging, httpsPort = "shop/staging", 8443
 		o := startReleased(t, previous, fleet.Options{
@@ -121,7 +121,7 @@ func upgradeApplication(t *testing.T, commit string) {
 			hosts, _ := o.try("host", "list", "-o", "json")
 			return strings.Contains(hosts, `"container-settings"`)
 		})
-		o.run("env", "deploy", upgradedDatabase, "1", "--wait") // the file still makes the revision that is live
+		o.run("env", "deploy", upgradedDatabase, "1", "--wait") // The service file must still produce the revision that is live.
 		require.Equal(t, "started,", rows())
 		require.Equal(t, containers, rt.Containers(t), "the upgrade restarts no container")
 		o.run("env", "tasks", staging, "--run", "check", "--wait")

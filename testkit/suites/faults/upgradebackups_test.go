@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file upgrades a fleet of an earlier release while it has a home and snapshots.
+// This file upgrades a fleet of an earlier release while it has an environment with volumes and backup snapshots.
 
 package faults
 
@@ -40,7 +40,7 @@ func TestUpgradeKeepsVolumesAndTheirBackups(t *testing.T) {
 	}
 }
 
-// homeRelease describes what a release stores about a home.
+// homeRelease describes what an earlier release of Forgeyard stores on the host that holds an environment's data (its home).
 type homeRelease struct {
 	commit     string
 	recorded   string // home.json is complete once it contains this text.

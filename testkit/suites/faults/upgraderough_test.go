@@ -28,7 +28,7 @@ func TestMixedFleetSurvivesPausesAndSlowDisks(t *testing.T) {
 	nodes := o.leaderLast()
 	o.replace(nodes[0], o.current)
 
-	// loseLeader makes a daemon the leader, applies a fault, and requires that the two others then run a job.
+	// loseLeader makes a daemon the leader, injects a fault into it, and asserts that the other two daemons then run a job.
 	loseLeader := func(n *fleet.Node, fault func() error) {
 		require.NoError(t, o.WaitHealthy(ctx))
 		o.await(n.Name+" leads", func() bool {

@@ -39,7 +39,7 @@ type shop struct {
 	builds                int
 }
 
-// openShop sets the shop up with the CLI of o, and waits until its first push is live.
+// openShop sets up the example shop with the given operator's CLI, and waits until its first push is live.
 func openShop(o operator) *shop {
 	s := &shop{operator: o, checkout: o.t.TempDir()}
 	free, err := net.Listen("tcp", "127.0.0.11:0")
@@ -117,7 +117,7 @@ func (s *shop) get(url, token string) (status int, body string) {
 	return res.StatusCode, string(text)
 }
 
-// requireWhole requires that a daemon has every build once, and that the token still has its one permission.
+// requireWhole asserts that a daemon lists each build exactly once, and that the service token still has its single permission.
 func (s *shop) requireWhole(n *fleet.Node) {
 	var list struct{ Builds []struct{ State string } }
 	require.NoError(s.t, json.Unmarshal([]byte(s.run("build", "list", "shop", "-o", "json", "--endpoint", n.Endpoint())), &list))

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file follows the advice of a rotation, of doctor and of a restore as it is printed, and checks that a site keeps its data.
+// This file runs the commands that a CA rotation, doctor and a restore advise, exactly as printed, and checks that a site keeps its data.
 
 package install
 
@@ -37,7 +37,7 @@ func newShop(t *testing.T, host string) backupSite {
 
 const hasRows = "curl -sSf 10.0.0.99:8080/rows | grep monday"
 
-// advised returns the part of an output that the group of a pattern matches.
+// advised returns the text that the pattern's first group matches in a command's output.
 func (s backupSite) advised(out, pattern string) string {
 	s.t.Helper()
 	match := regexp.MustCompile(pattern).FindStringSubmatch(out)

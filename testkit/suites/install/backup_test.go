@@ -121,7 +121,8 @@ func worthlessBackupsFail(s backupSite) {
 	s.run("mv working bin/restic")
 }
 
-// daemonHoldsNoAuthority searches the daemon's machine and all that its credentials open. Only the recovery file opens the folder.
+// daemonHoldsNoAuthority checks that the CA's private key is neither on the daemon's machine nor in anything that its
+// credentials can open. Only the recovery file decrypts the backed-up folder.
 func daemonHoldsNoAuthority(s backupSite) {
 	s.run(s.guide("reference/recovery", "Without Forgeyard") + "cmp recovered/fleet/pki/ca.key fleet/pki/ca.key; rm -r recovered/fleet")
 	secrets := s.run("sed -sn 2p fleet/pki/*.key fleet/admin/admin.key; cat folder.key; age-keygen -y folder.key")
@@ -277,11 +278,12 @@ func TestHostsServeWhileThreeDaemonsAreRestored(t *testing.T) {
 	}
 	s.sql(postgres.Superuser, "ALTER DATABASE forgeyard RENAME TO old")
 	s.run("rm -r fleet /mnt/shared/forgeyard")
-	s.hook("ssh", `case "$*" in *proof-*) echo elsewhere; exit ;; esac`) // the store goes through ssh, as from a laptop
+	// Make the machine look remote, so that the store is copied through ssh, as from a laptop.
+	s.hook("ssh", `case "$*" in *proof-*) echo elsewhere; exit ;; esac`)
 	s.hook("pg_restore", `[ $1 = --list ] || exit 0`)
 	s.refuses(restore+" --replace 10.0.0.11=10.0.0.14 --replace 10.0.0.12=10.0.0.15", "does not hold the rows")
 	s.hook("pg_restore", "")
-	s.refuses("touch 10.0.0.13/forgeyard.service.running; "+restore, "the fleet is alive") // as if it had come back meanwhile
+	s.refuses("touch 10.0.0.13/forgeyard.service.running; "+restore, "the fleet is alive") // Pretend that the old daemon has come back meanwhile.
 	s.run("rm 10.0.0.13/forgeyard.service.running")
 	s.hook("ssh", `case "$*" in *proof-*) echo elsewhere; exit ;; *.31\ *'# install '*) exit 1 ;; esac`)
 	s.refuses(restore, "unfinished: the daemons run again")
@@ -306,12 +308,12 @@ func TestHostsServeWhileThreeDaemonsAreRestored(t *testing.T) {
 	deploy("collected")
 }
 
-// oldDaemonsReturn starts a daemon of the lost fleet beside the restored one, and then a quorum with its own database.
+// oldDaemonsReturn starts one daemon of the lost fleet next to the restored fleet, and then a quorum of old daemons with their own database.
 func oldDaemonsReturn(s backupSite) {
 	before := s.snapshots()
 	s.refuses("forgeyard daemon --config 10.0.0.11/forgeyard.ron", "FY-STORE-010")
 
-	s.stopDaemon(13) // it would tell the old daemons of the recovery
+	s.stopDaemon(13) // Stop this daemon, which would tell the old ones about the recovery.
 	s.run("sed -i 's|/forgeyard$|/old|' 10.0.0.1[12]/etc/forgeyard/postgres-*.url")
 	s.startUnit(s.root(11), "forgeyard.service", s.env)
 	s.startUnit(s.root(12), "forgeyard.service", s.env)

@@ -29,7 +29,7 @@ func BenchmarkFleetBackup(b *testing.B) {
 		s.run("set -a; . ./backup.env; RESTIC_REPOSITORY=" + s.repository + "-by-hand; " + line)
 	}
 	byHand("restic init")
-	s.bucket.Copy(b, "fleet-by-hand/", "fleet/") // restic chooses the cost of a new key by a measurement, so both sides get the same one
+	s.bucket.Copy(b, "fleet-by-hand/", "fleet/") // restic calibrates the cost of each new key, so copy the repository to give both sides the same cost.
 	s.run("forgeyard fleet backup --recovery-file shop.recovery --secrets backup.env --init " + s.repository)
 	s.reportPeakDuring(b, "daemon-empty-MiB", func() { s.backUp("") })
 
@@ -100,7 +100,7 @@ func (s backupSite) reportPeakDuring(b *testing.B, metric string, do func()) {
 	b.ReportMetric(kib/1024, metric)
 }
 
-// restoreInTwoParts lets around observe the part that restores the data, and then waits for the installation.
+// restoreInTwoParts runs a restore. It passes the part that restores the data to the function around, which measures it, and then waits for the installation.
 func (s backupSite) restoreInTwoParts(snapshot string, around func(data func())) {
 	cmd := s.command(s.t.Context(), restore+" --snapshot "+snapshot)
 	progress, err := cmd.StderrPipe()

@@ -38,7 +38,7 @@ type backupSite struct {
 	repository string
 }
 
-// newBackupSite puts restic, pg_dump, pg_restore and ssh behind scripts that first run the lines of hook.
+// newBackupSite returns a test site in which restic, pg_dump, pg_restore and ssh are wrapped in scripts that first run any lines set by the method hook.
 func newBackupSite(t testing.TB, restic string) backupSite {
 	s := backupSite{site: newSite(t), bucket: miniotest.New(t, nil)}
 	address, err := url.Parse(s.bucket.URL)
@@ -67,7 +67,7 @@ func (s backupSite) write(name, text string) {
 
 func (s backupSite) hook(program, lines string) { s.write(program+".hook", lines+"\n") }
 
-// hold makes the next calls of a program wait. reached returns when one does.
+// hold makes the next calls of a program block until release is called. The function reached waits until such a call has begun.
 func (s backupSite) hold(program, firstArgument string) (reached, release func()) {
 	s.run("rm -f " + program + ".held")
 	s.hook(program, fmt.Sprintf("case $1 in %s) touch $SITE/%s.held; while [ -e $SITE/%[2]s.held ]; do sleep 0.1; done ;; esac", firstArgument, program))

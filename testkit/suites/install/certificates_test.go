@@ -19,7 +19,7 @@ import (
 
 const initThree = " init --daemon 10.0.0.11,10.0.0.12,10.0.0.13 --agent 10.0.0.21 --cas file:///mnt/shared/store" + adminURL
 
-// certificates returns the files that match the patterns, except for authorities.
+// certificates returns the files that match the patterns, except for CA certificates.
 func (s *site) certificates(patterns string) (files []string) {
 	for _, file := range strings.Fields(s.run("ls " + patterns + " | grep -v /ca.crt")) {
 		files = append(files, filepath.Join(s.dir, file))
@@ -27,7 +27,7 @@ func (s *site) certificates(patterns string) (files []string) {
 	return files
 }
 
-// age gives every certificate of the folder a life of one year that ends at the given time, and installs them.
+// age reissues every certificate in the fleet's folder with a lifetime of one year that ends at the given time, and installs them.
 func (s *site) age(end time.Time) {
 	for _, file := range s.certificates("fleet/hosts/*/*/*.crt fleet/admin/*.crt") {
 		_, err := pki.Renew(filepath.Join(s.dir, "fleet/pki"), file, pki.Validity{NotBefore: end.AddDate(-1, 0, 0), NotAfter: end})
@@ -61,7 +61,7 @@ func TestFleetRecoversFromAnExpiredAuthority(t *testing.T) {
 	require.NoError(t, err)
 	s.age(end)
 	s.refuses(". fleet/env; forgeyard run list", "FY-CERT-004")
-	s.stopDaemon(13) // after a reboot it would not start
+	s.stopDaemon(13) // Stop this daemon, which could not start after a reboot with its expired certificate.
 	s.refuses(". fleet/env; forgeyard run list", "now: renew the fleet's certificates")
 	s.refuses(". fleet/env; forgeyard cluster doctor", "now: renew the fleet's certificates")
 	s.refuses("forgeyard fleet renew", "pki extend")

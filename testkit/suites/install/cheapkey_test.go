@@ -1,7 +1,7 @@
 //go:build e2e
 
-// This file writes a key file that restic opens at once. restic tunes its own to cost half a second of CPU in each of a
-// test's many calls, and has no option for less.
+// This file writes a restic key file that is cheap to open. restic's own costs half a second of CPU in each of a test's
+// many calls, and restic has no option to lower that.
 
 package install
 

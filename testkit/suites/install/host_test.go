@@ -20,7 +20,7 @@ func TestInstalledHostHidesItsKeysFromServices(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.run("forgeyard init --host 10.0.0.11 --deploy-host 10.0.0.31 --cas file:///mnt/shared/forgeyard" + adminURL)
-	// The site creates no accounts.
+	// The test site cannot create user accounts, so use the existing user nobody.
 	s.run("sed -i 's/--link-user forgeyard-host/--link-user nobody/' fleet/hosts/10.0.0.31/forgeyard-keeper.service; fleet/install.sh")
 	const socket, key = "10.0.0.31/var/lib/forgeyard-host/link/keeper.sock", "10.0.0.31/etc/forgeyard-host/host.key"
 	s.await("test -S " + socket + " -a -s 10.0.0.31/forgeyard-host.service")

@@ -128,7 +128,7 @@ func TestLogsAreLiveBehindNginx(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "nginx.conf"), []byte(conf), 0o644))
 	s.start(s.command(t.Context(), "PATH=$PATH:/usr/sbin exec nginx -e stderr -p $SITE -c nginx.conf"))
 	s.await("curl -sf $FORGEYARD_ENDPOINTS/readyz")
-	// The job ends only when its first line has come through the proxy.
+	// The job ends only after its first line has passed through the proxy, which shows that the log is not buffered.
 	out := s.run(`mkfifo seen; forgeyard run exec -- sh -c "echo first; cat $SITE/seen" | { read -r line; echo "saw $line" >seen; cat; }`)
 	require.Contains(t, out, "saw first")
 }

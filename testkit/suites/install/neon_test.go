@@ -43,12 +43,12 @@ func (s *site) refuseHashes(refused *atomic.Int32) string {
 				q.String = neonRefusal
 				refused.Add(1)
 			}
-			// The first answer of the login has a form of its own.
+			// The client's first reply during the login has a different message format.
 			auth := uint32(pgproto3.AuthTypeSASLContinue)
 			if _, ok := m.(*pgproto3.StartupMessage); ok {
 				auth = pgproto3.AuthTypeSASL
 			}
-			_ = from.SetAuthType(auth) // both are known
+			_ = from.SetAuthType(auth) // This cannot fail, because both authentication types are known.
 			text, _ := m.Encode(nil)   // it was just decoded
 			if _, err := server.Write(text); err != nil {
 				return

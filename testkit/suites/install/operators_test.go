@@ -53,7 +53,7 @@ func TestTwoOperatorsTakeTurnsAndChangeTheBackup(t *testing.T) {
 	require.Contains(t, out, sharedPassword, "the password that is kept came from backup.env")
 }
 
-// addForeignObjects does what providers and monitoring tools do to a database.
+// addForeignObjects adds objects to a database, as hosting providers and monitoring tools do.
 func (s backupSite) addForeignObjects(database string) {
 	s.sqlIn(database, `CREATE EXTENSION pg_stat_statements; CREATE SCHEMA watch; CREATE VIEW watch.slow AS SELECT query FROM pg_stat_statements;
 		CREATE FUNCTION public.slow() RETURNS SETOF pg_stat_statements LANGUAGE sql AS 'TABLE pg_stat_statements';
@@ -91,7 +91,7 @@ func TestSnapshotOfTheLastReleaseIsRestored(t *testing.T) {
 	require.Contains(t, s.run(drill), newest)
 }
 
-// That release records no branch point, so a person confirms the restored history once.
+// That release records no point at which the history branched, so a person must confirm the restored history once.
 func TestSnapshotOfTheSeventhReleaseIsRestored(t *testing.T) {
 	t.Parallel()
 	s := restoreReleased(t, released.BinaryOf(t, released.Seventh))
@@ -127,7 +127,7 @@ func TestFleetInAProvidersDatabaseIsRestored(t *testing.T) {
 	require.NotContains(t, s.run(asAdmin+"forgeyard release show shop 1; forgeyard fleet backup"), "another copy")
 }
 
-// readdress stops a machine, which then answers only at another address.
+// readdress stops a machine and gives it another address.
 func (s *site) readdress(from, to int) {
 	units, err := filepath.Glob(filepath.Join(s.root(from), "*.running"))
 	require.NoError(s.t, err)
@@ -136,7 +136,7 @@ func (s *site) readdress(from, to int) {
 		require.NoError(s.t, os.Remove(file))
 	}
 	require.NoError(s.t, os.Rename(s.root(from), s.root(to)))
-	s.run(fmt.Sprintf("rm 10.0.0.%d/usr/local/bin/forgeyard", to)) // it has the old path
+	s.run(fmt.Sprintf("rm 10.0.0.%d/usr/local/bin/forgeyard", to)) // Remove the symlink, which points to the machine's old directory.
 }
 
 func TestSingleServerKeepsItsDataAfterAnAddressChange(t *testing.T) {
@@ -150,7 +150,7 @@ func TestSingleServerKeepsItsDataAfterAnAddressChange(t *testing.T) {
 		forgeyard env set production.yaml; forgeyard release create db 1 --file service.yaml; forgeyard env deploy db/production 1 --wait
 		forgeyard env exec db/production -- sh -c 'echo friday >rows/index.html'`)
 	s.readdress(11, 14)
-	s.run("ln -s 10.0.0.14 10.0.0.11") // a real machine keeps its paths
+	s.run("ln -s 10.0.0.14 10.0.0.11") // Link the old directory to the new one, because a real machine would keep its paths.
 	s.refuses("sed -i s/10.0.0.11/10.0.0.14/ fleet/fleet.yaml; forgeyard fleet apply", "forgeyard fleet move")
 	t.Log(s.run(manual(t, "A new address")))
 	s.await("curl -sSf 10.0.0.99:8080 | grep friday")

@@ -16,10 +16,10 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// asColleague runs a command with a token. Its own mount namespace has a hosts file in place of DNS.
+// asColleague is a shell command that runs a command with only a token. It uses its own mount namespace, with a hosts file in place of DNS.
 const asColleague = `unshare -m sh -ec 'mount --bind hosts /etc/hosts; exec forgeyard "$@" --token-file colleague.token' - `
 
-// These are the two ways to the API. The fleet itself signs the certificate of a name under localhost.
+// These are the two ways to reach the API. The fleet signs the certificate for a name under localhost itself.
 const (
 	throughName = " --endpoint https://console.localhost --ca local-ca.crt"
 	throughPort = " --endpoint https://10.0.0.11:7480 --ca fleet/pki/api-ca.crt"
@@ -31,7 +31,7 @@ func newPublicSite(t testing.TB) *site {
 	}
 	s := newSite(t)
 	s.run("forgeyard init --daemon 10.0.0.11 --deploy-host 10.0.0.31 --console console.localhost --cas file:///mnt/shared/forgeyard" + adminURL)
-	// The site creates no accounts, and all its machines share this one's ports.
+	// The test site cannot create user accounts, and all its simulated machines share the real machine's ports.
 	s.run(`sed -i 's/^keeper_flags:.*/keeper_flags: [--bind, 10.0.0.31]/' fleet/fleet.yaml
 echo '10.0.0.31 console.localhost' >hosts
 sed -i 's/--link-user forgeyard-host/--link-user nobody --bind 10.0.0.31/' fleet/hosts/10.0.0.31/forgeyard-keeper.service; fleet/install.sh`)
@@ -61,7 +61,8 @@ func TestPublicNameReachesDaemonsWithTLS(t *testing.T) {
 	s.refuses("sed -i s/console.localhost/shop.localhost/ fleet/settings.ron; forgeyard fleet apply", "is a domain of shop/production")
 }
 
-// BenchmarkShipPublicName leaves out the rollout, which takes equally long on both ways.
+// BenchmarkShipPublicName times `forgeyard ship` through the console's public name and directly. It leaves out the
+// rollout, which takes equally long either way.
 func BenchmarkShipPublicName(b *testing.B) {
 	const rounds = 7
 	s, took := newPublicSite(b), map[string][]time.Duration{}

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// killingSSH writes an ssh that counts down the file fuse with each call that installs keys, and at 0 kills its caller.
+// killingSSH is a script that installs a fake ssh. Each call that installs keys decrements the number in the file "fuse", and at 0 the fake kills its caller.
 const killingSSH = `mkdir -p killing; cat >killing/ssh <<'E'
 #!/bin/sh
 case "$*" in *--secret-keys*) left=$(($(cat $SITE/fuse) - 1)); echo $left >$SITE/fuse; [ $left != 0 ] || { kill -9 $PPID; exit 1; } ;; esac
@@ -40,7 +40,7 @@ func storeAndRotate(s *site) {
 	for call := 1; call <= 6; call++ {
 		s.refuses(fmt.Sprintf("echo %d >fuse; PATH=$SITE/killing:$PATH forgeyard fleet renew --secrets; exit", call), "")
 		require.Equal(s.t, "0\n", s.run("cat fuse"))
-		for _, host := range []string{"13", "12", "11"} { // each refuses if it lacks the key that the one before has used
+		for _, host := range []string{"13", "12", "11"} { // Each daemon refuses if it lacks the key that the previous one has used.
 			s.run(fmt.Sprintf("%secho canary %d %s | forgeyard secret set PASSWORD --env shop/production --endpoint https://10.0.0.%[3]s:7480", env, call, host))
 		}
 	}
@@ -49,7 +49,7 @@ func storeAndRotate(s *site) {
 	require.Equal(s.t, "1\n", s.run("sha256sum fleet/secret.keys "+hostKeys+" | cut -c1-64 | sort -u | wc -l"))
 
 	s.t.Log("an old copy of the folder destroys no key")
-	// The install.sh of a release without stored secrets deletes every file of this record that its folder lacks.
+	// The keys must not be in this record, because the install.sh of a release without stored secrets deletes every recorded file that its own folder lacks.
 	require.NotContains(s.t, s.run("cat 10.0.0.1?/opt/forgeyard/installed"), "secret.keys")
 	s.refuses("forgeyard fleet apply --dir stale --overwrite --use-this-folder", "did not come from this folder")
 	s.run("test ! -e stale/secret.keys; rm -r stale; cp changed.ron fleet/settings.ron")

@@ -32,8 +32,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// standIns replace the programs that need another machine or root. systemctl passes each unit to the test, which runs it.
-// testkit/suites/hosts has the real ones.
+// standIns are fake versions of the programs that need another machine or root. The fake systemctl passes each unit to the
+// test, which runs it. testkit/suites/hosts tests with the real programs.
 var standIns = map[string]string{
 	"ssh":        `while [ "$1" = -o ]; do shift 2; done; DESTDIR=$SITE/$1 exec sh -c "$2"`,
 	"sudo":       `shift; exec "$@"`,
@@ -50,7 +50,7 @@ var standIns = map[string]string{
 type site struct {
 	t      testing.TB
 	dir    string
-	subnet string // stands for 10.0.0.
+	subnet string // the loopback address prefix that replaces "10.0.0." in the manual's commands
 	pg     *postgres.Server
 	env    []string // the environment of the operator's shell; tests change it
 
@@ -167,7 +167,8 @@ func (s *site) start(cmd *exec.Cmd) *process {
 	started := make(chan error)
 	go func() {
 		defer close(p.done)
-		runtime.LockOSThread() // Pdeathsig fires when the thread that forked ends, so no other goroutine may end this one
+		// Lock the thread, because Pdeathsig kills the child when the thread that forked it exits, and another goroutine could otherwise end that thread.
+		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		started <- cmd.Start()
 		_ = cmd.Wait() // ProcessState has the result
@@ -215,7 +216,7 @@ var (
 	execStart = regexp.MustCompile(`(?m)^ExecStart=(.*)$`)
 )
 
-// rooted writes a copy of a host's file with its paths below the host's directory.
+// rooted writes a copy of a host's file in which the absolute paths are moved below the host's directory, and returns the copy's path.
 func rooted(root, path string) (string, error) {
 	text, err := os.ReadFile(filepath.Join(root, path))
 	if err != nil {
@@ -256,7 +257,7 @@ func (s *site) stopUnit(root, unit string) *process {
 
 func (s *site) root(host int) string { return filepath.Join(s.dir, fmt.Sprint(s.subnet, host)) }
 
-// stopDaemon returns the ended process; systemctl would start the unit again.
+// stopDaemon stops a daemon and returns its ended process. A later systemctl call would start the unit again.
 func (s *site) stopDaemon(host int) *process {
 	p := s.stopUnit(s.root(host), "forgeyard.service")
 	require.NoError(s.t, os.Remove(filepath.Join(s.root(host), "forgeyard.service.running")))

@@ -1,7 +1,6 @@
 //go:build e2e
 
-// This file tests a fleet on a managed plan that allows few connections, and whose schema public belongs to the
-// provider.
+// This file tests a fleet on a managed PostgreSQL plan that allows few connections, and whose schema "public" belongs to the provider.
 
 package install
 

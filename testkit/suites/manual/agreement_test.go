@@ -1,5 +1,4 @@
-// This file tests that the schemas agree with the parsers: on the manual's examples, on each loose spelling, and on
-// unknown fields.
+// This file tests that the schemas agree with the parsers: on the manual's examples, on each shorthand form, and on unknown fields.
 
 package manual
 
@@ -63,7 +62,7 @@ var mistakes = map[string][]string{
 
 var yamlBlock = regexp.MustCompile("(?ms)^```yaml\n(.*?)^```$")
 
-// examples returns the YAML blocks of the manual, by the kind of file that their fields show.
+// examples returns the manual's YAML blocks, grouped by the kind of file, which it infers from their fields.
 func examples(t *testing.T) map[string][]string {
 	pages, err := filepath.Glob(filepath.Join(root, "docs/*.md"))
 	require.NoError(t, err)

@@ -83,7 +83,7 @@ func (p *metricPackage) metrics(t *testing.T) (all []metric) {
 	for _, file := range p.files {
 		ast.Inspect(file, func(n ast.Node) bool {
 			if f, ok := n.(*ast.FuncDecl); ok && f.Name.Name == "desc" {
-				return false // the helper of cluster/obs: its calls are read instead
+				return false // Skip the helper function in cluster/obs. Its calls are read instead.
 			}
 			call, ok := n.(*ast.CallExpr)
 			if !ok {
@@ -108,7 +108,7 @@ func (p *metricPackage) metrics(t *testing.T) (all []metric) {
 	return all
 }
 
-// described is the metric of a prometheus.Desc. That has no type, so Prometheus's naming rule decides.
+// described returns the metric for a prometheus.Desc. A Desc has no type, so the type is inferred from Prometheus's naming conventions.
 func described(name, help string, labels []string) metric {
 	if strings.HasSuffix(name, "_total") {
 		return metric{name, "counter", help, labels}

@@ -103,7 +103,7 @@ func writeCommands(t *testing.T, p *page) {
 	}
 }
 
-// describedFlags holds the last description of each flag in one section, by the flag's name.
+// describedFlags maps each flag's name to its most recent description in the current section.
 type describedFlags map[string]string
 
 func writeCommand(p *page, c *cobra.Command, above describedFlags) {
@@ -120,7 +120,7 @@ func writeCommand(p *page, c *cobra.Command, above describedFlags) {
 	}
 }
 
-// writeFlags writes an entry for each flag, and one for all those that the section has described already.
+// writeFlags writes an entry for each flag. The flags that the section has already described share a single entry.
 func writeFlags(p *page, bullet string, flags *pflag.FlagSet, above describedFlags) {
 	var repeated []string
 	settings := config.Settings()
@@ -163,7 +163,7 @@ func writeSettings(t *testing.T, p *page) {
 	}
 }
 
-// protocolAreas are the areas of codes that the parts of a fleet exchange with each other.
+// protocolAreas lists the prefixes of the error codes that are used only between the components of a fleet.
 var protocolAreas = []string{"FY-CMD", "FY-EXCL", "FY-LOG", "FY-NET", "FY-RAFT", "FY-ROLE"}
 
 func writeErrors(t *testing.T, p *page) {

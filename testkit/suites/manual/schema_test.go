@@ -48,7 +48,7 @@ func mapOf(value schema) schema {
 }
 
 var (
-	// The parsers take every YAML scalar as it is spelt.
+	// The parsers accept any YAML scalar as a string, exactly as it is written.
 	scalar      = typed("string", "number", "boolean")
 	placeholder = schema{Type: []string{"string"}, Pattern: `\{\{\s*matrix\.`}
 	wholeNumber = anyOf(typed("integer"), schema{Type: []string{"string"}, Pattern: `^-?[0-9]+$`}, placeholder)
@@ -57,7 +57,7 @@ var (
 	variables   = orEmpty(mapOf(orEmpty(scalar)))
 )
 
-// spelling returns the schema of a field from the strict one of its Go type. It mirrors what a parser loosens.
+// spelling derives a field's schema from the strict schema of its Go type, by adding the shorthand forms that the parser accepts.
 type spelling func(strict schema) schema
 
 func as(s schema) spelling { return func(schema) schema { return s } }
@@ -73,7 +73,7 @@ func choice(values ...string) spelling { return as(anyOf(schema{Enum: values}, p
 // generator makes the schema of one kind of file.
 type generator struct {
 	spellings map[string]spelling // by Type.field, or else by field
-	meanings  map[string]string   // likewise
+	meanings  map[string]string   // descriptions, keyed like spellings
 }
 
 func (g generator) of(t reflect.Type) schema {
@@ -119,7 +119,7 @@ var (
 	fieldName    = regexp.MustCompile("`([a-z_.]+)(?:: true)?`")
 )
 
-// meanings reads the last column of the first table after marker. owners maps the prefix of a field, such as "health.", to its Go type.
+// meanings reads field descriptions from the last column of the first table after marker. owners maps a field prefix, such as "health.", to its Go type.
 func meanings(t *testing.T, into map[string]string, page, marker string, owners map[string]string) {
 	_, rest, found := strings.Cut(prose(t, filepath.Join(root, "docs/reference", page)), marker)
 	require.True(t, found, "%s lacks %q", page, marker)
@@ -177,14 +177,14 @@ func buildSchema(t *testing.T) schema {
 	return document("Forgeyard build file", s, "jobs")
 }
 
-// orCommand lets each entry of a map be only its command, or empty.
+// orCommand extends a map's schema, so that each entry may also be just a command string, or empty.
 func orCommand(strict schema) schema {
 	var entry schema
 	_ = json.Unmarshal(strict.Others, &entry) // mapOf has written it
 	return mapOf(anyOf(entry, scalar, listOf(scalar), typed("null")))
 }
 
-// serviceGenerator serves service.yaml and the environment, which share a parser.
+// serviceGenerator returns the schema generator for service.yaml and for environment files, which share a parser.
 func serviceGenerator(t *testing.T) generator {
 	g := generator{meanings: map[string]string{}, spellings: map[string]spelling{
 		"run": orScalar, "before": orScalar, "activate": orScalar, "deactivate": orScalar, "check": orScalar, "health": orScalar,

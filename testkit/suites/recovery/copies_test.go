@@ -21,7 +21,7 @@ func (s *site) copyDir(from, to string) {
 	require.NoError(s.t, err, string(out))
 }
 
-// restartWitnessed restarts a dead node, and waits until the witnesses know of it.
+// restartWitnessed restarts a dead node, and waits until its peers and PostgreSQL have recorded the new boot count.
 func (s *site) restartWitnessed(n *fleet.Node, boots int) {
 	require.NoError(s.t, n.Resume(s.ctx()))
 	s.awaitBoots(n, boots)
@@ -50,7 +50,7 @@ func TestRestoredDirectoryDoesNotVote(t *testing.T) {
 	require.NoError(t, s.Partition(c.Name, false))
 	require.Contains(t, s.exits(c), "FY-STORE-009", "it remembers, although it reaches no witness")
 
-	// Now its vote would make a quorum, and only PostgreSQL knows: the other voter has restarted.
+	// Now the old copy's vote would complete a quorum. Only PostgreSQL can tell that it is outdated, because the other voter has restarted.
 	s.kill(a, b)
 	require.NoError(t, s.Heal(c.Name))
 	c.Proxy().Heal()
@@ -94,5 +94,5 @@ func TestCopyOfALivingNodeIsRefused(t *testing.T) {
 		require.Equal(t, m.Incarnation, after.Members[i].Incarnation)
 	}
 	s.kill(c)
-	s.restartWitnessed(c, 2) // the copy has left nothing that stops the original
+	s.restartWitnessed(c, 2) // The refused copy must have left nothing that stops the original from starting.
 }

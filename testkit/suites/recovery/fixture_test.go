@@ -43,7 +43,7 @@ type site struct {
 	exe    string
 	bucket *s3test.Server
 	vars   map[string]string // the variables that the manual uses
-	hold   atomic.Bool       // the bucket refuses to move a pointer
+	hold   atomic.Bool       // if set, the bucket refuses to update a release channel's pointer
 	held   atomic.Int64
 }
 
@@ -85,7 +85,7 @@ func (s *site) ctx() context.Context {
 
 func home(n *fleet.Node) string { return filepath.Dir(n.DataDir()) }
 
-// workOn makes n the node of the offline commands.
+// workOn makes the offline commands act on the node n.
 func (s *site) workOn(n *fleet.Node) {
 	s.vars["NODE"], s.vars["CONFIG"], s.vars["NEW"] = n.Name, filepath.Join(home(n), "forgeyard.ron"), filepath.Join(s.t.TempDir(), "identity")
 }
@@ -207,7 +207,7 @@ func (s *site) connect() *pgx.Conn {
 	return c
 }
 
-// business is a checksum of each business table, and of the artifact store. A recovery adds one event to the outbox.
+// business returns a checksum of each table with user data, and of the artifact store. A recovery adds one event to the outbox.
 func (s *site) business() map[string]string {
 	var tables []string
 	require.NoError(s.t, s.Query(s.ctx(), "SELECT array_agg(tablename::text) FROM pg_tables WHERE schemaname = 'forge' AND tablename <> 'outbox'", nil, &tables))
@@ -290,7 +290,8 @@ func (s *site) works(version string) {
 	require.Equal(s.t, model.Published, s.promotion(s.promote(version)).State)
 	s.await("a deployment goes live", func() bool {
 		t := s.deployment(s.deploy(version))
-		require.Contains(s.t, []deploy.State{deploy.Live, deploy.Refused}, t.State, t.Cause) // refused while a node converges
+		// The deployment may be refused while a node is still catching up.
+		require.Contains(s.t, []deploy.State{deploy.Live, deploy.Refused}, t.State, t.Cause)
 		return t.State == deploy.Live
 	})
 	require.NotEmpty(s.t, s.submit())

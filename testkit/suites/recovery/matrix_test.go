@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// quiet is longer than the polling interval of every coordinator.
+// quiet is a wait longer than the polling interval of every coordinator.
 const quiet = 2 * time.Second
 
 // coordinated counts what the three coordinators have begun.
@@ -99,7 +99,7 @@ func TestLosingOneComponentStopsOnlyTheWorkThatNeedsIt(t *testing.T) {
 	})
 }
 
-// roleEpochs leaves out the cluster's own count of epochs, which a deployment's maintenance raises too.
+// roleEpochs returns the epoch of each role. It ignores the cluster-wide epoch counter, which a deployment's maintenance also raises.
 func roleEpochs(c health.ClusterStatus) map[fsm.Role]fsm.Epoch {
 	epochs := map[fsm.Role]fsm.Epoch{}
 	for _, row := range c.RoleRows {

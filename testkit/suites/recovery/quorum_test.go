@@ -27,7 +27,7 @@ func (s *site) killInFlight(version string) (promotion, deployment string) {
 	promotion = s.promote(version)
 	s.await("the promotion reaches the bucket", func() bool { return s.held.Load() > held })
 
-	// The coordinator waits here to record that the participants have prepared and it moves on.
+	// Block the coordinator at the point where it would record that all participants have prepared.
 	c := s.connect()
 	_, err := c.Exec(s.ctx(), `
 		CREATE FUNCTION public.hold() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(7); RETURN NEW; END';
@@ -77,7 +77,8 @@ func TestQuorumIsRecoveredAfterLosingVoters(t *testing.T) {
 		require.Equal(t, before, s.business())
 		require.NoError(t, a.Resume(s.ctx()))
 		s.awaitVoters(1)
-		if strings.Contains(notes, "forgeyard cluster activate") { // PostgreSQL does not have the feature version
+		// A recovery from PostgreSQL alone loses the feature version, which is stored only in Raft.
+		if strings.Contains(notes, "forgeyard cluster activate") {
 			require.Contains(t, strings.Join(strings.Fields(notes), " "), "scheduled tasks and the renewal of certificates stop")
 			s.number(`INSERT INTO forge.environments (name, settings, set_by) VALUES ('shop/a', '{"name": "shop/a", "hosts": ["a"]}', 'test') RETURNING 1`)
 			stopped := func() bool { out, _ := s.try("cluster doctor"); return strings.Contains(out, "FY-SVC-027") }

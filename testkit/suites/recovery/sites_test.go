@@ -1,7 +1,6 @@
 //go:build e2e
 
-// This file tests a second site from a dump, the same dump twice, a share that is not mounted, and a node that is cut
-// off.
+// This file tests recovering a second cluster from a dump, recovering twice from the same dump, an unmounted share, and a partitioned node.
 
 package recovery
 
@@ -77,7 +76,7 @@ func TestSeveralClustersCanBeRecoveredFromOneDump(t *testing.T) {
 		version := fmt.Sprint(generation)
 		s.createRelease(version)
 		overwrite := ""
-		if generation == 3 { // the pointer names the promotion of generation 2, which the dump lacks
+		if generation == 3 { // The channel's pointer refers to a promotion from generation 2, which the dump lacks.
 			s.await("the finding", func() bool { return strings.Contains(s.run("cluster status"), "disagrees with its pointer") })
 			overwrite = " --overwrite-pointer " + s.bucket.Pointer("app/stable").Promotion
 		}

@@ -95,7 +95,7 @@ func (c terminal) refused(why string, args ...string) {
 	c.t.Logf("$ forgeyard %s\n%s", strings.Join(args, " "), out)
 }
 
-// login runs forgeyard login, and types what browse returns for the link that it prints.
+// login runs `forgeyard login`. It passes the printed link to the function browse, and types in the code that browse returns.
 func (c terminal) login(browse func(link string) string, args ...string) (output string, err error) {
 	cmd := c.command(append([]string{"login"}, args...)...)
 	in, err := cmd.StdinPipe()
@@ -133,7 +133,7 @@ func (b browser) open(url string) (status int, page string) {
 	return answer.StatusCode, string(body)
 }
 
-// find returns the one group of a pattern in a page.
+// find returns the text that the pattern's only group matches in a page.
 func find(t *testing.T, pattern, page string) string {
 	t.Helper()
 	found := regexp.MustCompile(pattern).FindStringSubmatch(page)

@@ -23,7 +23,7 @@ func TestUsersSignInFromBrowserAndCommandLine(t *testing.T) {
 	s.gitea.AddToGroup("carol", "staff:operators")
 	t.Run("browser", s.signInWithBrowser)
 	t.Run("command line", s.signInWithTerminal)
-	t.Run("service tokens", s.useServiceTokens) // last: it stops PostgreSQL and a daemon
+	t.Run("service tokens", s.useServiceTokens) // This subtest must be last, because it stops PostgreSQL and a daemon.
 }
 
 // cookie is the Cookie header that a browser sends to the console.
@@ -46,7 +46,7 @@ func (s *site) signInWithBrowser(t *testing.T) {
 		return s.gitea.SignIn(b.Client, user, first+find(t, `id="signin" href="([^"]+)"`, body))
 	}
 	alice := newBrowser(t)
-	alice.CheckRedirect = func(r *http.Request, _ []*http.Request) error { // as a load balancer would
+	alice.CheckRedirect = func(r *http.Request, _ []*http.Request) error { // Send the redirect to another daemon, as a load balancer might.
 		if r.URL.Path == "/console/signin/callback" {
 			r.URL.Host = second[len("http://"):]
 		}

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// roomy is just above the free space at which the warning about a store ends.
+// roomy is a disk size just above the free space at which the artifact store's space warning clears.
 const roomy = "420m"
 
 // The scenarios wait for minutes and use little CPU, so they all run at once, whatever -parallel says.
@@ -42,11 +42,11 @@ func deadDaemon(t *testing.T) {
 	require.NoError(t, leader.Kill())
 	beats := w.beats.Load()
 	w.hears(model.FleetFailing, "FY-CHECK-003 "+leader.Name+".*doctor --local")
-	w.awaitBeatAfter(beats + 1) // one may have been on its way
+	w.awaitBeatAfter(beats + 1) // Wait for two heartbeats, because one may already have been in flight.
 	require.NoError(t, leader.Resume(t.Context()))
 	require.NoError(t, w.WaitHealthy(t.Context()))
 
-	// The role that waits for the hanging receiver also promotes.
+	// The role that is waiting for the hanging receiver also handles promotions, which must not be blocked.
 	require.Eventually(t, func() bool { return w.hangs.Load() > 0 }, promised, 100*time.Millisecond)
 	w.sh("echo 1 >file; forgeyard release create app 1 --file file; forgeyard release channel set app/stable; forgeyard release promote app 1 --to stable --wait")
 	w.hears(model.FleetMended, "FY-CHECK-003 "+leader.Name)
@@ -114,7 +114,7 @@ func expiredHost(t *testing.T) {
 	require.Len(t, w.messages(), 1)
 }
 
-// plannedWork replaces the daemons in turn and moves the leadership, again and again, for longer than a finding must last.
+// plannedWork replaces the daemons in turn and moves the leadership, again and again, for longer than a finding must persist before it is reported.
 func plannedWork(t *testing.T) {
 	w := start(t, fleet.Options{}, roomy)
 	for began := time.Now(); time.Since(began) < 2*time.Minute; {

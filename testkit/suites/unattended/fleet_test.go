@@ -31,7 +31,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// promised is how soon a receiver is notified of a failure, and of its end.
+// promised is the documented time within which a receiver is notified of a failure, and of its end.
 const promised = 3 * time.Minute
 
 type watched struct {
@@ -53,7 +53,7 @@ func smallDisk(t *testing.T, dir, size string) string {
 	return dir
 }
 
-// starting makes fleets start in turn, because a port is free between the moment when a fleet picks it and its use.
+// starting serializes the start of fleets, so that two fleets do not pick the same free port before either has bound it.
 var starting sync.Mutex
 
 // start starts a fleet whose artifact store has a disk of its own.
@@ -129,7 +129,7 @@ func (w *watched) messages() (lines []string) {
 	return lines
 }
 
-// hears waits until each pattern matches a message of the kind.
+// hears waits until the webhook has received, for each pattern, a matching message of the given kind.
 func (w *watched) hears(kind model.News, patterns ...string) {
 	w.t.Helper()
 	began := time.Now()
