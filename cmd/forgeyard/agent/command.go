@@ -41,8 +41,8 @@ func Command(build string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "agent",
 		Short: "Run an agent that executes jobs",
-		Long: "Runs an agent until SIGINT or SIGTERM; then running jobs have --grace to end, a second signal ends them at once, " +
-			"a third one the agent. It needs a certificate from `forgeyard pki issue agent` and the agents' addresses of one or more daemons.",
+		Long: "Runs an agent until SIGINT or SIGTERM. Running jobs then have --grace to finish. A second signal stops them at once, " +
+			"and a third stops the agent. It needs a certificate from `forgeyard pki issue agent` and the agent address of at least one daemon.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			ctx, shutDown := context.WithCancel(cmd.Context())
@@ -119,7 +119,7 @@ func Command(build string) *cobra.Command {
 	}
 	cmd.AddCommand(supervise())
 	f := cmd.Flags()
-	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:7444"}, "agents' addresses of daemons, tried in random order")
+	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:7444"}, "addresses at which daemons accept agents, tried in random order")
 	f.StringVar(&cfg.Dir, "dir", "/var/lib/forgeyard-agent", "the agent's own directory")
 	f.IntVar(&cfg.Slots, "slots", 1, "jobs that run at a time")
 	f.StringSliceVar(&cfg.Labels, "label", nil, "labels that jobs may ask for")

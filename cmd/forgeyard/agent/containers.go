@@ -33,7 +33,7 @@ func (c *containerFlags) declare(cmd *cobra.Command) {
 	f.StringVar(&c.runtime, "container-runtime", "", "`command` that runs jobs with an image: podman or docker, and its global options (or $"+runtimeEnv+")")
 	f.StringVar(&c.args, "container-args", "", "further `options` of the runtime's run command, separated by spaces (or $"+argsEnv+")")
 	f.BoolVar(&c.only, "containers-only", false, "run no job outside a container; needs --default-image, and uses podman unless --container-runtime is given")
-	f.StringVar(&c.defaultImage, "default-image", "", "with --containers-only, the `image` of jobs that name none")
+	f.StringVar(&c.defaultImage, "default-image", "", "with --containers-only, the `image` for jobs that do not specify one")
 }
 
 // apply configures containers for the agent. It checks that the container runtime responds, so that the agent never accepts jobs that it cannot run.
@@ -42,7 +42,7 @@ func (c *containerFlags) apply(ctx context.Context, cfg *runner.AgentConfig, p r
 	cfg.DockerAccess = inDockerGroup()
 	switch {
 	case c.only && c.defaultImage == "":
-		return errors.New("--containers-only needs --default-image IMAGE, in which jobs run that name no image")
+		return errors.New("--containers-only needs --default-image IMAGE for jobs that do not specify an image")
 	case !c.only && c.defaultImage != "":
 		return errors.New("--default-image puts every job in a container: add --containers-only")
 	case len(runtime) == 0 && c.only:

@@ -52,7 +52,7 @@ func (a *app) fleetCommand() *cobra.Command {
 	f := &fleetApp{app: a}
 	c := shell.Group(&cobra.Command{
 		Use: "fleet", Short: "Install, change, upgrade, reboot, back up and restore a fleet",
-		Long: "Bring the machines to what the folder of forgeyard init describes. It logs in to each machine with your ssh, " +
+		Long: "Make the machines match the folder that forgeyard init wrote. It logs in to each machine with your ssh, " +
 			"as root or with sudo without a password; the machine on which it runs needs no ssh. " +
 			"Repeat an interrupted command to continue it.",
 	})
@@ -236,7 +236,7 @@ func drawRenewals(p *shell.Painter, renewals []fleetplan.Renewal) {
 func (f *fleetApp) applyCommand() *cobra.Command {
 	return f.overwriteFlag(&cobra.Command{
 		Use: "apply [MACHINE…]", Short: "Install what differs, and restart one machine at a time", Args: shell.Args(0, -1, "[MACHINE…]"),
-		Long: "Install what differs from the folder. A daemon is restarted when the quorum can spare it, and an agent when its jobs have ended. " +
+		Long: "Install what differs from the folder. A daemon is restarted when the quorum holds without it, and an agent when its jobs have ended. " +
 			"The next machine is changed only when this one is ready. A new machine gets the binary that the daemons run. " +
 			"Certificates that are past half of their life are renewed.",
 		Example: "  forgeyard fleet apply\n  forgeyard fleet apply 10.0.0.21",

@@ -41,7 +41,7 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 			"To change only the bucket's keys, give --secrets and --recovery-file without --init. " +
 			"The volumes of services have backups of their own: forgeyard env backup.\n\n" +
 			"--last prepares a move to another server. It shows the maintenance page, stops and backs up every environment, " +
-			"takes the fleet's last snapshot, and switches the daemons off, also for later boots. --resume takes that back.",
+			"takes the fleet's last snapshot, and switches the daemons off, also for later boots. --resume undoes this.",
 		Example: "  forgeyard fleet backup --init s3:https://s3.example.org/backups/fleet \\\n      --secrets backup.env --recovery-file shop.recovery",
 		RunE: func(c *cobra.Command, _ []string) error {
 			settings.keepAllGiven = c.Flags().Changed("keep-all")
@@ -86,10 +86,10 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 	flags.BoolVar(&off, "off", false, "stop backing the fleet up; the snapshots stay")
 	flags.BoolVar(&list, "list", false, "only list the snapshots")
 	flags.BoolVar(&request.Check, "check", false, "also verify all data in the repository")
-	flags.BoolVar(&request.Accept, "accept", false, "accept a state that has raised a doubt, such as a much smaller dump or a second history")
-	flags.BoolVar(&f.overwrite, "overwrite", false, "back up this folder although the backup has that of another copy")
+	flags.BoolVar(&request.Accept, "accept", false, "accept a suspicious state, such as a much smaller dump or a second history")
+	flags.BoolVar(&f.overwrite, "overwrite", false, "back up this folder even if the backup holds a different copy of it")
 	flags.BoolVar(&last, "last", false, "stop all sites and take the last backup, from which a new server continues without a loss")
-	flags.BoolVar(&resume, "resume", false, "take --last back, and run the sites here again")
+	flags.BoolVar(&resume, "resume", false, "undo --last, and run the sites here again")
 	flags.BoolVar(&yes, "yes", false, "with --last or --resume: do not ask")
 	c.MarkFlagsMutuallyExclusive("init", "list", "check", "accept", "off", "last", "resume")
 	c.MarkFlagsMutuallyExclusive("secrets", "list", "check", "accept", "off", "last", "resume")

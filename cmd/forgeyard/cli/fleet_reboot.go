@@ -16,7 +16,7 @@ func (f *fleetApp) rebootCommand() *cobra.Command {
 	var yes bool
 	var options installer.RebootOptions
 	c := &cobra.Command{
-		Use: "reboot [MACHINE…]", Short: "Reboot one machine at a time, when the fleet can spare it", Args: shell.Args(0, -1, "[MACHINE…]"),
+		Use: "reboot [MACHINE…]", Short: "Reboot one machine at a time, when the fleet can do without it", Args: shell.Args(0, -1, "[MACHINE…]"),
 		Long: "Reboot the machines one at a time. It first makes the check of cluster whatif, and asks if an environment, PostgreSQL or the artifact " +
 			"store would stop. It waits for a machine's jobs and rollouts before the reboot, and for its daemon, its services and PostgreSQL's " +
 			"standbys afterwards. The machine on which the command runs is last. Repeat an interrupted command to continue it.",
@@ -45,8 +45,8 @@ func (f *fleetApp) rebootCommand() *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&yes, "yes", false, "accept the outages that the first check finds, such as those of a single server")
-	c.Flags().DurationVar(&options.Wait, "wait", 15*time.Minute, "how long to wait until a machine can be spared, and again until it is back")
+	c.Flags().DurationVar(&options.Wait, "wait", 15*time.Minute, "how long to wait until a machine is safe to reboot, and again until it is back")
 	c.Flags().DurationVar(&options.Settle, "settle", 30*time.Second,
-		"how long a machine must be healthy before the next one reboots; give your load balancer time to take it back")
+		"how long a machine must be healthy before the next one reboots; give your load balancer time to add it again")
 	return c
 }

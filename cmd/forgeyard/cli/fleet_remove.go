@@ -67,7 +67,7 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 			return f.done(hosts, text)
 		},
 	}
-	c.Flags().BoolVar(&lost, "lost", false, "the machine is gone for good; do not contact it")
+	c.Flags().BoolVar(&lost, "lost", false, "the machine is permanently gone; do not contact it")
 	c.Flags().BoolVar(&all, "all", false, "uninstall every machine, which ends the fleet")
 	c.Flags().BoolVar(&here, "here", false, "uninstall only this machine, whose fleet has moved to another server")
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask")

@@ -97,7 +97,7 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	flags.StringVar(&o.confirm, "confirm", "", "the cluster's `name`, instead of typing it")
 	flags.BoolVar(&o.dryRun, "dry-run", false, "only plan, and verify the whole snapshot; with --postgres, also load it into a scratch database")
 	flags.BoolVar(&o.folderOnly, "folder-only", false, "only write the folder, for a fleet that still runs")
-	flags.BoolVar(&o.Data, "data", false, "also restore the environments' backups in the order of uses, and wait until all are healthy")
+	flags.BoolVar(&o.Data, "data", false, "also restore the environments' backups in dependency order (uses), and wait until all are healthy")
 	c.MarkFlagsMutuallyExclusive("dry-run", "folder-only")
 	c.MarkFlagsMutuallyExclusive("data", "folder-only")
 	c.MarkFlagsMutuallyExclusive("cas", "folder-only")

@@ -44,7 +44,7 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&restartKeepers, "restart-keepers", false,
-		"restart the keepers that cannot replace themselves or whose flags have changed; each host's services have a gap")
+		"restart the keepers that cannot replace themselves or whose flags have changed; each host's services are interrupted")
 	return c
 }
 

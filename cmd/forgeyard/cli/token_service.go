@@ -57,7 +57,7 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 			return nil
 		},
 	}
-	c.Flags().StringSliceVar(&f.permissions, "permission", nil, "what it may do, with :NAME or :PREFIX* only there: "+access.PermissionNames())
+	c.Flags().StringSliceVar(&f.permissions, "permission", nil, "what it may do; add :NAME or :PREFIX* to limit it: "+access.PermissionNames())
 	c.Flags().StringSliceVar(&ship, "ship", nil, "give it exactly the permissions that forgeyard ship needs for this `environment`")
 	c.Flags().StringSliceVar(&projects, "developer", nil,
 		"give it what daily work on this `project` needs: shipping, logs, variables, secrets, commands, maintenance and rollbacks")

@@ -79,10 +79,10 @@ func KeepCommand() *cobra.Command {
 		"whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none (default private, and over HTTPS only for the address)")
 	f.StringVar(&cfg.ProxyProtocol, "proxy-protocol", "",
 		"`list` of the addresses and CIDR ranges of balancers that may use the PROXY protocol; --trusted-proxies then defaults to none")
-	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "", "`command` that runs images, with its global options (default: the last, or podman, or docker)")
+	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "", "`command` that runs images, with its global options (default: last used, podman or docker)")
 	f.StringVar(&cfg.ContainerArgs, "container-args", "", "further `options` of its run command, such as \"--memory 2g\"")
 	f.StringVar(&cfg.Images, "images", "", "`list` of the environments that may run images, such as shop/production,blog/* or none (default: all)")
-	f.StringVar(&cfg.LogSize, "log-size", "", "`size` that is kept of each environment's output, and of its request log (default 100MiB)")
+	f.StringVar(&cfg.LogSize, "log-size", "", "`size` limit for each environment's output, and for its request log (default 100MiB)")
 	f.Uint16Var(&cfg.HTTPPort, "http-port", 80, "`port` for domains, their redirects and their challenges")
 	f.Uint16Var(&cfg.HTTPSPort, "https-port", 443, "`port` for domains with a certificate")
 	f.StringVar(&cfg.LinkUser, "link-user", "", "`account` of forgeyard host run, if it is not this one")
@@ -177,7 +177,7 @@ func RunCommand(build string) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&daemons, "endpoints", []string{"127.0.0.1:7444"}, "agents' addresses of daemons, tried in random order")
+	f.StringSliceVar(&daemons, "endpoints", []string{"127.0.0.1:7444"}, "addresses at which daemons accept agents, tried in random order")
 	f.StringVar(&dir, "dir", defaultDir, "the keeper's `directory`")
 	f.StringVar(&cert, "cert", "host.crt", "the host's certificate")
 	f.StringVar(&key, "key", "host.key", "the host's private key")

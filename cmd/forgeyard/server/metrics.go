@@ -44,7 +44,7 @@ func NewMetrics(v Version, log *slog.Logger, more ...prometheus.Collector) (*Met
 		}),
 	}
 	build := prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Name: "forgeyard_build_info", Help: "Always 1; the labels tell the build.",
+		Name: "forgeyard_build_info", Help: "Always 1; the labels identify the build.",
 	}, []string{"version", "commit", "go"})
 	build.WithLabelValues(v.Version, v.Commit, v.Go).Set(1)
 	late := prometheus.NewCounter(prometheus.CounterOpts{

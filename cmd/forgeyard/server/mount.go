@@ -67,7 +67,7 @@ func (s *Server) mountable(r access.Route) error {
 	case r.Method == http.MethodGet && r.Pattern == "/metrics" && s.cfg.Access.PublicMetrics:
 		return nil
 	}
-	return errors.New("a route without a permission that is not in the list of public ones")
+	return errors.New("the route has no permission and is not listed as public")
 }
 
 // guard authenticates a request, and passes it on only if the caller has the route's permission.
@@ -145,6 +145,6 @@ func wrongMethod(allowed []string) http.Handler {
 	list := strings.Join(slices.Compact(allowed), ", ")
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Allow", list)
-		access.WriteError(w, errMethod.Because("%s has %s, not %s", r.URL.Path, list, r.Method))
+		access.WriteError(w, errMethod.Because("%s allows %s, not %s", r.URL.Path, list, r.Method))
 	})
 }

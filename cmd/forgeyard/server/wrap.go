@@ -172,7 +172,7 @@ func checkType(r *http.Request, upload bool) error {
 	case !upload && given != "application/json":
 		return errContentType.Because("this path takes application/json, not %s", given)
 	case upload && (given == "application/x-www-form-urlencoded" || given == "multipart/form-data" || given == "text/plain"):
-		return errContentType.Because("an upload is not of type %s", given)
+		return errContentType.Because("an upload cannot have the content type %s", given)
 	}
 	return nil
 }

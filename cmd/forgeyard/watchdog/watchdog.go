@@ -16,8 +16,8 @@ const ExitStuck = 70
 
 // ErrStuck (FY-STOP-001) means that some part of the process did not stop.
 var ErrStuck = &cluster.Error{
-	Kind: cluster.Internal, Code: "FY-STOP-001", Message: "a part of this process does not stop, so the process ends without it",
-	Hint: "look for what hangs: the file system of the artifact store, or the one under the process's own directory",
+	Kind: cluster.Internal, Code: "FY-STOP-001", Message: "a part of this process did not stop, so the process exits without waiting for it",
+	Hint: "check for a hung file system: that of the artifact store, or the one under the process's own directory",
 }
 
 // reportTimeout limits the time for writing the final message, because the output may be blocked.

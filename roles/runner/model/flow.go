@@ -71,7 +71,7 @@ func (c *Concurrency) validate() error {
 
 func (j JobSpec) validateWhen() error {
 	if j.When != "" && j.When != Always && j.When != OnFailure {
-		return fmt.Errorf("when: %.40q is none of %s, %s and %s; to limit a job to branches or events, write only", j.When, OnSuccess, OnFailure, Always)
+		return fmt.Errorf("when: %.40q is not %s, %s or %s; to limit a job to branches or events, use the key `only`", j.When, OnSuccess, OnFailure, Always)
 	}
 	return nil
 }

@@ -47,7 +47,7 @@ func (s RunSpec) validateNeeds(at map[string]int) error {
 			}
 		}
 		if inputs > MaxInputs || size > MaxInputBytes {
-			return fmt.Errorf("jobs[%d].needs: together they leave %d outputs (%d bytes of names); the limit is %d outputs (%d bytes)",
+			return fmt.Errorf("jobs[%d].needs: together they produce %d outputs (%d bytes of names); the limit is %d outputs (%d bytes)",
 				i, inputs, size, MaxInputs, MaxInputBytes)
 		}
 	}

@@ -93,7 +93,7 @@ func TestValidationErrorsNameTheProblem(t *testing.T) {
 		"a → b → c → a form a":         run(job("a", "b"), job("b", "c"), job("c", "a")),
 		"(28 more) → j0 form a":        {Name: "r", Jobs: long},
 		`both put an output at "dir"`:  run(leaves("a", "dir"), leaves("b", "dir"), job("c", "a", "b")),
-		"together they leave":          run(append(many(17), job("all", needsOf(many(17))...))...),
+		"together they produce":        run(append(many(17), job("all", needsOf(many(17))...))...),
 		"outputs[0].name":              with(func(j *JobSpec) { j.Outputs = []Output{{Name: "a/b", Path: "x"}} }),
 		"outputs[1].name":              with(func(j *JobSpec) { j.Outputs = []Output{{Name: "a", Path: "x"}, {Name: "a", Path: "y"}} }),
 		"outputs[0].path":              with(func(j *JobSpec) { j.Outputs = []Output{{Name: "a", Path: "../x"}} }),

@@ -252,13 +252,13 @@ func (j JobSpec) validate() error {
 	}
 	switch {
 	case j.Priority < -100 || j.Priority > 100:
-		return fmt.Errorf("priority: %d is not within -100 and 100", j.Priority)
+		return fmt.Errorf("priority: %d is not between -100 and 100", j.Priority)
 	case j.Timeout != 0 && (j.Timeout < Duration(time.Millisecond) || j.Timeout > Duration(MaxTimeout)):
-		return fmt.Errorf("timeout: %s is not within 1ms and %s", time.Duration(j.Timeout), MaxTimeout)
+		return fmt.Errorf("timeout: %s is not between 1ms and %s", time.Duration(j.Timeout), MaxTimeout)
 	case j.AttemptLimit < 0 || j.AttemptLimit > MaxAttemptLimit:
-		return fmt.Errorf("attempt_limit: %d is not within 1 and %d", j.AttemptLimit, MaxAttemptLimit)
+		return fmt.Errorf("attempt_limit: %d is not between 1 and %d", j.AttemptLimit, MaxAttemptLimit)
 	case j.Retries < 0 || j.Retries > MaxRetries:
-		return fmt.Errorf("retries: %d is not within 0 and %d", j.Retries, MaxRetries)
+		return fmt.Errorf("retries: %d is not between 0 and %d", j.Retries, MaxRetries)
 	case j.AttemptLimit != 0 && j.Retries >= j.AttemptLimit:
 		return fmt.Errorf("retries: %d retries need an attempt_limit above %d, not %d", j.Retries, j.Retries, j.AttemptLimit)
 	}
@@ -280,7 +280,7 @@ func (j JobSpec) validateOutputs() error {
 			return fmt.Errorf("outputs[%d].path: an image has none; leave it out, and push the image to $%s", i, ImageVariable)
 		case o.Image && slices.ContainsFunc(j.Outputs[:i],
 			func(other Output) bool { return other.Image && ImageVariableOf(other.Name) == ImageVariableOf(o.Name) }):
-			return fmt.Errorf("outputs[%d].name: another image is in $%s too; rename one", i, ImageVariableOf(o.Name))
+			return fmt.Errorf("outputs[%d].name: another image also uses $%s; rename one", i, ImageVariableOf(o.Name))
 		case len(o.Path) > MaxOutputPath:
 			return fmt.Errorf("outputs[%d].path: %d bytes; the limit is %d", i, len(o.Path), MaxOutputPath)
 		case !fs.ValidPath(o.Path) || strings.HasPrefix(o.Path, "~/") || strings.ContainsFunc(o.Path, isUnprintable) || strings.Contains(o.Path, "\\"):
@@ -356,7 +356,7 @@ func ValidateName(field, s string) error {
 		return fmt.Errorf("%s: it is missing; give 1 to %d bytes", field, MaxName)
 	}
 	if len(s) > MaxName {
-		return fmt.Errorf("%s: %d bytes are not within 1 and %d", field, len(s), MaxName)
+		return fmt.Errorf("%s: %d bytes are not between 1 and %d", field, len(s), MaxName)
 	}
 	if strings.ContainsFunc(s, isUnprintable) {
 		return fmt.Errorf("%s: %q has a control character or is not UTF-8", field, s)

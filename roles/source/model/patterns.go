@@ -156,7 +156,7 @@ func (f Filter) validate() error {
 		return e == ManualEvent || e == TagEvent && len(f.Tags) > 0 || (e == PushEvent || e == ScheduleEvent) && len(f.Branches) > 0
 	}
 	if len(f.Events) > 0 && len(f.Branches)+len(f.Tags) > 0 && !slices.ContainsFunc(f.Events, hasRef) {
-		return fmt.Errorf("events: %v never comes with these refs; branches go with push and schedule, "+
+		return fmt.Errorf("events: %v never occurs with these refs; branches go with push and schedule, "+
 			"tags with tag, and a pull request's targets belong in on.pull_request.branches", f.Events)
 	}
 	return nil

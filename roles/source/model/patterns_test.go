@@ -22,12 +22,12 @@ func TestOtherCISystemsPatternsWorkOrAreRefused(t *testing.T) {
 	require.True(t, Filter{Branches: Patterns{"refs/heads/release**"}}.allows(Change{Ref: BranchRef("release/1/x")}))
 	require.False(t, RefPattern("branch:release**").Matches(BranchRef("release/1/x"), "main"), "no right grows")
 	for advice, f := range map[string]Filter{
-		"regular expression":    {Branches: Patterns{"/^release-.*$/"}},
-		"write [0-9]* for":      {Tags: Patterns{"v[0-9]+.[0-9]+"}},
-		"as a list":             {Branches: Patterns{"main, next"}},
-		"other kind of ref":     {Branches: Patterns{"refs/tags/*"}},
-		"on.pull_request":       {Events: []Event{PullEvent}, Branches: Patterns{"main"}},
-		"never comes with thes": {Events: []Event{PushEvent}, Tags: Patterns{"v*"}},
+		"regular expression":     {Branches: Patterns{"/^release-.*$/"}},
+		"write [0-9]* for":       {Tags: Patterns{"v[0-9]+.[0-9]+"}},
+		"as a list":              {Branches: Patterns{"main, next"}},
+		"other kind of ref":      {Branches: Patterns{"refs/tags/*"}},
+		"on.pull_request":        {Events: []Event{PullEvent}, Branches: Patterns{"main"}},
+		"never occurs with thes": {Events: []Event{PushEvent}, Tags: Patterns{"v*"}},
 	} {
 		require.ErrorContains(t, f.validate(), advice)
 	}

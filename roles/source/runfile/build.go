@@ -67,7 +67,7 @@ func (b buildFields) decode(path string, f *File, made matrices) error {
 		v, only := b.only[i], model.Filter{}
 		loosenBuild("only", &v)
 		if v.Kind == ron.String || v.Kind == ron.List {
-			return v.Errorf("only: say what these are, like only: {branches: [main]}; the others are events, tags and paths")
+			return v.Errorf("only: name the kind of filter, like only: {branches: [main]}; the others are events, tags and paths")
 		}
 		own, err := ron.Decode(v, &only)
 		if err != nil {

@@ -44,7 +44,7 @@ func TestBuildFileErrorsNameTheLine(t *testing.T) {
 		"release:\n  - project: p\n    files: [a/x]" + buildJobs:                ":3:13: release[0].files[0]: no job has the output",
 		"release:\n  - {project: p, files: a/o, promote: p/stable}" + buildJobs: "without the project",
 		buildJobs + "  b:\n    run: x\n    only: {events: [merge]}":             ":6:21: jobs[1].only.events[0]:",
-		buildJobs + "  b:\n    run: x\n    only: [main]":                        ":6:11: only: say what these are",
+		buildJobs + "  b:\n    run: x\n    only: [main]":                        ":6:11: only: name the kind of filter",
 	} {
 		_, err := ReadBuild(".forgeyard.yaml", strings.NewReader(text))
 		require.ErrorContains(t, err, want)

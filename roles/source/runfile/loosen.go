@@ -104,7 +104,7 @@ func loosenJobField(name string, v *ron.Value) error {
 		}
 	case "when":
 		if v.Kind == ron.Map || v.Kind == ron.List {
-			return v.Errorf("when: write success, failure or always; to limit a job to branches or events, write only")
+			return v.Errorf("when: write success, failure or always; to limit a job to branches or events, use the key `only`")
 		}
 		v.Text = strings.TrimPrefix(v.Text, "on_") // GitLab's spelling
 	case "argv":

@@ -314,7 +314,7 @@ func (m matrices) resolve(jobs []runner.JobSpec) (notes []string) {
 			default:
 				j.After = append(j.After, members...)
 				note := fmt.Sprintf("the jobs of %s all leave an output at %s, so jobs that need them do not get their outputs; "+
-					"put ${{ matrix.KEY }} into the path, or write after", need, path)
+					"put ${{ matrix.KEY }} into the path, or use the key `after`", need, path)
 				if !slices.Contains(notes, note) {
 					notes = append(notes, note)
 				}

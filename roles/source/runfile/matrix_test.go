@@ -79,7 +79,7 @@ func TestYAMLMistakesAreNamed(t *testing.T) {
 		job + "    needs: [a,\n      b]\n    labels: [x\n    env: {}": "f.yaml:7: ",
 		job + "    timeout: *short":                                   "f.yaml:5: unknown anchor",
 		job + "    outputs: dist":                                     "expected a list (lines that begin with -",
-		job + "    when: {branch: main}":                              "write only",
+		job + "    when: {branch: main}":                              "use the key `only`",
 		job + "    cache: [/var/cache]":                               "f.yaml:5:13: jobs[0].cache[0]",
 		job + "    image: dir:/etc":                                   "not a valid image reference",
 		job + "    matrix: {a: [1]}\n    image: x${{ matrix.b }}":     `f.yaml:6:12: the matrix has no key "b"`,

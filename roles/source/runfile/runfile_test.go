@@ -65,7 +65,7 @@ func TestMistakesNameFileLineAndCause(t *testing.T) {
 	for text, want := range map[string]string{
 		job + "    timeout: 300":                               `f:4:14: timeout: a duration needs a unit: write "300s"`,
 		`{"jobs": [{"timeout": 300}]}`:                         `f:1:23: timeout: a duration needs a unit: write "300s"`,
-		job + "    timeout: 2d":                                "f:4:14: jobs[0].timeout: 48h0m0s is not within",
+		job + "    timeout: 2d":                                "f:4:14: jobs[0].timeout: 48h0m0s is not between",
 		job + "    lables: [x]":                                "f:4:5: unknown field `lables` in jobs[0]; did you mean `labels`?",
 		job + "    run: again":                                 `f:4:5: "run" is given twice`,
 		job + "    argv: [make]":                               "f:3:10: jobs[0].run: a job has only one of",

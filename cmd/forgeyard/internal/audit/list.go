@@ -67,7 +67,7 @@ func (l *Log) List(ctx context.Context, q Query) model.AuditList {
 	}
 	stored, err := l.stored(ctx, q)
 	if err != nil {
-		list.Incomplete = "PostgreSQL did not answer, so only the entries that wait on this node are shown: " + err.Error()
+		list.Incomplete = "PostgreSQL did not answer, so only the entries queued on this node are shown: " + err.Error()
 		return list
 	}
 	if len(stored) == q.Limit {
@@ -102,7 +102,7 @@ func (l *Log) stored(ctx context.Context, q Query) (entries []model.AuditEntry, 
 var (
 	actorParameter     = access.Query[string]("actor", "Only the actions of this caller.")
 	actionParameter    = access.Query[string]("action", "Only this action.")
-	actTargetParameter = access.Query[string]("target", "Only acts on this target.")
+	actTargetParameter = access.Query[string]("target", "Only actions on this target.")
 	sinceParameter     = access.Query[time.Time]("since", "Nothing older than this.")
 	beforeParameter    = access.Query[int64]("before", "The field next of the previous page.")
 	limitParameter     = access.Query[int]("limit", "The most rows to return.")
@@ -112,7 +112,7 @@ var (
 func (l *Log) Routes() []access.Route {
 	return []access.Route{{
 		Doc: &access.Doc{
-			Summary: "Administrative acts, newest first", Response: access.JSONOf[model.AuditList](),
+			Summary: "Administrative actions, newest first", Response: access.JSONOf[model.AuditList](),
 			Parameters: []access.Parameter{actorParameter, actionParameter, actTargetParameter, sinceParameter, beforeParameter, limitParameter},
 		},
 		Method: http.MethodGet, Pattern: "/v1/cluster/audit", Permission: access.ClusterRead, Handler: http.HandlerFunc(l.serve),

@@ -41,7 +41,7 @@ func runTask(v *visit, q *question, confirmed bool) *access.Problem {
 		q.Title = fmt.Sprintf("Back up the environment %s now?", name)
 		q.Lines = []string{
 			"If its service.yaml has backup: {stop: true}, the service is down during the copy.",
-			"Afterwards the snapshots that keep does not cover are deleted. The schedule stays as it is.",
+			"Afterwards the snapshots that the keep setting does not cover are deleted. The schedule stays as it is.",
 		}
 	}
 	if !confirmed {

@@ -138,7 +138,7 @@ func effect(impact diagnosis.Impact, reason string) diagnosis.Effect {
 	return diagnosis.Effect{Impact: impact, Reason: reason}
 }
 
-const unknownLocation = "its address does not show on which machine it is"
+const unknownLocation = "its address does not show which machine it is on"
 
 // postgresWithout predicts how the loss of machines affects PostgreSQL. isLost must return false for "".
 func (l Locations) postgresWithout(isLost func(address string) bool) diagnosis.Effect {

@@ -150,7 +150,7 @@ func (b Backups) Await(ctx context.Context, state model.FleetBackup) (model.Flee
 				}
 			} else if state.Served < request && time.Since(seen) > readyWithin {
 				if err == nil {
-					err = errors.New("no daemon is taking it")
+					err = errors.New("no daemon is taking the backup")
 				}
 				return state, errBackup.Wrap(err, "").Hinted("see: forgeyard cluster doctor")
 			}

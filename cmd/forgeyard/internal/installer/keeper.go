@@ -31,7 +31,7 @@ func (u units) upgradeKeeper(ctx context.Context, host string) error {
 		return u.restartKeeper(ctx, host)
 	case state == "unable":
 		u.in.Note("%s: the keeper stays as it is, because one of the two releases cannot hand services over; "+
-			"--restart-keepers replaces it, with a gap in this host's services", host)
+			"--restart-keepers replaces it, which interrupts this host's services", host)
 		return nil
 	}
 	u.in.Note("%s: replacing the keeper and the proxy, once no rollout, watch or command runs", host)
@@ -43,7 +43,7 @@ func (u units) upgradeKeeper(ctx context.Context, host string) error {
 		return false, errBehind
 	})
 	if errors.Is(err, errBehind) {
-		return plan.ErrBlocked.Because("the keeper on %s is still busy after %s, and replaces itself when it is not", host, handOverWithin).
+		return plan.ErrBlocked.Because("the keeper on %s is still busy after %s, and will replace itself when it is idle", host, handOverWithin).
 			Hinted("see journalctl -u forgeyard-keeper there, and repeat the command for the other hosts")
 	} else if err != nil {
 		return err
@@ -58,7 +58,7 @@ func (u units) restartKeeper(ctx context.Context, host string) error {
 	if err != nil {
 		return err
 	}
-	u.in.Note("%s: restarting the keeper; the services of this host have a gap now", host)
+	u.in.Note("%s: restarting the keeper; the services of this host are interrupted now", host)
 	if _, err := u.in.change(ctx, host, machine.Restart, nil, string(setup.KeeperUnit)); err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ func Label(ctx context.Context, in Installer, hosts, labels []string) (notes []s
 			return c.LabelHost(ctx, in.label(host), service.LabelRequest{Add: labels})
 		})
 		if err != nil {
-			return notes, errHost.Because("%s has not got the labels %s: %v", host, strings.Join(labels, ","), err)
+			return notes, errHost.Because("%s did not get the labels %s: %v", host, strings.Join(labels, ","), err)
 		}
 		notes = append(notes, labelled.Notes...)
 	}

@@ -159,7 +159,7 @@ func (r *rebooter) awaitService(ctx context.Context, before setup.Rebooting, lim
 			since = time.Now()
 		}
 		if time.Since(since) < settle {
-			return fmt.Errorf("it must be in service for %s, so that a load balancer takes it back", settle)
+			return fmt.Errorf("it must be in service for %s, so that a load balancer adds it again", settle)
 		}
 		return nil
 	})

@@ -313,7 +313,7 @@ func (r *Restore) handOverToSuccessor(ctx context.Context, host string) error {
 		}
 	}
 	if err != nil {
-		return plan.ErrRestore.Wrap(err, "%s has not got the labels of %s", name, host)
+		return plan.ErrRestore.Wrap(err, "%s did not get the labels of %s", name, host)
 	}
 	for _, role := range setup.Roles() {
 		if err := (roster{r.in}).unlist(ctx, former, role); err != nil {

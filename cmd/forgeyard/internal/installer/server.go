@@ -63,7 +63,7 @@ func claimName(ctx context.Context, name string, note func(format string, args .
 		return err
 	}
 	if installedAs() != "" { // The name may have moved to a successor, or belong to another fleet.
-		return errServer.Because("%s leads to %s, which this machine has not had before", name, address).Hinted("%s", foreignHint(address))
+		return errServer.Because("%s resolves to %s, an address that this machine has not had before", name, address).Hinted("%s", foreignHint(address))
 	}
 	// Nothing listens on these ports of a new server, so whatever answers is another machine.
 	if answersAt(ctx, address, 80, 443, 7480) || hasOtherHostKey(ctx, netip.AddrPortFrom(address, 22), "/etc/ssh") {
@@ -72,7 +72,7 @@ func claimName(ctx context.Context, name string, note func(format string, args .
 	if err := setup.RecordPublicAddress(ctx, address); err != nil {
 		return errServer.Because("%v", err).Hinted("fix the cause, and repeat the command")
 	}
-	note("this machine has no public IPv4 address, so %s is taken to lead here through NAT; %s now has that address", address, setup.PublicAddressFile)
+	note("this machine has no public IPv4 address, so %s is assumed to reach it through NAT; %s now has that address", address, setup.PublicAddressFile)
 	return nil
 }
 

@@ -53,7 +53,7 @@ func (a App) Check() error {
 	}
 	switch {
 	case a.SettingsFile() == serviceTemplate:
-		return errors.New("an environment named service would need a second service.yaml")
+		return errors.New("an environment named 'service' would need a second service.yaml")
 	case len(a.Domains) == 0:
 		return errors.New("--domain: the application needs at least one")
 	case a.Image == "":

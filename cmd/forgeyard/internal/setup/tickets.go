@@ -65,7 +65,7 @@ func (t Tickets) founder(ctx context.Context, db *database, adopt bool) (first f
 			return first, fmt.Errorf("%s: %w", file, err)
 		}
 	} else if first.Adopt && !adopt {
-		return first, errInUse.Because("a daemon has worked on this database")
+		return first, errInUse.Because("a daemon has already used this database")
 	}
 	first.waits = first.pending(generation, epoch)
 	if first.Adopt && first.waits && daemons > 0 {

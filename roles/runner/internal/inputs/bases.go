@@ -60,7 +60,7 @@ func (u unpacking) unpackSource(ctx context.Context) (artifact.Contents, error) 
 	}
 	if err != nil {
 		if !errors.Is(err, errNotPrepared) && ctx.Err() == nil {
-			u.cfg.Logger.Warn("a prepared tree cannot be used, so the source is unpacked anew", "lease", u.lease, "err", err)
+			u.cfg.Logger.Warn("a prepared tree cannot be used, so the source is unpacked again", "lease", u.lease, "err", err)
 		}
 		if err = errors.Join(workspace.RemoveAll(u.w.Path(freshTree)), workspace.RemoveAll(u.w.Path(changedTree))); err == nil {
 			had, err = u.unpackOnKeptBase(ctx)

@@ -142,7 +142,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		serve = session.handler(r.Method + " " + parts[2])
 	}
 	if serve == nil {
-		refuse(w, &refusal{http.StatusNotFound, "UNSUPPORTED", "the agent serves only what pushing and pulling an image need"})
+		refuse(w, &refusal{http.StatusNotFound, "UNSUPPORTED", "the agent only supports the requests needed to push and pull images"})
 	} else if err := serve(request{Request: r.WithContext(ctx), w: w, repository: parts[1], reference: parts[3]}); err != nil {
 		refuse(w, err)
 	}

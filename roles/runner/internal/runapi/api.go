@@ -169,7 +169,7 @@ func (a *API) Routes() []access.Route {
 		{
 			Method: post, Pattern: "/v1/agents/{id}/drain", Permission: access.ClusterManage, Handler: access.HandlerFunc(a.change(drainAgent)),
 			Doc: &access.Doc{
-				Summary: "Lease nothing new to an agent", Request: access.JSONOf[model.AgentRequest](), Response: access.JSONOf[model.AgentDocument](),
+				Summary: "Stop assigning new jobs to an agent", Request: access.JSONOf[model.AgentRequest](), Response: access.JSONOf[model.AgentDocument](),
 			},
 		},
 		{

@@ -42,7 +42,7 @@ func (a *API) replayedFromOtherCheckout(ctx context.Context, spec model.RunSpec,
 		}
 	}
 	if trees[0] != trees[1] {
-		return "", ErrKeyReused.Because("the idempotency key made run %s, whose source has other files", id)
+		return "", ErrKeyReused.Because("the idempotency key was already used for run %s, whose source has different files", id)
 	}
 	return id, nil
 }

@@ -192,7 +192,7 @@ func number(s, what string, most int64) (int64, error) {
 	}
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil || n < 0 || n > most {
-		return 0, access.ErrBadRequest.Because("%s: %.24q is not a number within 0 and %d", what, s, most)
+		return 0, access.ErrBadRequest.Because("%s: %.24q is not a number between 0 and %d", what, s, most)
 	}
 	return n, nil
 }

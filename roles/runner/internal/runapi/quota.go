@@ -23,7 +23,7 @@ type QueueLimits struct {
 
 // ErrQueueFull (FY-RUN-007): more jobs would wait than the limits allow. Retry-After says when to try again.
 var ErrQueueFull = &access.Fault{
-	Status: http.StatusTooManyRequests, Code: "FY-RUN-007", Message: "too many jobs wait already",
+	Status: http.StatusTooManyRequests, Code: "FY-RUN-007", Message: "too many jobs are already waiting",
 	Hint: "submit again later, cancel runs that are not needed, or add agents",
 }
 

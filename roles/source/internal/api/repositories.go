@@ -133,7 +133,7 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 	case err != nil:
 		return 0, repo, err
 	case repo.Forge != in.Forge:
-		return 0, repo, model.ErrExists.Because("the fleet builds a %s of the forge %s already", in.Name, repo.Forge).
+		return 0, repo, model.ErrExists.Because("the fleet already builds a repository %s from the forge %s", in.Name, repo.Forge).
 			Hinted("remove that one first: forgeyard repo remove %s", in.Name)
 	}
 	if _, err := a.Store.Exec(ctx, `UPDATE forge.repositories SET webhook = $2 WHERE name = $1 AND removed_at IS NULL`,

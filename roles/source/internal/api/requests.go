@@ -77,7 +77,7 @@ func (a API) insert(r *http.Request, none error, same func(model.Build) bool, sq
 		describeBuild(ctx, b)
 		return http.StatusCreated, b, nil
 	case !same(b):
-		return 0, b, model.ErrKeyReused.Because("idempotency key %q made build %s#%d, which was another request", key, b.Repository, b.Number)
+		return 0, b, model.ErrKeyReused.Because("idempotency key %q was already used for build %s#%d, with a different request", key, b.Repository, b.Number)
 	}
 	return http.StatusOK, b, nil
 }

@@ -37,7 +37,7 @@ func diskSpace(dir string) (free, size int64, err error) {
 func (g *Git) checkReserve() error {
 	free, size, err := g.disk(g.dir)
 	if reserve := min(size/10, maxReserve); err == nil && free < reserve {
-		return fmt.Errorf("%w: %d MiB stay free for Raft; make room in the file system of %s", errNoRoom, reserve>>20, g.dir)
+		return fmt.Errorf("%w: %d MiB are reserved for Raft; make room in the file system of %s", errNoRoom, reserve>>20, g.dir)
 	}
 	return nil
 }

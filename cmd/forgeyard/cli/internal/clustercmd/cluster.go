@@ -132,7 +132,7 @@ func headlineTail(s health.ClusterStatus) string {
 	case health.Degraded:
 		if missing := len(s.PostgreSQL.Missing); missing > 0 && len(s.PostgreSQL.Writable) == 0 {
 			if missing < len(s.Members) { // Nothing is known about whether the other members can reach PostgreSQL.
-				return " - no daemon is known that can write to PostgreSQL"
+				return " - no known daemon can write to PostgreSQL"
 			}
 			return " - no daemon can write to PostgreSQL: no run is accepted, no job started"
 		}
@@ -158,7 +158,7 @@ func headlineTail(s health.ClusterStatus) string {
 func margin(q health.QuorumStatus) string {
 	switch {
 	case q.CanLose < 0:
-		return "the leader has not said which voters are up"
+		return "the leader has not reported which voters are up"
 	case q.CanLose == 0 && q.VotersTotal > 1:
 		return "losing one more voter stops the cluster"
 	}

@@ -44,7 +44,7 @@ func (a *app) recoverQuorumCommand() *cobra.Command {
 	var from raftrecovery.Source
 	c := &cobra.Command{
 		Use: "quorum", Short: "Make this stopped node the only voter after the quorum is lost", Args: shell.NoArguments,
-		Long: "Begin a new Raft history on this node, when most voters are lost for good. Stop every daemon first; PostgreSQL must run.\n" +
+		Long: "Begin a new Raft history on this node, when most voters are permanently lost. Stop every daemon first; PostgreSQL must run.\n" +
 			"The state comes from this node's store, an exported snapshot, or PostgreSQL alone. Every other member is removed\n" +
 			"and must join again. Running jobs are stopped and run again. No business row changes, and no file is deleted.",
 		Example: "  forgeyard cluster recover quorum --config forgeyard.ron --dry-run\n  forgeyard cluster " +

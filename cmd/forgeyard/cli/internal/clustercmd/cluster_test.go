@@ -50,7 +50,7 @@ func TestStatusHeadlineSaysWhetherJobsStartDuringAPostgresOutage(t *testing.T) {
 	require.Contains(t, headlineTail(s), "jobs still start")
 	s.Members = make([]health.MemberRow, 3)
 	s.PostgreSQL.Writable, s.PostgreSQL.Missing = nil, []string{"node-a", "node-b"}
-	require.Contains(t, headlineTail(s), "no daemon is known that can write to PostgreSQL")
+	require.Contains(t, headlineTail(s), "no known daemon can write to PostgreSQL")
 	s.Members = s.Members[:2]
 	require.Contains(t, headlineTail(s), "no daemon can write to PostgreSQL")
 	s.Headline = health.Unknown

@@ -191,9 +191,9 @@ func buildResult(b model.Build) shell.Result {
 func (a *app) buildWhyCommand() *cobra.Command {
 	var commit string
 	c := &cobra.Command{
-		Use: "why [REPOSITORY [REF] | BUILD]", Short: "Say what has become of a push, or what a build waits for",
+		Use: "why [REPOSITORY [REF] | BUILD]", Short: "Show what happened to a push, or what a build waits for",
 		Args:    shell.Args(0, 2, "[REPOSITORY [REF] | BUILD]"),
-		Long:    "Say what has become of the last push to a ref: by default the default branch, or without arguments the branch and commit of this checkout.",
+		Long:    "Show what happened to the last push to a ref: by default the default branch, or without arguments the branch and commit of this checkout.",
 		Example: "  forgeyard build why\n  forgeyard build why acme/shop fix/cart\n  forgeyard build why acme/shop#12",
 		RunE: func(c *cobra.Command, given []string) error {
 			e, err := a.explainBuild(c.Context(), given, commit)

@@ -21,7 +21,7 @@ var errNotBuilt = &access.Fault{Code: "FY-SRC-010", Message: "the build did not 
 
 func waitForBuildFlag(c *cobra.Command, wait *bool) *cobra.Command {
 	c.Flags().BoolVar(wait, "wait", false, "wait until the build has finished, and exit with 1 unless it has succeeded; --timeout limits the wait")
-	c.Flags().Bool("live", false, "as --wait, and also for its rollouts; exit with 1 unless it has gone live in every environment that it goes to")
+	c.Flags().Bool("live", false, "like --wait, but also wait for its rollouts; exit with 1 unless it has gone live in every environment that it goes to")
 	return c
 }
 

@@ -105,7 +105,7 @@ func (a *app) deployBuildCommand() *cobra.Command {
 				ctx, cancel := context.WithTimeout(c.Context(), liveLookup)
 				var err error
 				if options.Live, err = shell.Call(ctx, a.App, (*client.Client).LiveManifest); err != nil {
-					a.Note("the live revision could not be read; classifying against the empty set")
+					a.Note("the live revision could not be read; comparing with an empty module set")
 				}
 				cancel()
 			}
@@ -125,7 +125,7 @@ func (a *app) deployBuildCommand() *cobra.Command {
 	c.Flags().StringVar(&out, "out", "", "file to write (default: modules.tar, or image.tar with --image)")
 	c.Flags().StringVar(&image, "image", "", "pack this daemon binary for a rolling deployment")
 	c.Flags().StringVar(&options.SourceSHA, "source-sha", "", "full commit SHA to record (default: HEAD of DIR; outside Git, a hash of the modules)")
-	c.Flags().BoolVar(&offline, "offline", false, "call no daemon, and classify against the empty set")
+	c.Flags().BoolVar(&offline, "offline", false, "do not contact a daemon, and compare with an empty module set")
 	return c
 }
 

@@ -116,7 +116,7 @@ func (a *app) deployListCommand() *cobra.Command {
 			return a.Print(shell.Result{Doc: d, Names: names, Draw: func(p *shell.Painter) { drawDeployments(p, d) }})
 		},
 	}
-	c.Flags().IntVar(&limit, "limit", 20, "most deployments to show, up to 200")
+	c.Flags().IntVar(&limit, "limit", 20, "maximum number of deployments to show, up to 200")
 	c.Flags().StringVar(&after, "after", "", "continue an earlier listing, as its last line says")
 	return c
 }

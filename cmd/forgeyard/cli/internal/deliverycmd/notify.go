@@ -23,7 +23,7 @@ var errNotReached = &access.Fault{Code: "FY-NOTIFY-002", Message: "a receiver ha
 func NotifyCommand(a *shell.App) *cobra.Command {
 	c := shell.Group(&cobra.Command{Use: "notify", Short: "See and test the notifications that go to chats and webhooks"})
 	c.AddCommand(&cobra.Command{
-		Use: "list", Short: "List the newest notifications, and who has got them", Args: shell.Args(0, 0, ""),
+		Use: "list", Short: "List the newest notifications, and who received them", Args: shell.Args(0, 0, ""),
 		RunE: func(c *cobra.Command, _ []string) error {
 			l, err := shell.Call(c.Context(), a, (*client.Client).Notifications)
 			if err != nil {

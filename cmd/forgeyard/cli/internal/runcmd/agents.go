@@ -21,7 +21,7 @@ func (a *app) agentsCommand() *cobra.Command {
 		a.agentActCommand("drain", "Let an agent finish its jobs, and give it no new ones", false, (*client.Client).DrainAgent),
 		a.agentActCommand("undrain", "Let a drained agent take work again", false, (*client.Client).UndrainAgent),
 		a.agentActCommand("quarantine", "Give an agent no jobs until it is released", true, (*client.Client).QuarantineAgent),
-		a.agentActCommand("release", "Let an agent out of quarantine", false, (*client.Client).ReleaseAgent),
+		a.agentActCommand("release", "Release an agent from quarantine", false, (*client.Client).ReleaseAgent),
 		a.agentActCommand("remove", "Forget a disconnected agent; it appears again if it connects", false, (*client.Client).RemoveAgent))
 	return c
 }

@@ -42,8 +42,8 @@ const stdoutName = "-"
 func (a *app) artifactsCommand() *cobra.Command {
 	var out, file string
 	c := &cobra.Command{
-		Use: "artifacts RUN [JOB [NAME]]", Short: "List or fetch what the jobs of a run left behind", Args: shell.Args(1, 3, "RUN [JOB [NAME]]"),
-		Long: "List what the jobs of a run left behind. With --out they are fetched, verified and unpacked: one output into the\n" +
+		Use: "artifacts RUN [JOB [NAME]]", Short: "List or fetch the outputs of a run's jobs", Args: shell.Args(1, 3, "RUN [JOB [NAME]]"),
+		Long: "List the outputs of a run's jobs. With --out they are fetched, verified and unpacked: one output into the\n" +
 			"directory, those of a job into DIR/NAME, those of a run into DIR/JOB/NAME. --file keeps one as it is stored, " +
 			"a tar in zstd.\nAn image becomes an OCI layout.",
 		Example:           "  forgeyard run artifacts 01JDVW\n  forgeyard run artifacts 01JDVW build binary --out bin",

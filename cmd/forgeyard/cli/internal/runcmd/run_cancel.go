@@ -11,7 +11,7 @@ import (
 func (a *app) runCancelCommand() *cobra.Command {
 	var reason string
 	c := &cobra.Command{
-		Use: "cancel RUN [JOB]", Short: "Ask for the end of a run, or of one of its jobs", Args: shell.Args(1, 2, "RUN [JOB]"),
+		Use: "cancel RUN [JOB]", Short: "Cancel a run, or one of its jobs", Args: shell.Args(1, 2, "RUN [JOB]"),
 		Long: "Cancel a run, or one of its jobs. Waiting jobs are cancelled at once; " +
 			"what runs is asked to stop, and killed\nwhen it does not. Asking twice does no harm.",
 		ValidArgsFunction: a.completeRunJob,

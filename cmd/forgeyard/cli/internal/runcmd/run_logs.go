@@ -66,7 +66,7 @@ func (a *app) logsCommand() *cobra.Command {
 	}
 	c.Flags().BoolVarP(&follow, "follow", "f", false, "keep printing until the jobs have finished")
 	c.Flags().IntVar(&tail, "tail", 0, "only this many `lines` from the end of each log (default: all)")
-	c.Flags().IntVar(&attempt, "attempt", 0, "of this attempt (default: the newest)")
+	c.Flags().IntVar(&attempt, "attempt", 0, "show this attempt (default: the newest)")
 	return c
 }
 

@@ -53,7 +53,7 @@ func (f *runFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&f.image, "image", "", "run the command in a container of this image")
 	fl.StringArrayVar(&f.caches, "cache", nil, "`directory` that the agent keeps for later jobs, such as node_modules or '~/.npm'; repeatable")
 	fl.DurationVar(&f.limit, "job-timeout", 0, "time limit of the command (default 1h)")
-	fl.IntVar(&f.attempts, "attempts", 0, "most attempts (default 3)")
+	fl.IntVar(&f.attempts, "attempts", 0, "maximum number of attempts (default 3)")
 	fl.IntVar(&f.priority, "priority", 0, "-100 to 100, higher first")
 }
 

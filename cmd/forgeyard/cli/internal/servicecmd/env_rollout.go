@@ -90,8 +90,8 @@ func (a *app) envDeployCommand() *cobra.Command {
 func (a *app) envRollbackCommand() *cobra.Command {
 	var in model.RolloutRequest
 	c := a.rolloutCommand(model.Rollback, &cobra.Command{
-		Use: "rollback ENV", Short: "Go back to the revision before, with its variables", Args: shell.Args(1, 1, "ENV"),
-		Long: "Go back to the revision before the live one. It takes the place of any rollout in flight, never runs before, and waits for no host.",
+		Use: "rollback ENV", Short: "Go back to the previous revision, with its variables", Args: shell.Args(1, 1, "ENV"),
+		Long: "Go back to the revision before the live one. It replaces any rollout in progress, never runs the before command, and waits for no host.",
 	}, &in)
 	c.Flags().StringVar(&in.Version, "to", "", "go back to this version, which has been live before")
 	return c
@@ -122,7 +122,7 @@ func (a *app) envStopCommand() *cobra.Command {
 func (a *app) envAbortCommand() *cobra.Command {
 	var wait bool
 	c := &cobra.Command{
-		Use: "abort ENV", Short: "Take back the rollouts in flight; all hosts switch back", Args: shell.Args(1, 1, "ENV"),
+		Use: "abort ENV", Short: "Cancel the rollouts in progress; all hosts switch back", Args: shell.Args(1, 1, "ENV"),
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
 			l, err := shell.Call2(c.Context(), a.App, (*client.Client).Rollouts, name, client.Page{})
 			if err != nil {

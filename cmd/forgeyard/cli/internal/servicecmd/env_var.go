@@ -53,7 +53,7 @@ func (a *app) varSetCommand(readSecret SecretReader) *cobra.Command {
 	c := v.flags(&cobra.Command{
 		Use: "set ENV [NAME=VALUE…]", Short: "Set variables, and restart the live release with them", Args: shell.Args(1, -1, "ENV [NAME=VALUE…]"),
 		Long: "Restart the live release with these variables, and wait until every host has switched. If that fails, the previous values stay. " +
-			"No other pending change is applied, and before does not run. If the environment runs nothing, the variables are only stored.",
+			"No other pending change is applied, and the before command does not run. If the environment runs nothing, the variables are only stored.",
 		Example: "  forgeyard env var set shop/production LOG_LEVEL=debug WORKERS=4\n  forgeyard env var set shop/production --secret API_KEY",
 		RunE: withEnv(func(c *cobra.Command, name string, pairs []string) (err error) {
 			if len(pairs)+len(secrets)+len(v.in.StoredSecrets) == 0 {

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	discardUsage    = "do not ask before the files in a VOLUME of the image that is not kept are deleted"
+	discardUsage    = "do not ask before deleting the files in an image VOLUME that is not kept"
 	discardQuestion = "Delete those files?"
 	// rollbackReadTimeout limits how long the check for files that would be lost can delay a rollback.
 	rollbackReadTimeout = 3 * time.Second

@@ -80,7 +80,7 @@ type PageFlags struct {
 }
 
 func (p *PageFlags) Flags(c *cobra.Command) {
-	c.Flags().IntVar(&p.limit, "limit", 20, "most rows to show, up to 500")
+	c.Flags().IntVar(&p.limit, "limit", 20, "maximum number of rows to show, up to 500")
 	c.Flags().StringVar(&p.after, "after", "", "continue after an earlier page")
 }
 

@@ -36,7 +36,7 @@ type Witness struct {
 func Open(dataDir string, self fsm.NodeID, log *slog.Logger) *Witness {
 	known, err := Load(dataDir)
 	if err != nil {
-		log.Warn("the commit witness is unreadable; the other nodes' copies take its place", "error", err)
+		log.Warn("the commit witness is unreadable; the other nodes' copies are used instead", "error", err)
 	}
 	w := &Witness{}
 	w.Witness = store.NewWitness(self, known, w.askPeers)
