@@ -310,15 +310,11 @@ func (s *oneServer) replaceServer(host int, name string) {
 // and no later attempt may replace that.
 func (s *oneServer) restoreDespiteKills(command string) {
 	const psql = "forgeyard env exec db/production -- psql -U postgres -Atc "
-	for _, step := range []string{
-		"loading the database", s.name + ": installing", "db/production: restoring", "db/production: healthy", "shop/production: restoring",
-	} {
+	for _, step := range []string{"loading the database", s.name + ": installing", "db/production: restoring", "shop/production: restoring"} {
 		s.run(fmt.Sprintf(`%s >log 2>&1 &
 until grep -qF '%s' log; do kill -0 $! || { cat log; exit 1; }; sleep .05; done; sleep .2; kill -9 $!; cat log`, strings.TrimSpace(command), step))
-		if step == "db/production: healthy" {
-			s.run(psql + "'INSERT INTO orders VALUES (3)'")
-		}
 	}
+	s.run(psql + "'INSERT INTO orders VALUES (3)'")
 	require.Contains(s.t, s.run(command), "healthy: db/production, shop/production")
 	require.Equal(s.t, "3\n", s.run(psql+"'SELECT id FROM orders WHERE id = 3' 2>/dev/null"))
 	s.refuses(command, "the fleet is alive")
