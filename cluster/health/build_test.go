@@ -329,7 +329,7 @@ func TestRoleRowsReflectTheOwnersReports(t *testing.T) {
 		"revoked":     {state(cluster.GuardRevoked), Yes, No, No, "epoch was revoked"},
 		"not yet":     {func(in *Input) { in.Facts.Reports[0].Roles = nil }, Yes, No, No, "node-a has not started it yet"},
 		"other epoch": {func(in *Input) { in.Facts.Reports[0].Roles[0].Epoch-- }, Yes, No, No, "node-a has not started it yet"},
-		"no report":   {func(in *Input) { in.Facts.Reports = in.Facts.Reports[1:] }, Yes, NotKnown, NotKnown, "node-a does not report"},
+		"no report":   {func(in *Input) { in.Facts.Reports = in.Facts.Reports[1:] }, Yes, NotKnown, NotKnown, "node-a sends no health reports"},
 		"earlier leadership": {func(in *Input) {
 			in.View.LeaderEpoch.Epoch = 99
 			state(cluster.GuardRevoked)(in)
