@@ -96,7 +96,7 @@ func TestConnectionsBeyondTheLimitAreRefused(t *testing.T) {
 	require.Error(t, third.hello(hello))
 	code, text := third.closedWith()
 	require.Equal(t, transport.CodeBusy, code)
-	require.Contains(t, text, "at most 2")
+	require.Contains(t, text, "the limit is 2")
 	for _, raw := range good {
 		require.NoError(t, raw.send(call))
 	}
