@@ -21,8 +21,8 @@ func (c cause) String() string {
 	return fmt.Sprintf("cause(%d)", uint8(c))
 }
 
-// err returns the error with which a revoked guard's context is cancelled. It is used when no failed check or write has
-// supplied an error of its own.
+// err converts the cause of a revocation into the error with which the guard's context is cancelled. It is used when no failed check or write has supplied
+// an error of its own.
 func (c cause) err(role fsm.Role, epoch fsm.Epoch, e event) error {
 	switch c {
 	case causeMoved:

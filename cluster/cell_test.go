@@ -23,7 +23,7 @@ func activeCell() *guardCell {
 	return c
 }
 
-// A guard must already fail its checks after only one of the steps of a revocation.
+// Revoking a guard takes several steps. Any one of them alone must be enough to make the guard's checks fail.
 func TestGuardFailsItsCheckAfterAnySingleRevocationStep(t *testing.T) {
 	c := activeCell()
 	require.NoError(t, RoleGuard{c}.CheckActive())
@@ -48,7 +48,7 @@ func TestRevokingAGuardTracesItsThreeStepsInOrder(t *testing.T) {
 	require.LessOrEqual(t, events[1].Mono, events[2].Mono)
 }
 
-// This test checks the order without using the trace: it reads the guard's state at the moment when its context is cancelled.
+// This test checks the order of a revocation's steps without using the trace: it reads the guard's state at the moment when its context is cancelled.
 func TestGuardIsMarkedRevokedBeforeItsContextIsCancelled(t *testing.T) {
 	cell := activeCell()
 	cancel := cell.cancel

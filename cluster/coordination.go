@@ -43,8 +43,8 @@ type Coordination interface {
 // Trees is the part of the Service that the actor system uses to start and stop role instances.
 type Trees interface {
 	Coordination
-	// Desired returns the role instance that should run now. A caller that has received an epoch must later report
-	// TreeEnded for it, even if it did not start the instance. Epochs that were never returned need no report.
+	// Desired returns the role instance that should run now. For every epoch that Desired returns, the caller must later report TreeEnded, even if it did
+	// not start the instance. Other epochs need no report.
 	Desired(role fsm.Role) Tree
 	// Changes returns a channel that receives a value when the result of Desired has changed for some role, and a
 	// function that unsubscribes. Notifications are coalesced and may be lost.

@@ -104,14 +104,13 @@ func (e *Error) Wrap(err error, format string, args ...any) *Error {
 	return &c
 }
 
-// CodeDatabaseAhead is the code with which a role is released when PostgreSQL has recorded a higher epoch for it than
-// Raft has committed in the same generation. Either Raft state was lost, or a second fleet uses the database. The role
-// stays unassigned until an operator raises the generation, because further grants would eventually exceed the recorded
-// epoch and hide the problem.
+// CodeDatabaseAhead is the error code for a role whose epoch in PostgreSQL is higher than the one that Raft has committed in the same generation. The role
+// is then released. Either Raft state was lost, or a second fleet uses the database. The role stays unassigned until an operator raises the generation,
+// because further grants would eventually exceed the recorded epoch and hide the problem.
 const CodeDatabaseAhead = "FY-DB-006"
 
-// CodeDatabaseHistory is the code with which a role is released when its epoch was recorded on a different history of
-// PostgreSQL than the current one. Like CodeDatabaseAhead, it needs an operator.
+// CodeDatabaseHistory is the error code for a role whose epoch was recorded in a PostgreSQL history other than the current one, for example before a
+// restore. The role is released, and as with CodeDatabaseAhead an operator must intervene.
 const CodeDatabaseHistory = "FY-DB-007"
 
 // These errors are returned by guards and by the Service. Other packages declare their own errors next to the code that

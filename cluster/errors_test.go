@@ -103,7 +103,7 @@ func TestErrorKeepsItsFieldsAcrossTheNetwork(t *testing.T) {
 	require.Equal(t, cluster.Internal, cluster.FromWireFields(200, "FY-NEW-001", "from a newer build", "", false).Kind)
 }
 
-// Health reports carry the states by name.
+// A guard's state is encoded by its name, because health reports carry it as text.
 func TestGuardStateRoundTripsAsText(t *testing.T) {
 	for s := cluster.GuardNone; s <= cluster.GuardRevoked; s++ {
 		text, err := s.MarshalText()

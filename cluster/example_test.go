@@ -39,8 +39,7 @@ func Example_fencedWrite() {
 	// committed: true
 }
 
-// An owner that has not yet learned of its successor still has a valid guard. PostgreSQL refuses its write, which
-// revokes the guard.
+// A role's owner that has not yet learned that it was replaced still has a valid guard. PostgreSQL refuses its write, which revokes the guard.
 func Example_oldEpochIsRefused() {
 	ctx := context.Background()
 	backend, db, closeAll := openNode(ctx)
@@ -60,7 +59,8 @@ func Example_oldEpochIsRefused() {
 	var rows int
 	check(db.QueryRow(ctx, "SELECT count(*) FROM notes").Scan(&rows))
 	fmt.Println("refused:", errors.Is(err, cluster.ErrFenced), "rows:", rows, "guard:", old.State())
-	_ = oldService.Close(old.Context()) // Use a cancelled context, because the frozen view never shows the release.
+	// Close with a cancelled context. Otherwise Close would wait for the role's release, which the frozen view never shows.
+	_ = oldService.Close(old.Context())
 	// Output:
 	// the old guard passes its own check: true
 	// refused: true rows: 0 guard: revoked

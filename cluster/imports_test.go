@@ -21,7 +21,8 @@ func TestPackageImportsNoRaftNetworkOrActors(t *testing.T) {
 	deps := strings.Fields(string(out))
 	require.Contains(t, deps, "github.com/forgeyard/forgeyard/fsm")
 	for _, dep := range deps {
-		if dep == "github.com/forgeyard/forgeyard/transport/backoff" { // This package depends only on time.
+		// The package backoff is allowed, because it imports only the standard package time.
+		if dep == "github.com/forgeyard/forgeyard/transport/backoff" {
 			continue
 		}
 		for _, never := range []string{

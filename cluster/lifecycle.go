@@ -8,15 +8,16 @@ import "github.com/forgeyard/forgeyard/fsm"
 // lifecycle is the state from which this process decides about one role. It is comparable and contains no clock or
 // pointer, so a test can explore all of its reachable values.
 type lifecycle struct {
-	view         grant          // the role's assignment in the newest committed view
-	confirmed    bool           // whether the view is known to be current
-	declined     pendingCommand // set if this process refuses all grants, because it is closing or cannot run the role
-	instance     grant          // the grant of the role instance in this process, or zero if there is none
-	phase        GuardState     // the instance's state; GuardRevoked while it is stopping
-	taken        bool           // whether the actor system knows of the instance, and so must report TreeEnded
-	highestEpoch fsm.Epoch      // the highest epoch that this process has used or declined; no epoch up to it gets a guard again
+	view      grant          // the role's assignment in the newest committed view
+	confirmed bool           // whether the view is known to be current
+	declined  pendingCommand // set if this process refuses all grants, because it is closing or cannot run the role
+	instance  grant          // the grant of the role instance in this process, or zero if there is none
+	phase     GuardState     // the instance's state; GuardRevoked while it is stopping
+	taken     bool           // whether the actor system has been told about the instance; if so, it must report TreeEnded
+	// the highest epoch that this process has used or declined; no guard is ever created again for this epoch or a lower one
+	highestEpoch fsm.Epoch
 	pending      pendingCommand // the command that renews or releases view.epoch if this process may no longer use that epoch
-	proposal     proposalState  // the proposal of the pending command
+	proposal     proposalState  // the progress of proposing the pending command to Raft
 	exitOrdered  bool           // whether the process has already been told to exit because the instance hangs
 }
 
@@ -56,7 +57,7 @@ const (
 	evConfirmed                    // the view has been confirmed as current
 	evUnconfirmed                  // the view's confirmation has expired
 	evDecline                      // this process gives up the role and refuses further grants; event.code and event.reason say why
-	evTaken                        // the actor system has learned of the instance
+	evTaken                        // the actor system has been told about the role instance
 	evFenced                       // the database refused the epoch
 	evUnknown                      // the outcome of a write is unknown
 	evRaised                       // the database has accepted the epoch as the only one that may write
@@ -224,8 +225,8 @@ func (m *transition) apply(e event) {
 			return
 		}
 		if e.kind == evRefused && m.proposal.kind == commandBump && m.pending.kind == commandBump {
-			// The view still shows this epoch, so the refusal is not caused by a lagging view. The member itself is not
-			// allowed to own roles now, so release the role.
+			// The renewal was refused although the view still shows this epoch, so a lagging view is not the cause. The member itself is not allowed to own
+			// roles now, so release the role.
 			m.pending = pendingCommand{commandRelease, ErrNotRenewed.Code, ErrNotRenewed.Message}
 		}
 		m.proposal.inFlight = false
@@ -237,7 +238,7 @@ func (m *transition) apply(e event) {
 	}
 }
 
-// settle applies the rules that hold after any event.
+// settle applies the lifecycle rules that are common to all events.
 func (m *transition) settle() {
 	if m.live() && m.view != m.instance {
 		if m.view.epoch == m.instance.epoch && m.view.ours {

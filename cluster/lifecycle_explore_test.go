@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// world is the lifecycle's state together with a model of its environment: the committed state, the actor system, the
+// world is one state of the model checker. It is the lifecycle's state together with a model of its environment: the committed state, the actor system, the
 // proposals in flight and the timers. It is comparable.
 type world struct {
 	s         lifecycle
@@ -45,14 +45,14 @@ type edge struct {
 	next world
 }
 
-// edgeKind says under which assumptions about the environment an edge is eventually taken.
+// edgeKind says under which assumptions a transition of the model is guaranteed to happen eventually.
 type edgeKind uint8
 
 const (
-	hostile    edgeKind = iota // possible, but never guaranteed
-	fair                       // always taken eventually
-	renewing                   // taken if the cluster renews this member's epochs
-	unrenewing                 // taken if the cluster refuses to renew them
+	hostile    edgeKind = iota // the transition may happen, but is never guaranteed
+	fair                       // the transition always happens eventually
+	renewing                   // the transition happens eventually if the cluster renews this member's epochs
+	unrenewing                 // the transition happens eventually if the cluster refuses to renew this member's epochs
 )
 
 type stepFunc func(lifecycle, event) (lifecycle, []output)
@@ -338,8 +338,8 @@ func (x explorer) explore() (*space, error) {
 	return sp, nil
 }
 
-// stuck returns an error if some state cannot reach a settled state through the given
-// kinds of edge, which stand for a cooperative environment.
+// stuck returns an error if some state can never reach a stable one. Only the given kinds of transition are followed; they model an environment that
+// cooperates.
 func (sp *space) stuck(cooperative ...edgeKind) error {
 	reached := make([]bool, len(sp.worlds))
 	var queue []int

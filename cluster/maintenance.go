@@ -78,7 +78,7 @@ func AwaitMaintenanceGuard(ctx context.Context, b Backend, now func() time.Time,
 // Act returns the permitted operation, or 0 for the zero guard.
 func (g MaintenanceGuard) Act() Destructive { return g.act }
 
-// Node returns the member to remove for RemoveVoter, and zero for other operations.
+// Node returns the member to remove if the operation is RemoveVoter, and zero otherwise.
 func (g MaintenanceGuard) Node() fsm.NodeID { return g.node }
 
 // Epoch returns the epoch of the maintenance state or exclusive operation that permits the destructive operation. It

@@ -17,8 +17,8 @@ import (
 const (
 	firstRetry = 50 * time.Millisecond
 	lastRetry  = time.Second
-	// maxRefusals is how many refusals are retried before one counts as final, which takes about 1.5 s. Earlier
-	// refusals may come from a lagging view, or from a leader that is about to reassign the role.
+	// maxRefusals is how often a refused proposal is retried before the refusal counts as final. The retries take about 1.5 s. A temporary refusal may be
+	// caused by a lagging view, or by a leader that is about to reassign the role.
 	maxRefusals = 5
 )
 

@@ -220,7 +220,7 @@ type trees struct {
 	ended   chan fsm.Role
 	work    sync.WaitGroup
 	doubled atomic.Bool
-	raise   func(g cluster.RoleGuard) error // raises the fence; if it is nil, raising succeeds
+	raise   func(g cluster.RoleGuard) error // records the epoch in the database's fence row; if nil, that step always succeeds
 }
 
 func startTrees(s *cluster.Service, rec *trace.Recorder) *trees {

@@ -60,8 +60,8 @@ func (s *roleState) lost(c *guardCell, why error) {
 	s.handle(event{kind: kind, epoch: c.epoch}, c, why)
 }
 
-// handle processes one event and sends the resulting notifications. If the event was reported through a guard, from is
-// that guard's shared state and why is the reported error. Otherwise both are nil.
+// handle processes one event and sends the resulting notifications. If the event was reported through a guard, the parameter "from" is that guard's shared
+// state and "why" is the reported error. Otherwise both are nil.
 func (s *roleState) handle(e event, from *guardCell, why error) {
 	exit, moved := s.advance(e, from, why)
 	if moved {
@@ -74,8 +74,8 @@ func (s *roleState) handle(e event, from *guardCell, why error) {
 	}
 }
 
-// advance runs one step of the lifecycle and executes its outputs. The result moved reports whether a different
-// role instance should now run. If the process must exit, the result exit holds the reason.
+// advance runs one step of the lifecycle and executes its outputs. The result "moved" is true if a different role instance should now run. If the process
+// must exit, the result "exit" holds the reason.
 func (s *roleState) advance(e event, from *guardCell, why error) (exit string, moved bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,8 +96,8 @@ func (s *roleState) advance(e event, from *guardCell, why error) (exit string, m
 	return exit, next.wanted() != before
 }
 
-// execute performs one action that step has returned. If the action revokes a guard, the guard's context is cancelled
-// with the error why, which is nil unless the event was reported through a guard.
+// execute performs one action that step has returned. If the action revokes a guard, the guard's context is cancelled with the parameter "why", which is nil
+// unless the event was reported through a guard.
 func (s *roleState) execute(o output, e event, why error) {
 	switch o.kind {
 	case outMint:
@@ -246,7 +246,7 @@ func (s *roleState) desired() fsm.Epoch {
 	if s.closed || epoch == 0 {
 		return 0
 	}
-	s.state, _ = step(s.state, event{kind: evTaken, epoch: epoch}) // This event has no outputs.
+	s.state, _ = step(s.state, event{kind: evTaken, epoch: epoch}) // The outputs are discarded, because this event never has any.
 	return epoch
 }
 

@@ -206,7 +206,8 @@ func (s *Service) refresh(seen *seenView) time.Duration {
 	if age <= bound {
 		s.feedAll(event{kind: evConfirmed})
 	}
-	next := reloadInterval - time.Duration(now.UnixNano())%reloadInterval // aligned with the daemon's other timers
+	// The delay is aligned with the daemon's other timers, so that they fire together.
+	next := reloadInterval - time.Duration(now.UnixNano())%reloadInterval
 	for _, rs := range s.roles {
 		next = min(next, rs.fire(now))
 	}

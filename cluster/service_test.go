@@ -20,8 +20,8 @@ import (
 
 var unknown = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-TEST-003", Message: "57P01", OutcomeUnknown: true, Err: errLost}
 
-// Whatever the cause, a guard is marked inactive, cancelled and invalidated in that order, and then its
-// instance stops. Exactly one command is committed to renew or release each revoked epoch.
+// Whatever the cause, a guard is marked inactive, cancelled and invalidated in that order, and then its role instance stops. Exactly one command is
+// committed to renew or release each revoked epoch.
 func TestGuardIsRevokedBeforeItsRoleStopsWhateverTheCause(t *testing.T) {
 	const (
 		nothing = iota
@@ -66,7 +66,7 @@ func TestGuardIsRevokedBeforeItsRoleStopsWhateverTheCause(t *testing.T) {
 				})
 				events := r.rec.Of(scheduler, g.Epoch())
 				got := slices.DeleteFunc(trace.Kinds(events), func(k trace.Kind) bool {
-					// LoopEnd and Terminated come from this test's fake instances. Package actors tests the real ones.
+					// Ignore LoopEnd and Terminated, which come from this test's fake role instances. Package actors tests the real ones.
 					return slices.Contains([]trace.Kind{trace.Spent, trace.Bump, trace.Release, trace.CheckRefused, trace.LoopEnd, trace.Terminated}, k)
 				})
 				require.Equal(t, want, got)
@@ -220,7 +220,7 @@ func TestRetriedRoleRenewalIsCommittedOnlyOnce(t *testing.T) {
 	}
 }
 
-// The command is committed, but this node learns of it late.
+// The command that renews a role's epoch is committed, but this node's view shows it late. The node must not propose it again.
 func TestRoleRenewalIsNotRepeatedWhileTheLocalViewLags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)

@@ -92,7 +92,7 @@ func TestServiceDoesNotWaitForARoleInstanceThatNeverStarted(t *testing.T) {
 	})
 }
 
-// The role is lost and regained quickly, while its instances are slow to stop.
+// A role is lost and regained quickly, while its instances are slow to stop. Two instances must never run at the same time.
 func TestFlappingRoleNeverRunsTwoInstances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)

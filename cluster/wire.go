@@ -28,9 +28,8 @@ var rejectionErrors = map[fsm.RejectCode]Error{
 	fsm.RejectUnsupported:   {Kind: IncompatibleVersion, Code: "FY-CMD-009", Hint: "upgrade every member, then run: forgeyard cluster activate"},
 }
 
-// permanentRejections lists the codes for which a retry can never succeed, because epochs, terms and versions only
-// rise, and incarnations and removed ids never return. Rejections because of the membership, a held scope or a limit
-// may be temporary.
+// permanentRejections lists the codes for which a retry can never succeed, because epochs, terms and versions only rise, and incarnations and removed ids
+// never return. Rejections because of the membership, a cluster-wide lock that is held, or a size limit may be temporary.
 var permanentRejections = map[string]bool{
 	rejectionErrors[fsm.RejectInvalid].Code: true, rejectionErrors[fsm.RejectInitialised].Code: true, rejectionErrors[fsm.RejectStaleEpoch].Code: true,
 	rejectionErrors[fsm.RejectConfig].Code: true, rejectionErrors[fsm.RejectRemoved].Code: true,
@@ -41,7 +40,7 @@ var permanentRejections = map[string]bool{
 // the transport, and unknown codes do not prove that.
 func Settles(err error, c fsm.Command) bool {
 	if _, begins := c.(fsm.StartExclusiveOperation); begins {
-		return false // The command expects no particular epoch, so a later attempt may still be accepted.
+		return false // This command does not depend on a particular epoch, so a later attempt may still be accepted.
 	}
 	var e *Error
 	return errors.As(err, &e) && permanentRejections[e.Code]

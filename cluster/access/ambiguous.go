@@ -15,8 +15,8 @@ import (
 // value.
 type structFields map[reflect.Type][]reflect.StructField
 
-// check rejects repeated keys and null elements in the next value of a well-formed document. The argument under is the value's
-// key, and into is the type into which it is decoded. check also reports whether the value itself is null.
+// check rejects repeated keys and null elements in the next value of a well-formed document. The parameter "under" is the value's key, and "into" is the
+// type into which it is decoded. check also reports whether the value itself is null.
 func (s structFields) check(d *json.Decoder, under string, into reflect.Type) (null bool, err error) {
 	t, err := d.Token()
 	open, nested := t.(json.Delim)

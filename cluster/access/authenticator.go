@@ -10,7 +10,7 @@ const BySignature Means = "signature"
 // Authenticator is implemented by a route's Handler that accepts its own kind of credential. The server calls it first,
 // and still checks that the caller it returns holds the route's permission.
 type Authenticator interface {
-	// Authenticate identifies the caller. The result presented is false if the request has no such credential. Authenticate
-	// may read the request's body, and then replaces it so that the handler can read it again.
+	// Authenticate identifies the caller. The result named "presented" is false if the request has no such credential. Authenticate may read the request's
+	// body, and then replaces it so that the handler can read it again.
 	Authenticate(r *http.Request) (caller Caller, presented bool, err error)
 }

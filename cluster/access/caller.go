@@ -51,7 +51,8 @@ func (c Caller) String() string {
 	if c.Name == "" {
 		return string(c.Means)
 	}
-	if c.Means == BySession { // Use the same name as outside the console, or requesters could approve their own promotions there.
+	// A console session gets the same name that its user has in the API. Otherwise users could approve their own promotions in the console.
+	if c.Means == BySession {
 		return c.Name
 	}
 	return string(c.Means) + ":" + c.Name

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// QueryInt returns a query parameter as a number, or fallback if it is absent. The argument most
-// is the maximum, and the minimum is 1. The error is an ErrBadRequest.
+// QueryInt returns a query parameter as a number, or fallback if it is absent. The number must be between 1 and the parameter "most". The error is an
+// ErrBadRequest.
 func QueryInt(query url.Values, name string, fallback, most int) (int, error) {
 	text := query.Get(name)
 	if text == "" {

@@ -28,7 +28,7 @@ const (
 const (
 	ReleaseRead    Permission = "release.read"
 	ReleaseCreate  Permission = "release.create"
-	ReleasePromote Permission = "release.promote" // It also permits retrying, rolling back and cancelling.
+	ReleasePromote Permission = "release.promote" // ReleasePromote also permits retrying, rolling back and cancelling a promotion.
 	ReleaseApprove Permission = "release.approve"
 	ReleaseManage  Permission = "release.manage" // change channels, give up a stuck promotion
 )
@@ -36,14 +36,14 @@ const (
 // The permissions of deployments.
 const (
 	DeployRead  Permission = "deploy.read"
-	DeployApply Permission = "deploy.apply" // It also permits planning, aborting and rolling back.
+	DeployApply Permission = "deploy.apply" // DeployApply also permits planning, aborting and rolling back a deployment.
 	HookCall    Permission = "hook.call"
 )
 
 // The permissions of repositories and builds.
 const (
-	BuildRead    Permission = "build.read"  // It also permits reading repositories.
-	BuildStart   Permission = "build.start" // It also permits reruns.
+	BuildRead    Permission = "build.read"  // BuildRead also permits reading repositories.
+	BuildStart   Permission = "build.start" // BuildStart also permits rerunning a build.
 	BuildCancel  Permission = "build.cancel"
 	BuildApprove Permission = "build.approve" // approve the build of a fork's commit
 	RepoManage   Permission = "repo.manage"
@@ -51,13 +51,13 @@ const (
 
 // The permissions of a team's services.
 const (
-	EnvRead   Permission = "env.read"   // It also permits reading rollouts, hosts and the services' output.
-	EnvDeploy Permission = "env.deploy" // It also permits aborting, rolling back, restarting and stopping.
+	EnvRead   Permission = "env.read"   // EnvRead also permits reading rollouts, hosts and the services' output.
+	EnvDeploy Permission = "env.deploy" // EnvDeploy also permits aborting, rolling back, restarting and stopping.
 	EnvManage Permission = "env.manage" // set and delete environments, label and remove hosts
 	EnvExec   Permission = "env.exec"   // run any command with a service's secrets and data
 )
 
-// The permissions of stored secrets. Neither shows a value.
+// These are the permissions for stored secrets. Neither permits reading a secret's value.
 const (
 	SecretRead   Permission = "secret.read"   // list the secrets' names and versions
 	SecretManage Permission = "secret.manage" // set and remove secrets
@@ -117,8 +117,8 @@ type Route struct {
 	// and the request's context is cancelled when the server stops.
 	Stream bool
 
-	// Form marks a route that takes an HTML form. Another site can make a browser send one, so its handler must check a CSRF token or
-	// a credential that browsers do not add.
+	// Form marks a route that takes an HTML form. Another website can make a browser submit such a form, so its handler must check a CSRF token or a
+	// credential that browsers do not add.
 	Form bool
 
 	// Activity is the kind of work that the route starts. The server refuses the request in the maintenance states that

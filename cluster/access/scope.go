@@ -133,13 +133,14 @@ type Scope struct {
 // AnyScope accepts a caller with any scope. It is for routes whose handler filters a list by scope, or that access no named object.
 func AnyScope() *Scope { return &Scope{Of: "any"} }
 
-// ScopeIn returns the Scope of a route whose path or query names the object, such as a repository, that the caller needs permission for.
+// ScopeIn returns the Scope for a route that acts on one object, such as a repository, whose name is in the URL's path or query. The caller needs permission
+// for that object.
 func ScopeIn(of string, name func(*http.Request) string) *Scope {
 	return &Scope{Of: of, Name: func(_ http.ResponseWriter, r *http.Request) (string, error) { return name(r), nil }}
 }
 
-// ScopeInBody returns the Scope of a route whose JSON body names the object that the caller
-// needs permission for. T must be the type that the handler decodes.
+// ScopeInBody returns the Scope for a route that acts on one object whose name is in the JSON body. The caller needs permission for that object. T must be
+// the type that the handler decodes.
 func ScopeInBody[T any](of string, name func(T) string) *Scope {
 	return &Scope{Of: of, Name: func(w http.ResponseWriter, r *http.Request) (string, error) {
 		if _, bounded := r.Body.(boundedBody); !bounded {

@@ -1,4 +1,4 @@
-// Activation of the latest feature version, once every member supports it.
+// This file activates the latest feature version, once every member supports it.
 
 package admin
 

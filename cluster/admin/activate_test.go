@@ -1,4 +1,4 @@
-// This file tests an activation that is requested just before a member's new build is committed.
+// This file tests a request to activate a feature version that arrives just before Raft has recorded a member's upgrade.
 
 package admin_test
 

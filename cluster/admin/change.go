@@ -40,8 +40,8 @@ func checkRequest(r Request, c Change) error {
 	return c.Verdict.Err()
 }
 
-// run plans a change, applies it to the member that the plan found, and waits for the roles to move. It names the member by id,
-// so that a retry affects the same member. If vacates is true, the member must end up without any role.
+// run plans a membership change, applies it, and waits for the roles to move. The request refers to the member by id, so that a retry affects the same
+// member. If the parameter "vacates" is true, the member must end up without any role.
 func (o *Operator) run(ctx context.Context, kind string, req Request, vacates bool, call func(context.Context, Request) (Change, error)) (Change, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -90,7 +90,7 @@ func olderLeader(err error) bool {
 	return errors.As(err, &failed) && failed.Code == transport.CodeNoHandler
 }
 
-// handedOver reports whether the view shows the effect of a change that moves leadership.
+// handedOver reports whether the view shows that a change which moves leadership to another node has taken effect.
 func handedOver(v cluster.View, c Change) bool {
 	m, _ := v.Member(c.Node)
 	return c.Kind == "LeaderTransfer" && v.KnownLeader == c.Node || c.Kind == "Drain" && m.State == fsm.Draining && v.KnownLeader != c.Node
@@ -110,7 +110,7 @@ func inactive(p Placement, roles []fsm.Role) []fsm.Role {
 	})
 }
 
-// settleRequest describes the moves of roles that a membership change waits for.
+// settleRequest says what a membership change waits for: which node must give up its roles, and which roles must become active again.
 type settleRequest struct {
 	Vacate fsm.NodeID // the node that must neither lead nor run a role; zero for none
 	Roles  []fsm.Role // the roles that should become active again
@@ -121,8 +121,8 @@ const (
 	settlePoll    = 5 * time.Millisecond
 )
 
-// serveSettle waits for the roles to move. It fails only when the member keeps a role. A role that does not become
-// active elsewhere, as without PostgreSQL, must not block maintenance of a machine.
+// serveSettle waits for the roles to move off a member, and fails only if the member keeps one. It does not fail if a role stays inactive on its new owner,
+// for example while PostgreSQL is down, because that must not block maintenance of a machine.
 func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placement, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()

@@ -80,8 +80,8 @@ func (o *Operator) handOverIfUnfit(ctx context.Context, v fsm.View) error {
 	return o.transferTo(ctx, target)
 }
 
-// handOverIfImpaired transfers leadership away from a node that is much slower than the others or cannot write to its disk. Such a
-// node still runs its roles, so it stays leader unless enough voters can store the votes for a successor.
+// handOverIfImpaired transfers leadership away from a node that is much slower than the others or cannot write to its disk. Such a node can still run its
+// roles. It therefore stays leader if too few voters have a working disk to elect a successor.
 func (o *Operator) handOverIfImpaired(ctx context.Context, v fsm.View) error {
 	condition := o.cfg.Backend.View().Condition
 	why := cmp.Or(condition.DiskFault, condition.SicknessOf(o.self()))
@@ -103,7 +103,8 @@ func (o *Operator) finishRemovals(ctx context.Context, v fsm.View) (err error) {
 			err = errors.Join(err, o.expel(ctx, m))
 		}
 	}
-	// A joining node may have been added to Raft's configuration while it was being removed.
+	// Remove from Raft's configuration any node that is no longer a member. A node that was removed while it was joining may have been added there
+	// afterwards.
 	for _, n := range o.cfg.Raft.Suffrage().Nonvoters {
 		if v.Tombstoned(n) {
 			err = errors.Join(err, o.cfg.Raft.RemoveServer(ctx, n))

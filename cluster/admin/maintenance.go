@@ -47,8 +47,8 @@ func timeOf(t fsm.UnixMilli) time.Time {
 	return time.UnixMilli(int64(t)).UTC().Truncate(time.Second)
 }
 
-// SetMaintenance changes the maintenance state. The argument by is the operator's name. It returns once this
-// node has applied the change, so its caller's next request sees the new state.
+// SetMaintenance changes the maintenance state. The parameter "by" is the operator's name. It returns once this node has applied the change, so its caller's
+// next request sees the new state.
 func (o *Operator) SetMaintenance(ctx context.Context, req MaintenanceRequest, by string) (MaintenanceChange, error) {
 	order, err := orderOf(req, by)
 	if err != nil {

@@ -90,8 +90,8 @@ func New(cfg Config) *Operator {
 	return o
 }
 
-// exclusively returns a call that runs on the leader while no other command does. It starts from a
-// linearizable view, so that its safety check sees every earlier change by other operators.
+// exclusively returns a call that runs on the leader, one administrative command at a time. It starts from a linearizable view, so that its safety check
+// sees every earlier change by other operators.
 func exclusively[Req, Resp any](o *Operator, method string, serve func(context.Context, fsm.View, Req) (Resp, error)) *membership.LeaderCall[Req, Resp] {
 	return membership.NewLeaderCall(o.cfg.Backend, o.cfg.Control, method, func(ctx context.Context, req Req) (resp Resp, err error) {
 		select {

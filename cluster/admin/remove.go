@@ -1,4 +1,5 @@
-// This file removes a member. It becomes Draining and then Leaving, and is removed from Raft's configuration and then from the member list.
+// This file removes a member from the cluster. The member passes through the states Draining and Leaving. It is then removed from Raft's configuration, and
+// finally from the member list.
 
 package admin
 
@@ -49,7 +50,8 @@ func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req Request) (Ch
 		return c, o.expel(ctx, m)
 	}
 	if m.State == fsm.Draining && req.ExpectedConfig+1 == v.Config {
-		req.ExpectedConfig = 0 // Skip the check for concurrent changes: the only one was this command's own drain, on the previous leader.
+		// Skip the check that the membership is unchanged. This command has itself changed it, by draining the member under the previous leader.
+		req.ExpectedConfig = 0
 	}
 	if err := checkRequest(req, c); err != nil {
 		return c, err

@@ -79,7 +79,7 @@ func pruneRevokedBefore(list []fsm.Revocation, req RotateRequest, now fsm.UnixMi
 		return 0, ErrRotation.Because("the list of revoked certificates is full, and the old authority needs an entry").
 			Hinted("add --force to drop the entries that expire no later than the old authority; then repeat any revocation made since pki rotate switch")
 	}
-	// Certificates that were revoked by serial number are listed for longer than any authority lasts.
+	// A certificate that was revoked by its serial number stays on the list for longer than any certificate authority is valid.
 	first := slices.MinFunc(list, func(a, b fsm.Revocation) int { return cmp.Compare(a.Expires, b.Expires) })
 	return max(req.Retire, first.Expires) + 1, nil
 }

@@ -1,4 +1,4 @@
-// This file tests retiring an authority when the list of revoked certificates is full.
+// This file tests retiring a certificate authority when the list of revoked certificates is full.
 
 package admin
 

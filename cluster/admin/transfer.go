@@ -95,7 +95,8 @@ func (o *Operator) runsRoles(node fsm.NodeID) bool {
 	return fresh && r.PGWritable && len(r.RunnableRoles) > 0
 }
 
-// targetRank prefers a voter that can run roles, and among those one that is not sick.
+// targetRank ranks a voter as a candidate for leadership. It prefers voters that can run roles, and among those the ones that are not sick (much slower than
+// the others).
 func (o *Operator) targetRank(node fsm.NodeID) int {
 	switch {
 	case !o.runsRoles(node):
@@ -106,7 +107,7 @@ func (o *Operator) targetRank(node fsm.NodeID) int {
 	return 2
 }
 
-// pickTarget returns the voter with the highest rank, and among those the one with the longest log.
+// pickTarget chooses the next leader: the voter with the highest targetRank, and among those the one with the longest Raft log.
 func (o *Operator) pickTarget(v fsm.View, up membership.Reachable) (fsm.Member, error) {
 	match := map[fsm.NodeID]uint64{}
 	for _, p := range o.cfg.Backend.Peers() {

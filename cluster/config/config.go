@@ -139,7 +139,7 @@ type Postgres struct {
 	OnLoss OnLoss `ron:"on_loss" choices:"Refuse,Continue" doc:"when the database lacks acknowledged commits: Refuse it until an operator recovers, or Continue by itself"`
 }
 
-// OnLoss is what the fleet does with a database that lacks acknowledged commits: Refuse or Continue.
+// OnLoss says what the fleet does if PostgreSQL has lost commits that it had acknowledged. Its values are Refuse and Continue.
 type OnLoss string
 
 // Continue makes the fleet recover a database that has lost commits without waiting for an operator. Finished jobs may then run again.
@@ -167,8 +167,8 @@ type Retention struct {
 	Releases time.Duration `ron:"releases" doc:"how long a release is kept that no channel, environment or rollback needs; 0s keeps all"`
 }
 
-// Secrets configures the keys with which stored secrets are encrypted. The default is a key file that need not exist. A fleet
-// can therefore get its first key without a new setting, which daemons of older releases would refuse.
+// Secrets configures the keys with which stored secrets are encrypted. The default is a key file that need not exist. A fleet can therefore get its first
+// key without a new setting, which older versions of Forgeyard would reject as unknown.
 type Secrets struct {
 	Keys []SecretRef `ron:"keys" doc:"files with one key on each line, the same on every daemon; the first key encrypts"`
 }

@@ -130,7 +130,7 @@ func requireCode(t *testing.T, err error, code string) {
 	require.Equal(t, code, e.Code, err)
 }
 
-// Every refusal names the line and the key.
+// Every validation error includes the line number and the setting's key.
 func TestValidationErrorsNameLineAndKey(t *testing.T) {
 	for _, c := range []struct{ name, src, code, want string }{
 		{"unknown key", "(\n cluster: (\n  node: \"a\"))", CodeSyntax, "FILE:3:3: unknown field `node` in cluster; did you mean `mode`?"},

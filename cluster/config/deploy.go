@@ -28,7 +28,8 @@ type Deploy struct {
 	StepTimeout       time.Duration `ron:"step_timeout" doc:"how long one step of a rolling deployment may take, such as waiting for a node to become ready"`
 }
 
-// phasesPerToken is the minimum lifetime of a deployment's token, in phase timeouts. It covers all phases and a rollback.
+// phasesPerToken is the minimum lifetime of a deployment's token, as a multiple of the timeout of one phase. That is long enough for all phases and a
+// rollback.
 const phasesPerToken = 8
 
 func defaultDeploy() Deploy {

@@ -60,7 +60,7 @@ func FuzzShownDSN(f *testing.F) {
 		require.Equal(t, d.String(), d.GoString())
 		c, err := pgconn.ParseConfig(dsn)
 		if err != nil || len(c.Password) < 4 || strings.Count(dsn, c.Password) > 1 {
-			return // The password cannot be distinguished from the rest of the text.
+			return // Skip this input, because the password cannot be told apart from the rest of the text.
 		}
 		require.NotContains(t, d.String(), c.Password)
 	})

@@ -30,7 +30,7 @@ const (
 func (c Config) IdentityDir() string { return filepath.Join(c.DataDir, "identity") }
 
 // Persist binds a data directory to a node at its first start, and returns the stored identity at later starts.
-// If mustMatch is true, the argument want is the identity in the node's certificate. Otherwise it holds new ids
+// If mustMatch is true, "want" is the identity in the node's certificate. Otherwise it holds new ids
 // for a standalone daemon, which are used only if none are stored yet.
 //
 // A directory that is bound to another node or cluster is refused (FY-CONFIG-006). The only way to replace an identity
@@ -48,7 +48,8 @@ func Persist(dir string, want NodeState, mustMatch bool) (NodeState, error) {
 		return NodeState{}, &Error{Code: CodeIdentity, Err: err, Hint: "restore the file from a backup, or enrol the node again with an empty data_dir"}
 	case mustMatch && have != want:
 		return NodeState{}, otherNode(dir, have, want)
-	case !sealed: // Builds before 0.1.0 wrote no checksum. Add one, or a corrupted digit would read as another valid id.
+	// Versions before 0.1.0 wrote the identity file without a checksum. Add one, or a corrupted digit would be read as another valid id.
+	case !sealed:
 		return have, writeNodeState(dir, path, have)
 	}
 	return have, nil

@@ -51,7 +51,7 @@ func TestNodeIDIsKeptAcrossRestarts(t *testing.T) {
 	require.Len(t, left, 1, "no temporary file stays")
 }
 
-// The label, the addresses and the host have no part in the identity.
+// A node's identity does not depend on its label, its addresses or its hostname.
 func TestNodeIDDoesNotDependOnTheHostname(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "identity")
 	first := mint()

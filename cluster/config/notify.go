@@ -36,7 +36,7 @@ type Receiver struct {
 	URL     string       `ron:"url"`
 	URLFrom SecretRef    `ron:"url_from"` // an alternative to URL that keeps it secret, because a chat webhook's URL is a credential
 	Secret  SecretRef    `ron:"secret"`   // only for Webhook
-	// Without a filter the receiver gets everything. Otherwise it gets what matches at least one filter.
+	// These fields filter notifications. A receiver without filters gets all of them. Otherwise it gets those that match at least one filter.
 	Repositories []string `ron:"repositories"`
 	Projects     []string `ron:"projects"`
 	Fleet        bool     `ron:"fleet"` // a filter that matches alerts about the fleet's own health

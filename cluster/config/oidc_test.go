@@ -1,4 +1,4 @@
-// This file tests which settings of sign-in are loaded, shown and refused.
+// This file tests how the OpenID Connect settings are loaded, shown and validated.
 
 package config
 

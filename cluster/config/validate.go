@@ -150,8 +150,7 @@ func (c *checker) limits() {
 	bound("limits.connections", int64(l.Connections), 8, 65536)
 	bound("limits.agents", int64(l.Agents), 1, 65536)
 	bound("limits.body", int64(l.Body), 1<<10, 64<<20)
-	// With fewer entries, snapshots would cost more than they save. With more, replaying the log at startup would take
-	// minutes.
+	// With fewer log entries between snapshots, the snapshots would cost more than they save. With more, replaying the log at startup would take minutes.
 	bound("snapshots.entries", int64(s.Entries), 64, 1<<20)
 	bound("snapshots.bytes", int64(s.Bytes), 64<<10, 1<<30)
 	if n := c.l.Postgres.Connections; n < MinConnections || n > MaxConnections {

@@ -1,4 +1,4 @@
-// This file finds the commands in a text, so that they can be shown in a form that people can copy.
+// This file finds the shell commands in a text of advice, so that they can be shown in a form that people can copy.
 
 package diagnosis
 

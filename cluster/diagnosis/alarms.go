@@ -21,7 +21,7 @@ type Alarms struct {
 type AlarmSource interface {
 	// Alarms runs every check.
 	Alarms(context.Context) Alarms
-	// Outage returns at most one finding: the reason why the fleet cannot send stored notifications. The result ours says
-	// whether this daemon should report it.
+	// Outage returns at most one finding: the reason why the fleet cannot send the notifications that it has stored. The result named "ours" is true if this
+	// daemon is the one that should report it.
 	Outage(context.Context) (alarms Alarms, ours bool)
 }

@@ -17,9 +17,10 @@ type NodeFacts struct {
 	Node fsm.NodeID `json:"node"`
 	Name string     `json:"name"`
 
-	Clock  time.Time     `json:"clock"`
-	Skew   time.Duration `json:"skew_ns"` // the minimum offset from the asking node's clock, allowing for the round trip
-	Leader string        `json:"leader"`  // the leader that the node knows; "" if none
+	Clock time.Time `json:"clock"`
+	// the smallest difference between this node's clock and the asking node's that the round-trip time cannot explain
+	Skew   time.Duration `json:"skew_ns"`
+	Leader string        `json:"leader"` // the leader that the node knows; "" if none
 	Term   uint64        `json:"term"`
 	Index  uint64        `json:"applied_index"`
 	// CannotReach has the last error for each member that this node's own probes do not reach.
@@ -247,10 +248,10 @@ func (w WhatIf) quorumSentences() []string {
 	return out
 }
 
-// LinkState is the state of one link in the chain of conditions that a role needs.
+// LinkState says whether one of the conditions that a role needs in order to work is met.
 type LinkState string
 
-// The states of a link.
+// These are the states of a condition.
 const (
 	LinkOK      LinkState = "ok"
 	LinkBroken  LinkState = "broken"

@@ -14,8 +14,8 @@ type Impact string
 const (
 	ImpactNone     Impact = "none"
 	ImpactUnknown  Impact = "unknown"
-	ImpactDegraded Impact = "degraded" // it continues with fewer machines, possibly after a failover
-	ImpactIndirect Impact = "indirect" // it runs, but an environment that it uses does not work
+	ImpactDegraded Impact = "degraded" // the part keeps working with fewer machines, possibly after a failover
+	ImpactIndirect Impact = "indirect" // the environment runs, but another one that it depends on does not work
 	ImpactDown     Impact = "down"
 )
 
@@ -42,7 +42,7 @@ type Effects struct {
 	Replication *Replication `json:"replication,omitempty"`
 }
 
-// Replication describes PostgreSQL's servers as they are before the loss.
+// Replication describes PostgreSQL's primary and standbys as they are now, before the hypothetical loss of machines.
 type Replication struct {
 	Streaming    int      `json:"streaming"`         // Streaming is the number of standbys that follow the primary.
 	Missing      []string `json:"missing,omitempty"` // Missing lists the standbys in the connection string that do not follow the primary.

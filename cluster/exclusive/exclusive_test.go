@@ -20,7 +20,7 @@ import (
 type node struct {
 	*local.Backend
 	other fsm.Member
-	// answered, if set, replaces the result of a proposal after it was applied.
+	// answered is an optional hook that replaces the result of a proposal after it was applied.
 	answered func(cluster.Commit, error) (cluster.Commit, error)
 }
 
@@ -112,8 +112,7 @@ func TestOperationCanBeBegunAndCompleted(t *testing.T) {
 	require.ErrorIs(t, op.Check(), cluster.ErrFenced)
 }
 
-// An operation whose process has exited is neither free nor finished. Its successor must inspect it before doing
-// anything else.
+// If an operation's process exits, its lock is not freed. The operation that takes over the lock must first inspect what the abandoned one did.
 func TestAbandonedOperationMustBeInspectedByItsSuccessor(t *testing.T) {
 	n := newNode(t)
 	ops := New(n, nil)
@@ -187,7 +186,8 @@ func TestMigrationLockIsTakenOverByTheCoordinatorRolesNextOwner(t *testing.T) {
 	ops := New(n, nil)
 	service := cluster.NewService(cluster.ServiceConfig{Backend: n, Roles: fsm.Roles()})
 	service.Start()
-	defer func() { require.Error(t, service.Close(canceled())) }() // This test never stops the role instance.
+	// Close returns an error here, because this test never reports that the role instance has stopped.
+	defer func() { require.Error(t, service.Close(canceled())) }()
 	guard := func(epoch fsm.Epoch) cluster.RoleGuard {
 		var g cluster.RoleGuard
 		require.Eventually(t, func() bool {
@@ -227,7 +227,7 @@ func canceled() context.Context {
 	return ctx
 }
 
-// After a lost reply, the next Begin finds the operation. It neither starts another one nor finds the scope held
+// If the reply to Begin's proposal is lost, the next Begin finds the committed operation. It does not start a second one, and the lock does not stay held
 // forever.
 func TestBeginRecoversFromALostReply(t *testing.T) {
 	for name, between := range map[string]int{"within the replay window": 0, "after it": fsm.MaxRecent} {

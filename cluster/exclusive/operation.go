@@ -1,4 +1,4 @@
-// An operation that this process holds, with its authority check and its completion.
+// This file defines Operation, which represents a cluster-wide lock that this process holds. It checks that the lock is still held, and releases it.
 
 package exclusive
 
@@ -42,9 +42,9 @@ func (op *Operation) Epoch() fsm.Epoch { return op.epoch }
 // Predecessor is the epoch of the abandoned operation that this one took over; 0 when none.
 func (op *Operation) Predecessor() fsm.Epoch { return op.predecessor }
 
-// Inspect calls the function look, which must find out from the database and external systems what the abandoned predecessor
-// did, continue or undo that, and record the result. The operation becomes usable only when that function returns nil. Inspect
-// may be called again after an error. Without a predecessor it is unnecessary but harmless.
+// Inspect calls the callback "look", which must find out from the database and external systems what the abandoned predecessor did, continue or undo that,
+// and record the result. The operation becomes usable only when that function returns nil. Inspect may be called again after an error. Without a predecessor
+// it is unnecessary but harmless.
 func (op *Operation) Inspect(ctx context.Context, look func(context.Context) error) error {
 	if op.inspected.Load() {
 		return nil
@@ -72,7 +72,7 @@ func (op *Operation) Check() error {
 	return nil
 }
 
-// authority says whether the committed view still gives the scope to this operation.
+// authority returns an error unless the committed view still shows this operation as the holder of its lock.
 func (op *Operation) authority() error {
 	if _, coordinated := op.scope.Coordinator(); coordinated {
 		if err := op.guard.Check(); err != nil {

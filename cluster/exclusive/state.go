@@ -1,4 +1,4 @@
-// This file derives the state of a scope from a view.
+// This file derives the state of a scope, which is a cluster-wide lock, from a view.
 
 package exclusive
 
@@ -10,8 +10,8 @@ type State string
 // The three states of a scope.
 const (
 	Free    State = "Free"
-	Held    State = "Held"    // a living process has the authority to complete it
-	Unknown State = "Unknown" // the holder has abandoned it, and its effects are unknown until a successor inspects them
+	Held    State = "Held"    // a running process holds the lock, and may complete the operation
+	Unknown State = "Unknown" // the holder has abandoned the operation; its effects are unknown until the next holder inspects them
 )
 
 // StateOf returns the state of a scope and the operation that holds it, if any.

@@ -17,11 +17,11 @@ import (
 // PreviousRelease is the Git commit of the previous release (N-1).
 const PreviousRelease = "7a1f4f1a"
 
-// Release returns the version number of the release that brought a feature version, such as "0.6.0".
+// Release returns the Forgeyard version, such as "0.6.0", that introduced a feature version.
 func Release(feature fsm.FeatureVersion) string { return fmt.Sprintf("0.%d.0", feature) }
 
-// Matrix lists the supported mixes of this build (N) and PreviousRelease (N-1).
-// The manual says which older releases can be upgraded directly.
+// Matrix lists the combinations of components of this build (N) and of the previous Forgeyard release (N-1) that work together. The manual says which older
+// releases can be upgraded directly.
 func Matrix() []Pair {
 	return []Pair{
 		{Part: "daemon N-1", With: "daemon N", Support: UntilActivation},

@@ -16,8 +16,8 @@ const (
 	electionWindow = 5 * time.Minute
 	someElections  = 5
 	manyElections  = 10
-	// followedWithin is how recently this node must have known a leader for new terms to count
-	// as recent elections. After a longer gap, their age is unknown.
+	// followedWithin is the longest time without a known leader after which new Raft terms still count as recent elections. After a longer gap, this node
+	// cannot tell when they began.
 	followedWithin = 10 * time.Second
 )
 
@@ -28,7 +28,7 @@ type elections struct {
 	at       []time.Time
 }
 
-// see records new terms. It does not count leaders, because several may come and go between two observations.
+// see records when new Raft terms began. It counts terms instead of leaders, because several leaders may come and go between two observations.
 func (e *elections) see(v cluster.View, now time.Time) {
 	e.at = slices.DeleteFunc(e.at, func(t time.Time) bool { return now.Sub(t) > electionWindow })
 	if v.KnownLeader.IsZero() {

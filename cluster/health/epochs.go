@@ -28,8 +28,8 @@ func (s Stamp) String() string {
 
 // StoredEpochs holds one role's stamps in the database. A zero stamp means that there is none.
 type StoredEpochs struct {
-	Fence Stamp `json:"fence"` // the stamp of the role's row in coordination.fence
-	Rows  Stamp `json:"rows"`  // the highest stamp on the rows that the role's owners wrote
+	Fence Stamp `json:"fence"` // the generation and epoch of the role's row in coordination.fence
+	Rows  Stamp `json:"rows"`  // the highest generation and epoch on the rows that the role's owners wrote
 }
 
 // EpochReader reads the stored epochs in one round trip. For each role it reads the row in coordination.fence, and the highest epoch
@@ -45,10 +45,9 @@ type EpochConflict struct {
 	Message string
 }
 
-// CheckEpochs compares what the database holds with the committed view, which must have been read after it. A fence
-// above the committed epoch means lost Raft state or a second fleet on the database. Rows above their fence were
-// written by bypassing it. A fence below the committed epoch is normal, because a new owner raises the fence some time
-// after its grant.
+// CheckEpochs compares the epochs in the database with those in the committed view. The view must have been read after the database. If a role's fence row
+// has a higher epoch than Raft, then Raft state was lost or a second fleet uses the database. If other rows have a higher epoch than the fence row, a writer
+// has bypassed the fence. A fence row with a lower epoch than Raft is normal, because a new owner updates it some time after its grant.
 func CheckEpochs(v fsm.View, stored map[fsm.Role]StoredEpochs) []EpochConflict {
 	var conflicts []EpochConflict
 	for role, s := range stored {

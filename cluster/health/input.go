@@ -138,7 +138,7 @@ func (in Input) current() bool {
 	return ok && age <= in.View.Condition.ConfirmationBound() && !in.View.KnownLeader.IsZero()
 }
 
-// unconfirmedSince reports whether the view was still confirmed at time t, so that its confirmation expired only later.
+// unconfirmedSince reports whether the view's last confirmation was still valid at time t.
 func (in Input) unconfirmedSince(t time.Time) bool {
 	return !in.View.Confirmed.IsZero() && t.Sub(in.View.Confirmed) <= in.View.Condition.ConfirmationBound()
 }

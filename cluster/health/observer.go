@@ -18,7 +18,7 @@ import (
 const (
 	// ProbeInterval is how often Run probes every other member, and how long one probe may take.
 	ProbeInterval = time.Second
-	// AskTimeout is how long a status waits for the leader's facts.
+	// AskTimeout is how long a status request waits for the information that only the leader has (Facts).
 	AskTimeout = 500 * time.Millisecond
 	// watchInterval is how often Run checks for a change of leader.
 	watchInterval = 500 * time.Millisecond
@@ -57,7 +57,7 @@ type Observer struct {
 
 	mu            sync.Mutex
 	leader        fsm.NodeID
-	since         time.Time  // when leader last changed; zero before the first observation
+	since         time.Time  // when the known leader last changed; zero before the first observation
 	leaderTerm    leaderTerm // the last leadership that was seen
 	leaderChanges uint64     // the number of leaderships seen
 	probes        map[fsm.NodeID]Probe
@@ -109,7 +109,7 @@ func (o *Observer) look() cluster.View {
 	return v
 }
 
-// leaderTerm identifies a leadership. A node that is re-elected has a new one.
+// leaderTerm identifies one period of leadership by the leader and its Raft term. A node that is re-elected starts a new period.
 type leaderTerm struct {
 	leader fsm.NodeID
 	term   uint64

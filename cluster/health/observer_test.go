@@ -119,7 +119,7 @@ func TestFollowerFetchesStatusFactsFromTheLeaderWithATimeout(t *testing.T) {
 		require.Zero(t, o.Observe(t.Context()).Facts)
 		require.Equal(t, AskTimeout, time.Since(began))
 
-		// Facts from a node that no longer leads are ignored.
+		// A reply from a node that is no longer the leader is ignored.
 		answer = func(context.Context) (Facts, error) { return Facts{From: node(3), Applied: 9}, nil }
 		require.Zero(t, o.Observe(t.Context()).Facts)
 

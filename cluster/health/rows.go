@@ -1,4 +1,4 @@
-// This file builds the rows of a status. Every member and every role has one, however little is known about it.
+// This file builds the member and role tables of a status. Every member and every role gets a row, however little is known about it.
 
 package health
 

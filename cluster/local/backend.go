@@ -100,8 +100,8 @@ func Open(cfg Config) (*Backend, error) {
 	return b, nil
 }
 
-// begin makes this process the leader and the only voter. It either creates the cluster, or
-// registers this process in place of the previous one, whose roles end.
+// begin makes this process the leader and the only voter. It either creates the cluster, or registers this process in place of the previous one, which loses
+// its roles.
 func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange) (*fsm.State, error) {
 	v := state.View()
 	b.term = v.Term + 1
@@ -126,7 +126,8 @@ func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange
 		cmd = fsm.InitCluster{ClusterID: b.self.Cluster, Name: name, Founder: founder}
 	}
 	next, _, err := b.apply(state, fsm.Proposal{Request: cluster.NewRequestID(), Command: cmd})
-	// A program that was written for an earlier release announces a lower feature version, so activate no higher one than that.
+	// Do not activate a higher feature version than the caller supports. A program that embeds Forgeyard and was written for an earlier version announces a
+	// lower one.
 	if latest := min(fsm.LatestFeature(), fsm.FeatureVersion(protocol.Max)); !v.Initialised() && latest >= fsm.Feature2 {
 		for f := fsm.FeatureVersion(1); f <= latest && err == nil; f++ {
 			next, _, err = b.apply(next, fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.ActivateFeature{Expected: f - 1, Feature: f}})

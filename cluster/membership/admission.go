@@ -43,7 +43,7 @@ type Admission struct {
 
 	mu             sync.Mutex
 	trusted        []fsm.NodeID
-	operatorTrusts fsm.NodeID // an unknown peer that an operator has allowed to connect until trustEnds
+	operatorTrusts fsm.NodeID // a peer that is not a known member, but that an operator has allowed to connect until trustEnds
 	trustEnds      time.Time
 }
 
@@ -72,7 +72,7 @@ func NewAdmission(self cluster.Identity, logger *slog.Logger, now func() time.Ti
 // not retry it.
 func (a *Admission) Bind(k Knowledge, c Control) { a.engine.Store(&engine{knowledge: k, control: c}) }
 
-// Trust admits the voters that the reply to a join request lists. That lasts until this node has its own view from the Raft log.
+// Trust lets the voters that are listed in the reply to a join request connect to this node. That lasts until this node has its own view from the Raft log.
 func (a *Admission) Trust(v fsm.View) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

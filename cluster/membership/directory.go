@@ -23,7 +23,7 @@ func NewDirectory() *Directory { return &Directory{learned: map[fsm.NodeID]fsm.E
 // Bind sets the source of the committed view.
 func (d *Directory) Bind(view func() fsm.View) { d.view.Store(&view) }
 
-// Learn remembers the endpoints of a join reply.
+// Learn stores the members' addresses from the reply to a join request.
 func (d *Directory) Learn(v fsm.View) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

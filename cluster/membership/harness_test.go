@@ -260,7 +260,7 @@ func (m *machine) join(token string, seeds ...*machine) error {
 	return j.Settle(ctx, m.admission.Trust, func() bool { _, ok := m.node.View().Member(m.id); return ok })
 }
 
-// invite asks the node given as at to create a join token for m.
+// invite asks the node "at" to create a join token for the node m.
 func (f *fleet) invite(at, m *machine) string {
 	f.t.Helper()
 	added, err := at.registrar.Add(f.t.Context(), AddRequest{Node: m.id, Name: m.name}, "the test")

@@ -18,7 +18,7 @@ import (
 
 const (
 	methodJoin = "join" // the only method that a non-member may call
-	methodHere = "here" // the leader checks that a node is reachable at its address
+	methodHere = "here" // the leader calls this method to check that a node is reachable at its address
 )
 
 // maxJoin limits the bytes of a join request, because non-members may send one.
@@ -49,7 +49,7 @@ type joinReply struct {
 
 type hereReply struct {
 	Incarnation fsm.IncarnationID `cbor:"1,keyasint"`
-	DiskFault   string            `cbor:"2,keyasint,omitempty"` // a release before 0.8.0 neither sends nor reads it
+	DiskFault   string            `cbor:"2,keyasint,omitempty"` // Forgeyard versions before 0.8.0 neither send nor read this field
 }
 
 func (r *Registrar) handleJoin(ctx context.Context, from transport.Peer, body []byte) (any, error) {

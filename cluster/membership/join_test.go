@@ -126,7 +126,7 @@ func TestIDOfACurrentOrRemovedMemberCannotJoinAgain(t *testing.T) {
 		_, err := leader.registrar.Add(t.Context(), AddRequest{Node: other.id}, "the test")
 		require.ErrorIs(t, err, ErrAlreadyMember)
 
-		// An Active member without its data cannot come in by a token again.
+		// An Active member that has lost its data cannot rejoin with a token.
 		gone := f.add()
 		gone.start(false)
 		token := f.invite(leader, gone)
@@ -274,7 +274,7 @@ func TestCommittedPromotionIsFinishedByTheNextLeader(t *testing.T) {
 		m.start(false)
 		require.NoError(t, m.join(f.invite(leader, m), leader))
 		f.active(leader, m)
-		leader.registrar.Close() // Stop its repair loop, which would finish the promotion.
+		leader.registrar.Close() // Stop the leader's repair loop, which would otherwise finish the promotion.
 		_, err := leader.registrar.propose(t.Context(), fsm.PromoteVoter{ExpectedConfig: leader.node.View().Config, Node: m.id})
 		require.NoError(t, err)
 		leader.stop()

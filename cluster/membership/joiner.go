@@ -41,10 +41,9 @@ func (j *Joiner) Join(ctx context.Context, token Token) (fsm.View, error) {
 	return j.repeat(ctx, joinRequest{Step: stepRedeem, Token: string(token), Member: j.Member}, func(fsm.View) bool { return true })
 }
 
-// Settle asks the leader for the log until the function joined returns true. It also resumes the join of a node
-// that crashed after Join. The function admitted receives the view of every reply, so that a node restarted without
-// its token learns which members to trust. Settle returns JoinRejected if the leader knows this node as a member
-// that has already had the log, which means that its data is lost.
+// Settle keeps asking the leader for the Raft log until the callback "joined" returns true. It also resumes the join of a node that crashed after Join. The
+// callback "admitted" receives the view of every reply, so that a node restarted without its token learns which members to trust. Settle returns
+// JoinRejected if the leader knows this node as a member that has already had the log, which means that its data is lost.
 func (j *Joiner) Settle(ctx context.Context, admitted func(fsm.View), joined func() bool) error {
 	_, err := j.repeat(ctx, joinRequest{Step: stepListen, Member: j.Member}, func(v fsm.View) bool {
 		admitted(v)
@@ -142,8 +141,8 @@ func verdict(err error) bool {
 	return judged || errors.Is(err, &transport.Error{Code: transport.CodeRemoved})
 }
 
-// askAny tries the seeds in order and follows each one's redirect to the leader. One seed's final error is returned as
-// final only after all were tried, and only if no other node replied with a retryable error.
+// askAny tries the seeds in order and follows each one's redirect to the leader. It returns a seed's permanent error only after it has tried all seeds, and
+// only if no other node replied with a retryable error.
 func (j *Joiner) askAny(ctx context.Context, req joinRequest) (fsm.View, error) {
 	var refused, hope error
 	last := error(ErrNoSeed.Because("no seed is configured"))
@@ -170,7 +169,7 @@ func (j *Joiner) askAny(ctx context.Context, req joinRequest) (fsm.View, error) 
 	return fsm.View{}, errors.Join(hope, refused) // The retryable error comes first, so that it determines the error's kind. The log shows both.
 }
 
-// ask sends req to addr and follows redirects. answered reports whether a node other than this one replied.
+// ask sends req to addr and follows redirects. The result named "answered" is true if a node other than this one replied.
 func (j *Joiner) ask(ctx context.Context, addr string, req joinRequest) (_ fsm.View, answered bool, _ error) {
 	for range maxRedirects {
 		var reply joinReply

@@ -22,12 +22,12 @@ const (
 type observeRequest struct {
 	Member    fsm.Member `cbor:"1,keyasint"` // the observer's description of itself
 	Index     uint64     `cbor:"2,keyasint"` // the index of the view that the observer has
-	Announced bool       `cbor:"3,keyasint"` // this process has already received a view that lists it
+	Announced bool       `cbor:"3,keyasint"` // whether the observer's process has already received a view that lists it as a member
 }
 
 type observeReply struct {
-	Leader fsm.NodeID    `cbor:"1,keyasint"`           // the node to ask; the rest is set only by the leader itself
-	View   *fsm.View     `cbor:"2,keyasint,omitempty"` // nil when the observer's is current
+	Leader fsm.NodeID    `cbor:"1,keyasint"`           // the leader, which the observer should ask; only the leader itself sets the other fields
+	View   *fsm.View     `cbor:"2,keyasint,omitempty"` // nil if the observer already has the current view
 	Age    time.Duration `cbor:"3,keyasint"`           // the time since a majority confirmed the leader
 	Term   uint64        `cbor:"4,keyasint"`
 }
@@ -75,9 +75,8 @@ func (r *Registrar) handleObserve(ctx context.Context, from transport.Peer, body
 	return reply, nil
 }
 
-// Observe fetches the view from the leader and passes it to the function publish until ctx is done. The
-// argument admitted is the view from the join reply. It returns an error when this node was removed, is
-// too old for the cluster, or another process took its identity.
+// Observe fetches the view from the leader and passes it to the callback "publish" until ctx is done. The parameter "admitted" is the view from the join
+// reply. It returns an error when this node was removed, is too old for the cluster, or another process took its identity.
 func (j *Joiner) Observe(ctx context.Context, admitted fsm.View, now func() time.Time, publish func(cluster.View)) error {
 	view, req := cluster.View{View: admitted}, observeRequest{Member: j.Member}
 	ask := admitted.Leader

@@ -48,7 +48,7 @@ func (*brokenControl) CallAddr(context.Context, string, transport.Family, string
 	panic("test panic")
 }
 
-// brokenFollower knows a leader, and panics at the second read of its view.
+// brokenFollower is a fake follower that knows a leader, and panics when its view is read for the second time.
 type brokenFollower struct{ reads atomic.Int32 }
 
 func (*brokenFollower) Self() cluster.Identity                 { return cluster.Identity{} }

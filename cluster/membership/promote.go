@@ -39,7 +39,8 @@ func (r *Registrar) promote(ctx context.Context, req PromoteRequest) (p Promoted
 	return p, nil
 }
 
-// intend checks that the member may be promoted, and commits its role as Voter unless it already has it.
+// intend checks that a learner may become a voter, and commits that change to the member list unless it is already recorded. It does not change Raft's
+// configuration.
 func (r *Registrar) intend(ctx context.Context, req PromoteRequest) (Promoted, error) {
 	v := r.cfg.Engine.View()
 	m, err := Resolve(v.View, req.Node)
@@ -53,7 +54,8 @@ func (r *Registrar) intend(ctx context.Context, req PromoteRequest) (Promoted, e
 	if err := CanPromote(r.progress(m), r.cfg.Protocol); err != nil {
 		return Promoted{}, err
 	}
-	// Check before committing the role, so that a promotion that cannot finish now is refused and not left pending.
+	// Check that Raft's configuration can change now before recording the member as a voter. A promotion that cannot finish is then refused instead of left
+	// pending.
 	if err := r.cfg.Engine.Settled(); err != nil {
 		return Promoted{}, err
 	}

@@ -71,7 +71,7 @@ type Registrar struct {
 	done       sync.WaitGroup
 }
 
-// Start registers the handlers and starts the repair loop, which finishes committed changes while this node leads.
+// Start registers the handlers and starts the repair loop, which carries out committed membership changes while this node leads.
 func Start(cfg Config) *Registrar {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)

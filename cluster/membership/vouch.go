@@ -18,7 +18,7 @@ const (
 	methodVouch = "vouch"
 
 	vouchTimeout = 2 * time.Second  // timeout of one round of requests
-	vouchLasts   = 30 * time.Second // how long a confirmation is valid; after that the log lists the peer, or it is checked again
+	vouchLasts   = 30 * time.Second // how long a peer's confirmed membership stays valid; by then the Raft log lists the peer, or it is checked again
 	vouchPause   = time.Second      // the minimum pause between two checks of the same peer
 	vouchAlarm   = 30 * time.Second // log an error if a peer stays unconfirmed this long
 	maxUnknown   = 16               // the maximum number of peers that are checked at a time
@@ -147,7 +147,7 @@ func (a *Admission) poll(e *engine, voters []fsm.NodeID, node fsm.NodeID) (yes i
 	return yes
 }
 
-// handleVouch answers from the committed view of this node.
+// handleVouch tells another node whether a peer is a member, according to this node's committed view.
 func (r *Registrar) handleVouch(_ context.Context, from transport.Peer, body []byte) (any, error) {
 	var req vouchRequest
 	if err := raftnode.DecodeRequest(body, &req); err != nil {

@@ -49,7 +49,7 @@ type NodeCertificate struct {
 	Expires fsm.UnixMilli       `json:"expires_ms,omitempty"`
 	Issuer  fsm.CertificateID   `json:"issuer,omitzero"`
 	Trusts  []fsm.CertificateID `json:"trusts,omitempty"`
-	Agents  []AgentCertificate  `json:"agents,omitempty"` // connected to this member
+	Agents  []AgentCertificate  `json:"agents,omitempty"` // the agents and hosts that are connected to this member
 }
 
 // AgentCertificate is the certificate of a connected agent or host.
@@ -165,7 +165,7 @@ type MaintenanceChange struct {
 type RotateRequest struct {
 	Rotation fsm.Rotation  `json:"rotation"`
 	Retire   fsm.UnixMilli `json:"retire_ms,omitempty"` // when the old authority expires
-	Force    bool          `json:"force,omitempty"`     // retire although connected agents still use the old authority
+	Force    bool          `json:"force,omitempty"`     // retire the old certificate authority even if connected agents still use it
 	DryRun   bool          `json:"dry_run,omitempty"`
 }
 

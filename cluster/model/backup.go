@@ -10,11 +10,12 @@ type FleetBackup struct {
 	Kind       string          `json:"kind"`
 	Repository string          `json:"repository,omitempty"` // absent if no backup is set up
 	KeepAll    bool            `json:"keep_all,omitempty"`
-	Snapshots  []FleetSnapshot `json:"snapshots,omitempty"`  // newest first, as of the last backup; at most 100
-	Problem    string          `json:"problem,omitempty"`    // why the last backup has failed
-	Fork       string          `json:"fork,omitempty"`       // describes backups in the same repository that other copies of this fleet have made
-	Unable     string          `json:"unable,omitempty"`     // why the answering daemon cannot take a backup
-	RunningOn  string          `json:"running_on,omitempty"` // the daemon that is taking a backup now
+	Snapshots  []FleetSnapshot `json:"snapshots,omitempty"` // the backups that the repository held at the last backup, newest first; at most 100
+	Problem    string          `json:"problem,omitempty"`   // why the last backup has failed
+	// a description of any backups in the same repository that another running copy of this fleet has made
+	Fork      string `json:"fork,omitempty"`
+	Unable    string `json:"unable,omitempty"`     // why the answering daemon cannot take a backup
+	RunningOn string `json:"running_on,omitempty"` // the daemon that is taking a backup now
 	// Requested and Served count backup requests. A request is complete when Served has reached the value that Requested had in its response.
 	Requested int64 `json:"requested"`
 	Served    int64 `json:"served"`

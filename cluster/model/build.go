@@ -11,7 +11,7 @@ type Version struct {
 	Version    string `json:"version"`
 	Commit     string `json:"commit"`
 	Go         string `json:"go"`
-	// LatestFeature is the highest feature version that the build supports. Only the
-	// command "forgeyard version" sets it, from feature version 8 on.
+	// LatestFeature is the highest feature version that the build supports. Only the command "forgeyard version" fills it in, and only in builds that
+	// support feature version 8 or later.
 	LatestFeature fsm.FeatureVersion `json:"latest_feature,omitempty"`
 }

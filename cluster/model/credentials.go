@@ -60,12 +60,12 @@ type Login struct {
 	Token       string              `json:"token,omitempty"`
 }
 
-// LogoutRequest revokes the session of a login's token.
+// LogoutRequest asks to revoke the session that a token from "forgeyard login" belongs to.
 type LogoutRequest struct {
 	Token string `json:"token"`
 }
 
-// SessionRevokeRequest has either an id or a name.
+// SessionRevokeRequest asks to revoke sessions. It has either a session's id or a person's name.
 type SessionRevokeRequest struct {
 	ID   string `json:"id,omitempty"`   // the id of one session, as shown in the audit log
 	Name string `json:"name,omitempty"` // revokes all current sessions of this person

@@ -6,18 +6,18 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ChannelPointer is the version that, according to the database, each publisher of a release channel should currently point to.
+// ChannelPointer describes a release channel as the database records it: its publishers, and the version that each of them should currently point to.
 type ChannelPointer struct {
 	Project, Name string
 	Publishers    []string
 	Version       string   // "" before the first promotion
 	Promotion     string   // the promotion that published Version
-	PublishedTo   []string // the publishers of that promotion; one that was added since has no pointer yet
+	PublishedTo   []string // the publishers to which that promotion published; a publisher that was added later points to no version yet
 	Latest        string   // the newest promotion that has reached the publishers, whatever its outcome
 	Moving        bool     // a promotion is in progress, and may be updating the publishers now
 }
 
-// CommitStamp is the generation and epoch of a fence or of a row. The generation is compared first.
+// CommitStamp is the generation and epoch under which a role's fence row or another database row was written. The generation is compared first.
 type CommitStamp struct {
 	Generation fsm.Generation
 	Epoch      fsm.Epoch
@@ -45,5 +45,5 @@ type DatabaseInspection struct {
 
 	Name       string           `json:"name"` // the name of the database on its server
 	Channels   []ChannelPointer `json:"-"`
-	SecretKeys []string         `json:"-"` // the ids of the keys that stored secrets need
+	SecretKeys []string         `json:"-"` // the ids of the keys that are needed to decrypt the stored secrets
 }

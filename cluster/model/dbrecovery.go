@@ -24,7 +24,7 @@ type DatabaseRecovery struct {
 	MissingSecretKeys []string `json:"missing_secret_keys,omitempty"`
 }
 
-// DatabaseRecoveryRequest is the body of a recovery.
+// DatabaseRecoveryRequest is the body of a request to recover the database.
 type DatabaseRecoveryRequest struct {
 	Confirm string `json:"confirm"` // the cluster's id
 	StoreChoices

@@ -12,7 +12,7 @@ type PromoteRequest struct {
 	Node string `json:"node" cbor:"1,keyasint"` // name, id or unique prefix
 }
 
-// Promoted describes the configuration after a promotion.
+// Promoted describes the cluster's membership after a learner was made a voter.
 type Promoted struct {
 	APIVersion string            `json:"apiVersion" cbor:"-"`
 	Kind       string            `json:"kind" cbor:"-"`
@@ -20,7 +20,7 @@ type Promoted struct {
 	Name       string            `json:"name" cbor:"2,keyasint"`
 	Config     fsm.ConfigVersion `json:"config_version" cbor:"3,keyasint"`
 	Voters     int               `json:"voters" cbor:"4,keyasint"`
-	Already    bool              `json:"already" cbor:"5,keyasint"` // it was a voter before
+	Already    bool              `json:"already" cbor:"5,keyasint"` // the node was already a voter
 }
 
 // AddRequest asks for a join token (POST /v1/cluster/add).
@@ -28,7 +28,7 @@ type AddRequest struct {
 	Node fsm.NodeID `json:"node"`           // the id that `forgeyard pki issue node` printed
 	Name string     `json:"name,omitempty"` // a name for the node, which is only repeated in the response
 	TTL  string     `json:"ttl,omitempty"`  // a Go duration; defaults to DefaultTokenTTL
-	// Observer admits the node without a log or a vote.
+	// Observer asks to admit the node as an observer, which has no Raft log and no vote.
 	Observer bool `json:"observer,omitempty"`
 }
 
@@ -75,7 +75,7 @@ type Verdict struct {
 	Before   Quorum   `json:"before"`
 	After    Quorum   `json:"after"`
 	Warnings []string `json:"warnings,omitempty"`
-	// LeaderMoves and RolesMove report the leadership and the roles that the affected members hold now.
+	// LeaderMoves is true if one of the affected members is the leader now. RolesMove lists the roles that those members own.
 	LeaderMoves bool       `json:"leader_moves"`
 	RolesMove   []fsm.Role `json:"roles_move,omitempty"`
 }
@@ -92,7 +92,7 @@ func (v Verdict) Err() error {
 	return e
 }
 
-// TrustRequest names the peer (POST /v1/cluster/trust, on the administration socket).
+// TrustRequest names the peer that this node should trust (POST /v1/cluster/trust, on the administration socket).
 type TrustRequest struct {
 	Node fsm.NodeID `json:"node"`
 }

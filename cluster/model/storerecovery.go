@@ -8,24 +8,24 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// StoreRecovery reports which site (a database in one recovery generation) owns the
-// artifact store, and whether this site has taken the store over.
+// StoreRecovery reports which site owns the artifact store, and whether this site has taken the store over. A site is a set of daemons with their database,
+// in one recovery generation.
 type StoreRecovery struct {
 	APIVersion string        `json:"apiVersion"`
 	Kind       string        `json:"kind"`
 	ClusterID  fsm.ClusterID `json:"cluster_id"`
 	Node       string        `json:"node"` // the node that examined the store
-	Site       StoreSite     `json:"site"` // this site
+	Site       StoreSite     `json:"site"` // the site of the daemon that responded
 	Store      StoreSurvey   `json:"store"`
 	Empty      bool          `json:"empty"` // the store has no marker file that names its owner
 	Needed     bool          `json:"needed"`
 	Done       bool          `json:"done"`
 }
 
-// StoreRecoveryRequest is the body of a recovery.
+// StoreRecoveryRequest is the body of a request to recover the artifact store.
 type StoreRecoveryRequest struct {
 	Confirm   string `json:"confirm"`              // the cluster's id
-	TakeStore bool   `json:"take_store,omitempty"` // take the store over even if another site uses it
+	TakeStore bool   `json:"take_store,omitempty"` // take the store over even if daemons with another database use it
 }
 
 // StoreSite identifies a user of the artifact store: one database in one recovery generation.
@@ -42,13 +42,13 @@ func (s StoreSite) String() string {
 // StoreChoices holds the operator's decisions for a recovery.
 type StoreChoices struct {
 	Generation fsm.Generation `json:"generation,omitempty"` // 0 selects the next free generation
-	TakeStore  bool           `json:"take_store,omitempty"` // take the store over even if another site may use it
+	TakeStore  bool           `json:"take_store,omitempty"` // take the store over even if daemons with another database may use it
 }
 
 // StoreSurvey describes who owns and uses the artifact store, as found before a recovery.
 type StoreSurvey struct {
 	Site    StoreSite      `json:"site,omitzero"`       // the owner that is recorded in the store
-	InUseBy string         `json:"in_use_by,omitempty"` // a daemon of another site that is using the store
+	InUseBy string         `json:"in_use_by,omitempty"` // a daemon that is using the store with another database, if there is one
 	Highest fsm.Generation `json:"highest_generation"`  // the highest generation found in the store and at the publishers
 	Notes   []string       `json:"notes,omitempty"`
 
@@ -56,7 +56,7 @@ type StoreSurvey struct {
 	Unanswered error `json:"-"`
 }
 
-// Detail returns the suffix for the audit record of a recovery that took over a store in use.
+// Detail returns the text to append to a recovery's audit record if the recovery took over a store that other daemons were using.
 func (s StoreSurvey) Detail() string {
 	if s.InUseBy == "" {
 		return ""

@@ -1,4 +1,4 @@
-// This file counts, traces and logs each fenced operation once, with its role and epochs.
+// This file counts, traces and logs each database operation that is checked against a role's epoch (a fenced operation).
 
 package obs
 

@@ -64,7 +64,7 @@ func (g *Guards) Trace(e trace.Event) {
 	}
 }
 
-// settle removes and returns the grant that the event refers to.
+// settle removes the event's grant from the list of grants that are not active yet, and returns it.
 func (g *Guards) settle(e trace.Event) (trace.Event, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

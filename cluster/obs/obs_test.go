@@ -243,7 +243,7 @@ func (f *follower) View() cluster.View                     { return f.view }
 func (f *follower) Leadership() (cluster.Leadership, bool) { return cluster.Leadership{}, false }
 func (f *follower) Peers() []cluster.Peer                  { return nil }
 
-// The next tracer sees every event, and a revoked grant does not count as a transition.
+// The wrapped tracer must receive every event. A grant that is revoked before it becomes active must not be counted in the activation time.
 func TestGuardMetricsPassEveryEventToTheNextTracer(t *testing.T) {
 	rec := &trace.Recorder{}
 	g := NewGuards(rec)

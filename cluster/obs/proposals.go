@@ -47,7 +47,7 @@ func NewProposals(spans Spans, now func() time.Time) *Proposals {
 	return p
 }
 
-// Wrap returns the backend with its proposals measured.
+// Wrap returns a backend that delegates to b and measures its proposals.
 func (p *Proposals) Wrap(b cluster.Backend) cluster.Backend { return measured{b, p} }
 
 type measured struct {

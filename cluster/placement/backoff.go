@@ -28,7 +28,7 @@ type Backoff struct {
 	released   map[fsm.Role]fsm.Epoch // the epoch at which each role was last released and counted as a failure
 	activity   map[fsm.Role]activity
 	noPostgres map[fsm.NodeID]time.Time // the time since which each node has reported that it cannot write to PostgreSQL
-	draining   time.Time                // since when the planning node is Draining; zero when it is not
+	draining   time.Time                // the time at which this node, the leader, was first seen in the state Draining; zero if it is not draining
 }
 
 type place struct {
@@ -90,7 +90,7 @@ func (b Backoff) withoutPostgres(n fsm.NodeID, now time.Time) time.Duration {
 
 // observe returns the state updated with the planner's input.
 func (b Backoff) observe(p *planner) Backoff {
-	// Releases from before this leadership do not count as failures.
+	// Roles that were released before this node became leader do not count as failures.
 	first := b.leadership != p.View.LeaderEpoch.Epoch
 	if first {
 		b = Backoff{leadership: p.View.LeaderEpoch.Epoch}

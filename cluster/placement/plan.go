@@ -56,8 +56,8 @@ func Plan(in Input) (cmds []fsm.Command, next Backoff) {
 	return cmds, p.Backoff
 }
 
-// roles returns the roles to place: the built-in ones and, once the cluster
-// knows custom roles, those that were granted or that some node can run.
+// roles returns the roles that need an owner. Those are the built-in roles and, once the active feature version allows custom roles, each custom role that
+// has ever been granted or that some node can run.
 func (in Input) roles() []fsm.Role {
 	roles := in.View.KnownRoles()
 	for _, r := range in.Reports {
@@ -161,8 +161,8 @@ func (p *planner) decide(role fsm.Role) fsm.Command {
 	return nil
 }
 
-// held reports whether the role's last owner found the database fence above its epoch. Such a role is not granted
-// again, because repeated grants would eventually pass the fence.
+// held reports whether the role is on hold because its last owner found a higher epoch in the database's fence row than its own. Such a role is not granted
+// again, because repeated grants would eventually exceed that epoch and hide the problem.
 func (p *planner) held(g fsm.RoleGrant) bool {
 	x, released := p.View.Release(g.Role)
 	return released && g.Vacant() && x.Epoch == g.Epoch && x.Code == cluster.CodeDatabaseAhead
@@ -200,7 +200,7 @@ func (p *planner) candidate(role fsm.Role, except fsm.NodeID) (fsm.Member, bool)
 // preference ranks the eligible members; the highest gets a role.
 func (p *planner) preference(node fsm.NodeID) int {
 	switch {
-	case p.reports[node].DiskFault != "": // Its disk could not even store the log entry that grants the role.
+	case p.reports[node].DiskFault != "": // Rank this node lowest, because its disk could not even store the log entry that grants the role.
 		return 0
 	case node == p.Condition.Sick:
 		return 1

@@ -99,7 +99,7 @@ func TestBackoffIsResetByANewLeadership(t *testing.T) {
 	require.Equal(t, 1, s.owner(fsm.SchedulerLeader))
 }
 
-// An owner counts as silent only after cluster.OwnerSilence has passed. By then it has revoked its own guard, at
+// The leader takes a role from an unresponsive owner only after cluster.OwnerSilence. By then the owner has revoked its own guard, which it does after
 // cluster.ConfirmationBound.
 func TestUnresponsiveOwnerLosesItsRoleOnlyAfterTheTimeout(t *testing.T) {
 	require.Less(t, cluster.ConfirmationBound, cluster.OwnerSilence, "revocation comes before vacating")
@@ -184,7 +184,7 @@ func TestOnlyTheCurrentGrantCountsAsActive(t *testing.T) {
 	}
 }
 
-// A fleet whose leader owns every role is settled. Removing any one condition makes it unsettled.
+// When the leader owns every role, Settled reports that the plan will not change. Breaking any one of its conditions must make it report false.
 func TestFleetIsSettledOnlyIfEveryConditionHolds(t *testing.T) {
 	for name, perturb := range map[string]func(s *sim){
 		"":                   func(*sim) {},

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// perturb changes one thing in the fleet.
+// perturb makes one random change to the simulated fleet.
 func perturb(t *rapid.T, s *sim) {
 	n := rapid.IntRange(1, len(s.order)).Draw(t, "node")
 	x := s.node(n)
@@ -113,7 +113,7 @@ func requireEligible(t *rapid.T, in Input, c fsm.AssignRole) {
 	require.True(t, report.PGWritable)
 	require.Contains(t, report.RunnableRoles, c.Role)
 	if in.Backoff.leadership != in.View.LeaderEpoch.Epoch {
-		return // Releases under another leadership do not count as failures.
+		return // Roles that were released under another leader do not count as failures.
 	}
 	for _, d := range in.Backoff.Delays(in.Now) {
 		require.False(t, d.Role == c.Role && d.Node == c.Owner, "assigned during its back-off")
@@ -145,8 +145,7 @@ func TestPlansAreValidAndConvergeUnderRandomFaults(t *testing.T) {
 	})
 }
 
-// From any state, a fleet that is healthy again has every role owned and active under the current leadership within the
-// longest back-off.
+// From any state, once the fleet is healthy again, every role must become active under the current leader within the longest backoff.
 func TestEveryRoleGetsAnOwnerOnceTheFleetIsHealthy(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, 3)

@@ -26,7 +26,7 @@ type simNode struct {
 	alive  bool // sends pings
 	pg     bool // can write to PostgreSQL
 	runs   []fsm.Role
-	starts bool // a role it is given becomes active at once
+	starts bool // whether a role that the node is given becomes active immediately
 	last   cluster.NodeReport
 	seen   bool // the leader has a report from it
 }

@@ -62,9 +62,8 @@ func (c *contact) announceLoop() {
 	}
 }
 
-// loggedAnnouncement slows down the retries of a proposal of this node's member entry that reached the Raft log but had
-// no effect. A rejected command is also a log entry, so it changes the view and wakes announceLoop, which would
-// otherwise propose it again immediately.
+// loggedAnnouncement delays the next attempt when this node has proposed its own member entry, and the proposal reached the Raft log but had no effect. A
+// rejected command is also a log entry, so it changes the view and wakes announceLoop, which would otherwise propose it again immediately.
 type loggedAnnouncement struct {
 	command fsm.Command
 	count   int
@@ -90,7 +89,7 @@ func (l *loggedAnnouncement) delay(command fsm.Command, now time.Time) time.Dura
 // isRefusal reports whether a proposal failed for a reason that neither a new leader nor a working network would fix.
 func isRefusal(err error) bool { return !cluster.KindOf(err).Retryable() }
 
-// announcement returns the next command that this process must commit about itself, or nil.
+// announcement returns the next command that this process must propose to register itself in the cluster, or nil if none is needed.
 func (c *contact) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {
 	want := c.cfg.Member
 	if !v.Initialised() {

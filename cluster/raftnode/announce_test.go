@@ -1,4 +1,4 @@
-// This file checks that an announcement that the state machine rejects is retried with a growing pause.
+// This file checks that a node retries with a growing pause when the state machine rejects the registration of its new process.
 
 package raftnode
 

@@ -66,7 +66,7 @@ func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.Comm
 	return n.proposer.propose(ctx, p)
 }
 
-// Leadership implements [cluster.Backend]. It does not block. No node leads until the cluster has been founded.
+// Leadership implements [cluster.Backend]. It does not block. No node leads until the cluster has been initialised by InitCluster.
 func (n *Node) Leadership() (cluster.Leadership, bool) { return n.leadership.current() }
 
 // StepDown implements [cluster.Backend]. If there is no other voter, it does nothing.

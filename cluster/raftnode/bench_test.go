@@ -53,7 +53,7 @@ func votersOnLoopback(b *testing.B) *fleet {
 		f.admit(leader, m)
 		f.promote(leader, m)
 	}
-	b.Cleanup(func() { // The nodes must close before their endpoints.
+	b.Cleanup(func() { // This cleanup closes the nodes, which must happen before their endpoints are closed.
 		for _, m := range f.nodes {
 			m.close()
 		}
@@ -61,7 +61,7 @@ func votersOnLoopback(b *testing.B) *fleet {
 	return f
 }
 
-// proposeMany commits commands one after another. It calls the function each with every command's start time and log index.
+// proposeMany commits commands one after another. It passes to the callback "each" every command's start time and log index.
 func proposeMany(b *testing.B, n *Node, each func(began time.Time, index uint64)) {
 	for i := range 1000 {
 		command := fsm.SetMaintenance{ExpectedEpoch: n.View().MaintenanceEpoch, State: []fsm.Maintenance{fsm.ReadOnly, fsm.NoReleasePromotion}[i%2]}
@@ -103,7 +103,7 @@ func BenchmarkFollowerLag(b *testing.B) {
 			for follower.View().Index < c.index {
 				select {
 				case <-changed:
-				case <-time.After(10 * time.Millisecond): // A notification may have been missed.
+				case <-time.After(10 * time.Millisecond): // Poll as well, in case a notification was missed.
 				}
 			}
 			lag = append(lag, time.Since(c.at))

@@ -61,7 +61,7 @@ func (c *confirmation) answered(a answer, applied uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if a.index <= c.applied {
-		c.raise(a.at) // The log reached this index after the caller read the applied index, so the reply confirms the view now.
+		c.raise(a.at) // This node has applied the reply's index since the caller checked, so the reply confirms the view immediately.
 		return
 	}
 	for i, w := range c.waiting {

@@ -1,5 +1,5 @@
-// This file contains what a node knows from its contact with the others: whether its view is current, their health
-// reports, and the leader's assessment of them.
+// This file contains what a node learns from the other nodes: whether its view is current, their health reports, and the leader's assessment of their
+// health.
 
 package raftnode
 
@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// contact keeps this node in touch with the leader. It announces this process after each start (announce.go), and
-// exchanges pings that confirm the view and carry health reports (ping.go).
+// contact keeps this node in touch with the leader. It registers this process with the cluster after each start (announce.go), and exchanges pings that
+// confirm the view and carry health reports (ping.go).
 type contact struct {
 	cfg        *Config
 	life       *lifecycle

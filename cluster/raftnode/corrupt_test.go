@@ -101,9 +101,9 @@ func (p past) forgotten(st *storage.Store) error {
 	return nil
 }
 
-// damageOne damages one of m's files and opens its store. The file is restored afterwards, whether or not the store was
-// refused. If the store was accepted and rejoin is true, the node runs until it has caught up with the others. The
-// argument was holds what m had acknowledged, and is read first if it has no terms.
+// damageOne damages one of m's files and opens its store. The file is restored afterwards, whether or not the store was refused. If the store was accepted
+// and rejoin is true, the node runs until it has caught up with the others. The parameter "was" records what m had acknowledged. If it is still empty,
+// damageOne fills it in first.
 func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern string, damage func(b []byte) ([]byte, string)) verdict {
 	f.t.Helper()
 	if was.terms == nil {
@@ -158,8 +158,8 @@ func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern 
 	return refused
 }
 
-// runDamage flips bits in, and truncates, each given class of file on one of three nodes. If the store is accepted, the node is restarted in only
-// one of every n cases, where n is the argument rejoins. A restart takes a hundred times as long as reading the files.
+// runDamage flips bits in, and truncates, each given class of file on one of three nodes. If the store is accepted, the node is restarted in only one of
+// every n cases, where n is the parameter "rejoins". A restart takes a hundred times as long as reading the files.
 func runDamage(t *testing.T, seed uint64, flips, cuts, rejoins int, classes ...string) {
 	t.Helper()
 	withDisks(t, func(t *testing.T, f *fleet, _ map[fsm.NodeID]*badDisk, l *ledger) {

@@ -235,7 +235,7 @@ func TestCallDuringADiskHangReturnsAfterClose(t *testing.T) {
 		"prove it":  func(ctx context.Context, n *Node) error { _, err := n.LinearizableView(ctx); return err },
 	} {
 		t.Run(name, func(t *testing.T) {
-			for range 4 { // Repeat, because the library chooses randomly between a queued request and its shutdown.
+			for range 4 { // Repeat the test, because the Raft library chooses randomly between serving a queued request and shutting down.
 				withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, _ *ledger) {
 					briefly := func() context.Context {
 						ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -281,7 +281,7 @@ func TestLeaderExitsAfterAFailedWrite(t *testing.T) {
 		_, err := leader.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{State: fsm.ReadOnly}})
 		require.True(t, cluster.OutcomeUnknown(err), "%v", err)
 		require.Contains(t, <-leader.exits, cluster.ErrStoreFailed.Code)
-		disks[leader.id].heal() // The next write would succeed, but it must never be attempted.
+		disks[leader.id].heal() // Repair the disk. The node must still never attempt another write, although it would now succeed.
 		f.leader(f.others(leader)...)
 		require.Greater(t, f.work(3*time.Second, f.others(leader)...), 15)
 		require.ErrorIs(t, leader.node.Failure(), cluster.ErrStoreFailed)
@@ -305,8 +305,7 @@ func TestFollowerExitsAfterAFailedWrite(t *testing.T) {
 	})
 }
 
-// A full disk can be emptied, so the node must keep running. Another node leads meanwhile, and this one catches up
-// afterwards.
+// Space on a full disk can be freed, so the node must keep running. Another node leads meanwhile, and this one catches up afterwards.
 func TestNodeSurvivesATemporarilyFullDisk(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, l *ledger) {
 		leader := f.leader()
@@ -325,7 +324,7 @@ func TestNodeSurvivesATemporarilyFullDisk(t *testing.T) {
 	})
 }
 
-// Bolt does not wrap the error that it gets when it cannot grow its file.
+// When bolt cannot grow its file, it reports the system error only as text. That must still be classified as a storage failure.
 func TestFailureToGrowTheLogIsAStorageFailure(t *testing.T) {
 	for _, text := range []string{"file sync error: sync raft.db: input/output error", "file resize error: truncate raft.db: no space left on device"} {
 		err := storage.Guarded(storage.LogFile, func() error { return errors.New(text) })
@@ -373,7 +372,7 @@ func TestFailedSnapshotInstallationIsRetriedWithBackoff(t *testing.T) {
 			}
 			return diskFull
 		}
-		m.connect(true) // The follower has received nothing until now.
+		m.connect(true) // Reconnect the follower, which has received nothing until now.
 		<-time.After(20 * time.Second)
 		require.Greater(t, attempts.Load(), int64(1))
 		require.Less(t, attempts.Load(), int64(20), "one a second at most")

@@ -74,7 +74,7 @@ func runNode(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, n.Close()) }()
 	for i := 0; ctx.Err() == nil; i++ {
 		if i%20 == 19 {
-			_ = n.lib.raft.Snapshot().Error() // If the disk refuses the snapshot, the error is already in the log.
+			_ = n.lib.raft.Snapshot().Error() // The error is ignored, because a snapshot that the disk refuses has already been logged.
 		}
 		withDefaultTimeout, cancel := context.WithTimeout(ctx, time.Second)
 		commit, err := n.Propose(withDefaultTimeout, fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{
@@ -121,7 +121,7 @@ func acksOf(events []disk.Event) (count int, last step) {
 	for _, e := range events {
 		if e.Path == journalFile && e.Op == disk.Write && e.Errno == 0 {
 			count++
-			_ = json.Unmarshal(e.Data, &last) // The child wrote this data, so it is valid.
+			_ = json.Unmarshal(e.Data, &last) // The error is ignored, because the child process wrote this JSON and it is valid.
 		}
 	}
 	return count, last
@@ -132,7 +132,7 @@ func (n *nodeProcess) until(t *testing.T, fact func() bool) {
 	t.Helper()
 	for end := time.Now().Add(processTimeout); !fact(); <-time.After(5 * time.Millisecond) {
 		if late := time.Now().After(end); late || n.Ended() && !fact() {
-			_ = n.Kill() // The process may have exited already.
+			_ = n.Kill() // The error is ignored, because the process may have exited already.
 			require.FailNow(t, "it never came to that", "ended by itself: %v, %v, hits %v, %d acknowledged\n%s", !late, n.Wait(), n.Hits(), acksIn(n.Events()), n.log)
 		}
 	}
@@ -171,14 +171,14 @@ func requireEntryIn(t *testing.T, dir string, last step) {
 type diskCase struct {
 	fault  disk.Fault
 	ends   int // the expected exit status, or 0 if the node must keep running
-	spread int // the fault may hit any of this many operations after the skipped ones
+	spread int // the number of operations, after the skipped ones, among which the fault may occur
 }
 
 // creationOps is the largest number of operations of one kind that creating a store takes.
 const creationOps = 30
 
-// diskCases lists the disk faults to inject. In cases where the node must keep running, a fault in the high-water
-// mark's file starts only after eight syncs, because the first syncs may belong to a term change.
+// diskCases lists the disk faults to inject. If the node must survive a fault in the file that records its applied index (the high-water mark), the fault
+// starts only after eight syncs. The first syncs may record a new term, and their failure is fatal.
 var diskCases = map[string]diskCase{
 	"log: a sync fails once":          {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: creationOps, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
 	"log: a sync finds no space":      {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: creationOps, Times: 1, Errno: unix.ENOSPC}, ExitStorage, 200},

@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// earlyBound is the longest time from a crash until the next leader has applied all earlier entries. It covers the
-// age of the last append, the required silence, the suspicion votes and one election.
+// earlyBound is the longest time from a crash until the next leader has applied all earlier entries. It covers the time since the last append, the wait
+// before the leader is suspected, asking the other voters, and one election.
 const earlyBound = 350 * time.Millisecond
 
 func TestLeaderCrashTriggersAnElectionBeforeTheTimeout(t *testing.T) {
@@ -81,7 +81,7 @@ func TestHarmlessDisturbancesCauseNoElection(t *testing.T) {
 	})
 }
 
-// A dead leader must be followed by exactly one term that has a leader, however the others learn of its death.
+// After a leader dies, exactly one new leader must be elected, no matter how the other nodes learn of the death.
 func TestDeadLeaderCausesExactlyOneLeaderChange(t *testing.T) {
 	wired(t, func(t *testing.T, w *wires) {
 		w.sim.LoseRefusals(true)

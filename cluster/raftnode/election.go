@@ -59,9 +59,8 @@ func (e *election) RefusesPreVote(term uint64) bool {
 	}
 	age, current := e.cfg.Now().Sub(*stored), e.conditions.current()
 	if current.trouble.Patient() && e.replica.view().Feature < fsm.Feature8 {
-		// A candidate that runs a release before 0.9.0 times out before a slow disk has stored the vote, so it
-		// cannot win. Yet each vote for it postpones this node's own campaign. So refuse pre-votes for three
-		// heartbeat timeouts, by which time this node has started its own campaign.
+		// A candidate that runs a Forgeyard version before 0.9.0 times out before a slow disk has stored the vote, so it cannot win. Yet each vote for it
+		// postpones this node's own campaign. So refuse pre-votes for three heartbeat timeouts, by which time this node has started its own campaign.
 		return age < 3*current.timers.Heartbeat
 	}
 	return age < e.cfg.Timers.HeartbeatTimeout && e.lib.term() == term
@@ -80,8 +79,8 @@ func (e *election) Standing() early.Standing {
 		}
 		s.Appended = later(e.cfg.Transport.Heard(leader), e.lib.lastContact())
 		if e.replica.log.logWrite.since.Load() != nil {
-			// Entries from the leader are being written, so report an append as of now. The write will change this
-			// node's log position, which decides which voter should be the candidate.
+			// This node is still writing entries from the leader, so report that an append has arrived just now. The write will change this node's log
+			// position, which decides which voter should be the candidate.
 			s.Appended = e.cfg.Now()
 		}
 	}
@@ -116,8 +115,7 @@ func (e *election) Campaign(ctx context.Context, was early.Standing) error {
 	return e.cfg.Transport.Campaign(ctx)
 }
 
-// handleTestify answers a request for this node's suspicion vote, which says whether it also believes that the leader
-// has died. Only voters may ask.
+// handleTestify tells another voter whether this node also believes that the leader has died. Only voters may ask.
 func (e *election) handleTestify(_ context.Context, from transport.Peer, body []byte) (any, error) {
 	var req testifyRequest
 	if err := DecodeRequest(body, &req); err != nil {

@@ -20,11 +20,11 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// gate is a log store whose writes can be blocked.
+// gate is a Raft log store whose writes can be blocked.
 type gate struct {
 	raft.LogStore
 	mu   sync.Mutex
-	held chan struct{} // writes wait on this channel while the gate is held
+	held chan struct{} // writes wait on this channel while they are blocked
 }
 
 func (g *gate) hold() (release func()) {
@@ -215,7 +215,7 @@ func TestNewLeaderAppliesAllEarlierEntriesBeforeItLeads(t *testing.T) {
 			f.propose(leader.node, fsm.SetMaintenance{ExpectedEpoch: leader.node.View().MaintenanceEpoch, State: fsm.Maintenance(1 + i%2)})
 		}
 		last := leader.node.View().Index
-		// Committing an entry needs one of the successors. Stop the leader once both of them have the whole log.
+		// A commit needs only one of the two followers, so wait until both have the whole log before stopping the leader.
 		for _, n := range nodes {
 			f.eventually(func() bool { return n.lib.raft.LastIndex() >= last })
 		}
@@ -358,7 +358,7 @@ func TestSlowSubscriberDoesNotBlockLeaderChanges(t *testing.T) {
 		for range 50 {
 			l := f.leader()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			_ = l.node.StepDown(ctx, "flip") // A refused transfer only means one leader change fewer.
+			_ = l.node.StepDown(ctx, "flip") // The error is ignored, because a refused transfer only means one leader change fewer.
 			cancel()
 		}
 		l := f.leader()

@@ -12,15 +12,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// If the uncommitted entries reach beyond the snapshot, the library gets stuck. The node must exit, and catch up after
+// If a follower has uncommitted entries beyond the index of a snapshot that it installs, the Raft library gets stuck. The node must exit, and catch up after
 // a restart.
 func TestFollowerRecoversFromUncommittedEntriesBeyondASnapshot(t *testing.T) {
 	t.Run("uncommitted entries", func(t *testing.T) { divergedTail(t, 2*trailingLogs) })
 }
 
-// A leader that is back on its port before the others can be sure of its death is replaced by the ordinary timers. Each
-// death must cost exactly one leader change. The test runs for ten minutes of virtual time, in which a restart is
-// instant.
+// If a killed leader restarts before the others can be sure of its death, there is no early election, and the ordinary Raft timeouts elect its successor.
+// Each death must cost exactly one leader change. The test runs for ten minutes of virtual time, in which a restart is instant.
 func TestChaosElectionsHappenOncePerInstantLeaderRestart(t *testing.T) {
 	const deaths = 50
 	counts := recordSuite(t)

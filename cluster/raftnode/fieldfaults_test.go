@@ -167,7 +167,7 @@ func (f *fleet) strand(uncommitted int) (stale *member, rest []*member, from uin
 	return stale, rest, from
 }
 
-// fill adds entries to the log. It does not matter if a proposal is rejected, since that is an entry too.
+// fill adds entries to the log. A rejected proposal also adds an entry, so rejections are ignored.
 func fill(t testing.TB, leader *member, proposers, each int) {
 	t.Helper()
 	var wait sync.WaitGroup

@@ -95,8 +95,8 @@ func (p *proposer) handlePropose(ctx context.Context, from transport.Peer, body 
 	if err := p.admits(proposal.Command); err != nil {
 		return nil, err
 	}
-	// Count a forwarded proposal as a ping. Otherwise a node that has just reconnected still looks silent, and the
-	// leader vacates the role that the node has just renewed.
+	// Count a forwarded proposal as a ping. Otherwise a node that has just reconnected still looks silent, and the leader takes away the role that the node
+	// has just renewed.
 	p.reports.Heard(member, from.Hello.Incarnation, p.cfg.Now())
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()

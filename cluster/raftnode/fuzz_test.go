@@ -28,7 +28,7 @@ func FuzzControlRequest(f *testing.F) {
 		Roles: []cluster.RoleStatus{{Role: fsm.SchedulerLeader, Epoch: 7}},
 	}
 	own := report
-	own.Roles = make([]cluster.RoleStatus, 300) // This is more than a request may contain.
+	own.Roles = make([]cluster.RoleStatus, 300) // This is more roles than a request may contain.
 	for name, v := range map[string]any{
 		"propose": proposeRequest{Proposal: proposal}, "propose nothing": proposeRequest{}, "propose rubbish": proposeRequest{Proposal: []byte{1, 2}},
 		"ping": pingRequest{Report: report}, "ping of all": pingRequest{Report: own}, "negative time": pingRequest{Report: cluster.HealthReport{PGWritableFor: -1}},
@@ -86,7 +86,7 @@ func FuzzControlReply(f *testing.F) {
 	corpus.Add(f, "an index below zero", []byte{0xa1, 0x02, 0x20})
 	sent := time.Date(2026, 11, 30, 0, 0, 0, 0, time.UTC)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		// The transport's decoding limits are looser than ours, and neither reply has a field that could reach them.
+		// Decode the replies with DecodeRequest. The transport's own decoder has looser limits, but neither reply has a field for which that matters.
 		var proposed proposeReply
 		if DecodeRequest(b, &proposed) == nil {
 			commit := proposed.commit()

@@ -86,8 +86,8 @@ func (w warnings) WithAttrs(a []slog.Attr) slog.Handler {
 	return warnings{w.Handler.WithAttrs(a), w.handovers}
 }
 
-// A failed leader does not attempt a transfer if it has no possible successor. If its successors refuse, it retries at
-// growing intervals.
+// A leader that has had a fatal error does not try to transfer leadership if it has no possible successor. If its successors refuse, it retries at growing
+// intervals.
 func TestFailedLeadershipTransferIsRetriedWithBackoff(t *testing.T) {
 	const during = 10 * time.Second
 	for name, c := range map[string]struct {
@@ -107,7 +107,7 @@ func TestFailedLeadershipTransferIsRetriedWithBackoff(t *testing.T) {
 				leader.raft.unfit = errLineCut
 				if c.voters == 1 {
 					require.NoError(t, leader.node.lib.raft.Apply([]byte("from a newer build"), time.Second).Error())
-				} else { // An unknown entry would make the other nodes fail too.
+				} else { // Do not use an undecodable log entry here, because it would make the other nodes fail too.
 					leader.node.life.fail(cluster.ErrNewerBuild)
 				}
 				f.eventually(func() bool { return leader.node.Failure() != nil })
@@ -132,7 +132,7 @@ func TestLeaderKeepsWorkingAfterAFailedTransfer(t *testing.T) {
 		})
 		require.ErrorIs(t, leader.node.lib.barrier(), raft.ErrLeadershipTransferInProgress)
 		require.ErrorIs(t, <-handed, cluster.ErrNoQuorum)
-		close(leader.raft.blockTransfer) // A real transport always answers eventually.
+		close(leader.raft.blockTransfer) // Unblock the transfer, because a real transport always answers eventually.
 		f.eventually(func() bool { return leader.node.lib.barrier() == nil || leader.node.lib.raft.State() != raft.Leader })
 		<-time.After(2 * leader.node.leadership.transferLimit())
 		require.Empty(t, leader.exits)

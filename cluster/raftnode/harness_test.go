@@ -47,7 +47,7 @@ type acknowledged struct {
 
 func newMemRaft(self fsm.NodeID) *memRaft {
 	_, t := raft.NewInmemTransportWithTimeout(serverAddress(self), 200*time.Millisecond)
-	t.Connect(serverAddress(self), t) // Campaign sends a message to this node itself.
+	t.Connect(serverAddress(self), t) // Connect the transport to itself, because Campaign sends a message to its own node.
 	return &memRaft{InmemTransport: t, self: self, ack: map[fsm.NodeID]rafttransport.Peer{}, sent: map[fsm.NodeID]acknowledged{}}
 }
 
@@ -226,7 +226,7 @@ func (m *member) close() {
 
 func bootstrap(c *Config) { c.Bootstrap = true }
 
-// alone shortens the election timers of a node that is the only voter.
+// alone is an option that shortens the election timers, for a node that is the only voter.
 func alone(c *Config) {
 	c.Timers = Timers{HeartbeatTimeout: minTimer, ElectionTimeout: minTimer, LeaderLeaseTimeout: minTimer, CommitTimeout: 5 * time.Millisecond}
 }
@@ -284,8 +284,8 @@ func (f *fleet) propose(n *Node, c fsm.Command) cluster.Commit {
 	return commit
 }
 
-// eventually waits until the function ok returns true. In virtual time it first lets the nodes finish the work of the current instant.
-// Otherwise the function could see half of a step, such as a snapshot that has been restored while the old log still exists.
+// eventually waits until the callback "ok" returns true. In virtual time it first lets the nodes finish the work of the current instant. Otherwise the
+// function could see half of a step, such as a snapshot that has been restored while the old log still exists.
 func (f *fleet) eventually(ok func() bool) {
 	f.t.Helper()
 	require.Eventually(f.t, func() bool {

@@ -100,7 +100,7 @@ func TestNodeExitsWhenAHungStateMachineBlocksTheRaftLoop(t *testing.T) {
 		l.shut.Store(true)
 		data, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(leader)})
 		require.NoError(t, err)
-		blocked := func() bool { // The library is blocked when another entry is not even stored.
+		blocked := func() bool { // The Raft library counts as blocked once a further entry is not even stored in the log.
 			last := leader.node.lib.raft.LastIndex()
 			leader.node.lib.raft.Apply(data, time.Millisecond)
 			for range 50 {

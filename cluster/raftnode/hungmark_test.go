@@ -1,5 +1,5 @@
-// This file tests a disk that hangs while the high-water mark is written. Entries must still be applied, the process
-// must exit as for any hung write, and Close must return in time.
+// This file tests a disk that hangs while the node writes its high-water mark, the file that records the applied index. Entries must still be applied, the
+// process must exit as for any hung write, and Close must return in time.
 
 package raftnode
 
@@ -130,8 +130,8 @@ func TestCloseReturnsWhileAHighWaterMarkWriteHangs(t *testing.T) {
 	})
 }
 
-// A node that restarts without a leader replays its log only up to the high-water mark on disk. So it must not act on
-// a token revocation before that mark covers it, or a restart could undo the revocation.
+// A node that restarts without a leader replays its log only up to the applied index that it has recorded on disk. A token's revocation must therefore not
+// take effect until that index includes it, or a restart could undo the revocation.
 func TestTokenRevocationIsOnDiskBeforeItBecomesVisible(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m, h := f.add(), newHungMark()

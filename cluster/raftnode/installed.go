@@ -23,7 +23,7 @@ type installedLog struct {
 	// before holds the index and term of the last entry of an installed snapshot, if the log begins right after that
 	// entry. It is nil if there is no such snapshot on disk.
 	before atomic.Pointer[raft.Log]
-	empty  atomic.Bool // whether the log is empty; the next append then updates the field before
+	empty  atomic.Bool // whether the log is empty; if so, the next append updates the field "before"
 
 	// undeleted is a range of entries that a snapshot replaced, but that could not be deleted because the disk was
 	// full. It is nil if there is no such range.
@@ -37,8 +37,7 @@ type installedLog struct {
 // span is an inclusive range of log indexes.
 type span struct{ low, high uint64 }
 
-// newInstalledLog wraps log for the library. The result calls stuck when only a restart can make the library work
-// again.
+// newInstalledLog wraps log for the library. The wrapper calls the function "stuck" when only a restart can make the library work again.
 func newInstalledLog(log *logStore, snapshots *storage.Snapshots, stuck func(*cluster.Error)) (*installedLog, error) {
 	l := &installedLog{logStore: log, snapshots: snapshots, stuck: stuck}
 	first, err := l.FirstIndex()

@@ -65,8 +65,8 @@ func (f fullOnce) DeleteRange(low, high uint64) error {
 	return f.LogStore.DeleteRange(low, high)
 }
 
-// This test is like the previous one, but the disk is only full for a moment. The process must keep running, and its
-// log must continue after the snapshot.
+// A follower installs a snapshot, but cannot delete the replaced log because its disk is full for a moment. The process must keep running, and its log must
+// continue after the snapshot.
 func TestSnapshotInstallationSurvivesABrieflyFullDisk(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()

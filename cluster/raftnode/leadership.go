@@ -29,8 +29,8 @@ const (
 	maxTransferBackoff = 2 * time.Second
 )
 
-// leadership tracks whether this node may act as the leader. The library reports leadership as soon as an election is
-// won, when entries of earlier terms may not be applied yet, so a node leads only after a barrier in its term.
+// leadership tracks whether this node may act as the leader. The library reports leadership as soon as an election is won, when entries of earlier terms may
+// not be applied yet, so a node acts as the leader only after a Raft barrier has shown that they are.
 type leadership struct {
 	cfg        *Config
 	life       *lifecycle
@@ -131,7 +131,7 @@ func (l *leadership) run() {
 		case <-l.changed:
 		case <-poll.C:
 		case <-unhealthy:
-			unhealthy = nil // Stop selecting on this channel, because once it is closed it would wake the loop forever.
+			unhealthy = nil // Stop selecting on this channel. It is closed now, and would wake the loop forever.
 		}
 		if l.life.closed() {
 			return

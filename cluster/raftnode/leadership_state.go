@@ -10,7 +10,7 @@ const (
 	following phase = iota
 	// establishing means that this node has won an election, but may not have applied the entries of earlier terms.
 	establishing
-	// leading means that this node has applied a barrier in its term, and so has applied every committed entry.
+	// leading means that this node is the Raft leader and has applied every entry of earlier terms, as a Raft barrier has shown.
 	leading
 	// failed means that this node has had a fatal error. It transfers any leadership that it has or wins.
 	failed
@@ -26,7 +26,7 @@ type leadershipState struct {
 type leadershipFacts struct {
 	term           uint64 // the library's current term
 	raftLeader     bool   // this node is the Raft leader of that term
-	barrierApplied bool   // the barrier of the establishing phase has just been applied
+	barrierApplied bool   // the Raft barrier has just completed, so all entries of earlier terms are applied
 	failed         bool   // the node has had a fatal error
 }
 

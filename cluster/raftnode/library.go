@@ -29,7 +29,7 @@ type library struct {
 	calls tasks.Group
 	// stopped is closed when the library has shut down.
 	stopped chan struct{}
-	// refusals times how long the library has been refusing entries because of a leadership transfer.
+	// refusals measures how long the Raft library has been refusing new entries because of a leadership transfer.
 	refusals timer
 	// campaignTimeout is an upper bound on the election timeout that was in effect when this candidate's election timer
 	// started. Only setTimers uses it.
@@ -107,7 +107,7 @@ func (l *library) commitIndex() uint64 { return l.raft.CommitIndex() }
 // lastContact returns when this node last received a message from its leader.
 func (l *library) lastContact() time.Time { return l.raft.LastContact() }
 
-// inLeaderState reports whether this node is the Raft leader. Its leadership may not be established yet.
+// inLeaderState reports whether this node is the Raft leader. It may not have applied the entries of earlier terms yet.
 func (l *library) inLeaderState() bool { return l.raft.State() == raft.Leader }
 
 // leadsIn reports whether this node is the Raft leader of exactly this term. It reads the term before and after the
@@ -131,7 +131,7 @@ func (l *library) leader() (id fsm.NodeID, known bool) {
 	return id, err == nil
 }
 
-// suffrage returns the newest configuration in this node's log, whether or not it is committed.
+// suffrage returns the voters and nonvoters of the newest Raft configuration in this node's log, whether or not it is committed.
 func (l *library) suffrage() Suffrage { return suffrageOf(l.raft.GetConfiguration().Configuration()) }
 
 // await runs f in a goroutine that Close waits for, and returns when f returns or ctx is done. The library's futures
@@ -289,7 +289,7 @@ func (l *library) shutdown() error {
 	return err
 }
 
-// closeTransport stops the library's heartbeats. Nothing else can stop them while its main loop is blocked.
+// closeTransport closes the transport in order to stop the Raft library's heartbeats. Nothing else can stop them while the library's main loop is blocked.
 func (l *library) closeTransport() {
 	if t, ok := l.cfg.Transport.(raft.WithClose); ok {
 		_ = t.Close()

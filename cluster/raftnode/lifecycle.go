@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// lifecycle tells the parts of a node when to stop, and lets any of them fail the node. It refers to no other part.
+// lifecycle tells the components of a node when to stop, and lets any of them report a fatal error. It refers to no other component.
 type lifecycle struct {
 	cfg *Config
 
@@ -71,7 +71,7 @@ func (l *lifecycle) fail(e *cluster.Error) {
 	l.changes.Notify()
 }
 
-// exit fails the node and exits the process with the given code. It returns if Config.Exit does, as in tests.
+// exit records a fatal error and exits the process with the given code. In tests, where Config.Exit returns, exit returns too.
 func (l *lifecycle) exit(code int, e *cluster.Error) {
 	l.fail(e)
 	l.cfg.Exit(code, e.Error())

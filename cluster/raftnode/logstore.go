@@ -34,7 +34,7 @@ type logStore struct {
 	wrote   func([]*raft.Log)
 
 	logWrite, stableWrite timer
-	otherWrites           multiTimer // times log deletions, snapshots and writes of the high-water mark file
+	otherWrites           multiTimer // measures the duration of log deletions, snapshots and writes of the high-water mark file
 
 	stableStored atomic.Pointer[time.Time] // the time at which the last write of a term or vote finished
 }
@@ -113,7 +113,7 @@ type stableStore struct {
 	high *storage.HighWater
 	log  *logStore
 	stop context.Context
-	once bool // return a write error instead of retrying; used for bootstrap, before any vote is cast
+	once bool // if true, a write error is returned instead of retried; used for bootstrap, before any vote is cast
 }
 
 const stableRetry = 100 * time.Millisecond
@@ -155,7 +155,7 @@ func (s stableStore) persist(write func() error) error {
 		select {
 		case <-time.After(stableRetry):
 		case <-s.stop.Done():
-			// Returning an error would make the library panic, and returning nil would grant a vote that is not saved.
+			// End this goroutine without returning. An error would make the Raft library panic, and nil would grant a vote that is not saved.
 			runtime.Goexit()
 		}
 	}

@@ -28,7 +28,7 @@ type machine struct {
 	shared     atomic.Pointer[fsm.State]     // an immutable copy of the state from which the current view was made
 	configured atomic.Pointer[configuration] // the newest committed configuration, or nil while it is unknown
 	passed     atomic.Uint64                 // every entry up to this index has been applied; it never decreases
-	busy       timer                         // times the current call of Apply
+	busy       timer                         // measures the duration of the current call of Apply
 	now        func() time.Time
 
 	// These callbacks must be set before the library starts.
@@ -103,7 +103,7 @@ func (m *machine) Apply(entry *raft.Log) any {
 	}
 	p, err := fsm.DecodeProposal(entry.Data)
 	if err != nil {
-		// Skipping the entry would make this replica diverge from those that can read it.
+		// Stop applying entries. Skipping this one would make this replica diverge from those that can read it.
 		e := cluster.ErrNewerBuild.Wrap(err, "entry %d of term %d cannot be read by this build", entry.Index, entry.Term)
 		m.stopped = e
 		m.fail(e)
@@ -167,7 +167,7 @@ func raise(x *atomic.Uint64, to uint64) bool {
 // Snapshot implements raft.FSM. The state is small enough to be encoded synchronously.
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.stopped != nil {
-		return nil, m.stopped // The log must not be compacted past an entry that was not applied.
+		return nil, m.stopped // Refuse the snapshot, because the log must not be compacted past an entry that was not applied.
 	}
 	if m.restoredAt > 0 && m.passed.Load() == m.restoredAt {
 		// When the log is empty after an installed snapshot, the library's count of the entries since that snapshot

@@ -144,7 +144,7 @@ func (m *membership) awaitSettled(ctx context.Context) {
 	}
 }
 
-// settled implements Node.Settled. For a removal, leaving is the node to remove, and the voters that are leaving are
+// settled implements Node.Settled. For a removal, the parameter "leaving" is the node to remove. That node and any other voter in the state Leaving are
 // ignored. Otherwise a dead voter would block its own removal, and two dead voters would block each other's.
 func (m *membership) settled(leaving fsm.NodeID) error {
 	previous := m.replica.machine.configuredAt()
@@ -168,8 +168,8 @@ func (m *membership) settled(leaving fsm.NodeID) error {
 	return nil
 }
 
-// sender returns the member that sent a message. The certificate identifies the node. The committed view or the
-// library's configuration must list it.
+// sender returns the member that sent a message, as identified by its certificate. It returns an error unless the committed view or Raft's configuration
+// lists that node.
 func (m *membership) sender(from transport.Peer) (fsm.NodeID, error) {
 	if from.Subject.Kind != pki.KindNode || from.Subject.Cluster != m.cfg.Self.Cluster {
 		return fsm.NodeID{}, ErrNotPermitted.Because("%s is not a node of this cluster", from.Subject)

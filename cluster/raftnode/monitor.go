@@ -129,7 +129,7 @@ func (m *monitor) update() {
 	trouble.FailedElections = m.history.FailedElections()
 	trouble.Lapses = m.notice.Lapses(fleet.Lapses, !m.leadingSince.IsZero(), now, confirmed)
 	if trouble.FailedElections > 0 {
-		// The disk may have become slow so recently that the smoothed latency does not show it yet.
+		// Use the latest probe if it is slower, because the smoothed latency lags behind a disk that has just become slow.
 		trouble.Sync = max(trouble.Sync, probed.Took)
 	}
 

@@ -18,8 +18,8 @@ import (
 type Node struct {
 	cfg Config
 
-	// These are the parts that the exported methods delegate to. A part refers only to parts that are listed before it,
-	// and never to the Node. The monitor and compaction only run in the background, so they are not listed.
+	// These are the components that the exported methods delegate to. A part refers only to parts that are listed before it, and never to the Node. The
+	// monitor and compaction only run in the background, so they are not listed.
 	life       *lifecycle
 	conditions *conditionBoard
 	replica    *replica
@@ -55,7 +55,7 @@ func Open(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// start builds the parts from the bottom up, and then starts their goroutines. If it fails, none has been started.
+// start builds the node's components in dependency order, and then starts their goroutines. If it fails, no goroutine has been started.
 func (n *Node) start(store *storage.Store) error {
 	// Each of these values is shared by two components of the node, so that the one that is built first needs no
 	// reference to the other.

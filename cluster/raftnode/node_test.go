@@ -219,7 +219,7 @@ func TestCommittedVoterListExcludesUncommittedMembershipChanges(t *testing.T) {
 	})
 }
 
-// A follower that is slow to apply must announce itself once, and not repeatedly until its view has caught up.
+// A restarted follower that is slow to apply entries must propose its new member entry only once. It must not repeat the proposal while its view catches up.
 func TestSlowFollowerProposesItsMemberUpdateOnlyOnce(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()

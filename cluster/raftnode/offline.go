@@ -37,7 +37,7 @@ func (f Files) Read() (*fsm.State, Position, error) {
 	return found.State, Position{Term: found.Term, Index: found.Held()}, err
 }
 
-// Found creates the Raft store of a new cluster. It begins with the given state and has this node as its only voter. None of the files in
+// Found creates (founds) the Raft store of a new cluster. The store begins with the given state and has this node as its only voter. None of the files in
 // Paths may exist. The snapshot is written last, so an interrupted call leaves a node that belongs to no cluster.
 func (f Files) Found(state *fsm.State) (err error) {
 	cfg := Config{Self: f.Self, Dir: f.Dir, IdentityDir: f.IdentityDir, Bootstrap: true}

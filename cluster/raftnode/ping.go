@@ -55,7 +55,7 @@ func (c *contact) pingLoop() {
 		select {
 		case <-c.life.running.Done():
 			return
-		case <-changed: // This node may have been assigned a role.
+		case <-changed: // Wake up when the view changes, because this node may have been assigned a role.
 		case <-due.C:
 			timed = true
 		}

@@ -32,7 +32,7 @@ const (
 
 const journalFile = "journal"
 
-// step is a line of the journal. It is written before the store is called, and again with Done set after the call
+// step is one store operation, as recorded in a line of the journal. It is written before the store is called, and again with Done set after the call
 // returns.
 type step struct {
 	Kind        string
@@ -77,7 +77,7 @@ type driver struct {
 	terms                                map[uint64]uint64
 }
 
-// drive runs random steps against the store. It returns an error if the disk fails.
+// drive performs random operations on the store. It returns an error if the disk fails.
 func drive(ctx context.Context) error {
 	if err := disk.Confine(); err != nil {
 		return err
@@ -113,7 +113,7 @@ func (d *driver) open() (err error) {
 	if d.st, err = openStore(d.cfg); err != nil {
 		return err
 	}
-	failed := func(error) {} // Each step returns its own error.
+	failed := func(error) {} // This callback does nothing, because each store operation returns its own error.
 	d.log = &logStore{LogStore: d.st.Log, now: time.Now, broken: failed, failed: failed, wrote: func([]*raft.Log) {}}
 	d.stable = stableStore{StableStore: d.st.Stable, high: d.st.High, log: d.log, stop: d.ctx}
 	return nil

@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/disk"
 )
 
-// startDriver starts the driver with its disk access intercepted.
+// startDriver starts the child process that writes to the store, and intercepts its disk access.
 func startDriver(t *testing.T, dir string, seed uint64, steps int, faults ...disk.Fault) (*disk.Process, *bytes.Buffer) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
@@ -46,7 +46,7 @@ type promise struct {
 	open           step // the step that was started but not acknowledged, which may or may not have taken effect
 }
 
-// promises reads the journal from the events that precede the power cut.
+// promises returns what the store had acknowledged, according to the journal lines among the events before the power cut.
 func promises(events []disk.Event) (promise, error) {
 	p := promise{first: 1, terms: map[uint64]uint64{}}
 	for _, e := range events {
@@ -143,7 +143,7 @@ func (p promise) keptVote(st *storage.Store) error {
 	return nil
 }
 
-// cutPower checks the given number of crash points in a recording, and returns the problems that it found.
+// cutPower simulates a power cut at the given number of points in the recorded disk events, and returns the problems that it found.
 func cutPower(t *testing.T, events []disk.Event, points int, losses []disk.Loss, rng *rand.Rand) (wrong []string, lost int) {
 	t.Helper()
 	dir := t.TempDir()

@@ -31,7 +31,7 @@ func TestRetriedProposalsOutcomeStaysUnknownUnlessPermanentlyRejected(t *testing
 		{verdict(fsm.RejectConfig), true},
 		{verdict(fsm.RejectRemoved), true},
 		{verdict(fsm.RejectInvalid), true},
-		// An attempt that is still in flight may be appended after these conditions have passed.
+		// These rejections are temporary, so an earlier attempt that is still in flight may yet be accepted.
 		{verdict(fsm.RejectUninitialised), false},
 		{verdict(fsm.RejectHeld), false},
 		{verdict(fsm.RejectAbandoned), false},

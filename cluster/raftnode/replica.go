@@ -32,8 +32,8 @@ type replica struct {
 	lostFile atomic.Pointer[string]
 }
 
-// newReplica returns the replica of an opened store. It calls applied, on the library's apply goroutine, whenever every
-// entry up to a higher index has been applied.
+// newReplica returns the replica of an opened store. The callback "applied" is called on the Raft library's apply goroutine whenever the applied index
+// rises.
 func newReplica(cfg *Config, life *lifecycle, store *storage.Store, applied func(index uint64)) *replica {
 	r := &replica{cfg: cfg, life: life, store: store, published: make(chan struct{}, 1)}
 	store.High.Writing = cfg.beforeMark
@@ -74,8 +74,8 @@ func wrapped[S any](store S, wrap func(S) S) S {
 	return wrap(store)
 }
 
-// libraryStores returns the stores to start the library with. Their writes are timed for the watchdog, and growth counts
-// the bytes that are appended after each snapshot.
+// libraryStores returns the stores to start the library with. Their writes are timed for the watchdog, and the parameter "growth" counts the bytes that are
+// appended after each snapshot.
 func (r *replica) libraryStores(growth *logGrowth) (libraryStores, error) {
 	r.log.wrote = growth.wrote
 	r.store.Snapshots.Completed = func(index uint64, c raft.Configuration) {

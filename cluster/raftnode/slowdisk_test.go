@@ -74,7 +74,7 @@ func TestLateHeartbeatDoesNotLowerTheStoredTerm(t *testing.T) {
 		from := []byte(serverID(leader.id))
 		heartbeat := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: from, Addr: from}, Term: term}
 		sent := time.Now()
-		// The reply may time out.
+		// The error is ignored, because the reply may time out.
 		_ = leader.cfg.Transport.AppendEntries(serverID(candidate.id), serverAddress(candidate.id), heartbeat, &raft.AppendEntriesResponse{})
 		w.settle()
 		require.True(t, candidate.cfg.Transport.Heard(leader.id).After(sent), "the heartbeat has not arrived")

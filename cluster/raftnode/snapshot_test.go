@@ -195,7 +195,7 @@ func TestInstalledSnapshotCountsAsAppliedOnlyOnceRestored(t *testing.T) {
 		<-time.After(2 * cluster.ConfirmationBound)
 		passed, mark, confirmed, view := n.replica.machine.passed.Load(), n.replica.store.High.Load().Applied, n.Confirmed(), n.View().Index
 		let <- struct{}{}
-		<-held // The state machine is now blocked while it applies the entry that announces the restarted process.
+		<-held // The state machine is now blocked while it applies the entry that registers the restarted process.
 		restored := n.replica.machine.passed.Load()
 		close(free)
 		let <- struct{}{}

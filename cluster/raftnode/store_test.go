@@ -189,7 +189,7 @@ func TestStoreLockedByAnotherProcessIsRefused(t *testing.T) {
 	require.NoError(t, holder.Start())
 	defer func() {
 		require.NoError(t, in.Close())
-		_ = holder.Wait() // The shell's read command fails at the end of its input.
+		_ = holder.Wait() // The error is ignored, because the shell's read command fails at the end of its input.
 	}()
 	_, err = out.Read(make([]byte, 4))
 	require.NoError(t, err)

@@ -57,11 +57,11 @@ const (
 	idlePing = cluster.ConfirmationBound / 2
 	// pingsInFlight limits unanswered pings, so that they do not pile up on a dead link.
 	pingsInFlight = 8
-	// announceBackoffMin and announceBackoffMax limit the pause between attempts to announce a new incarnation.
+	// announceBackoffMin and announceBackoffMax limit the pause between attempts to register this process with the cluster after a start.
 	announceBackoffMin = 100 * time.Millisecond
 	announceBackoffMax = 2 * time.Second
-	// announceRefusedMax is the longest pause before a rejected announcement is repeated. Each repetition costs a log
-	// entry.
+	// announceRefusedMax is the longest pause before this process tries again to register itself after the state machine has rejected that. Each attempt
+	// costs a log entry.
 	announceRefusedMax = time.Minute
 	// announceWarnAfter is the number of rejections after which a warning is logged. The first few can be caused by a
 	// view that is out of date.

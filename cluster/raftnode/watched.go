@@ -1,5 +1,5 @@
-// This file times the writes other than appends: snapshots, log deletions and the high-water mark. When the library
-// installs a snapshot, it does the first two on its main loop, so a disk that hangs there blocks everything.
+// This file measures the duration of disk writes other than appends: snapshots, log deletions and the high-water mark file. The Raft library writes an
+// installed snapshot and deletes the log on its main loop, so a disk that hangs there blocks everything.
 
 package raftnode
 

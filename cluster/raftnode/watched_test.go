@@ -156,7 +156,7 @@ func TestOpenDoesNotBlockIfTheTermCannotBeStored(t *testing.T) {
 		require.Equal(t, 1, writes)
 
 		m := f.add()
-		n, err := open(m) // A new member does not write a term.
+		n, err := open(m) // Open succeeds for a new member, because it has no term to write.
 		require.NoError(t, err)
 		require.NoError(t, n.Close())
 		m = f.add()

@@ -141,7 +141,7 @@ func (w *wires) kill(m *member) {
 	}
 	_ = w.open[m].conn.Close()
 	m.close()
-	_ = w.open[m].endpoint.Close() // Its socket is already closed.
+	_ = w.open[m].endpoint.Close() // The error is ignored, because the endpoint's socket is already closed.
 }
 
 // term returns the highest term among the running nodes.

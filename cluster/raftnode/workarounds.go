@@ -49,7 +49,8 @@ func (l *library) setTimers(t adaptive.Timers) error {
 			return l.shortenCampaign(stored, settings)
 		}
 	}
-	// An embedder has built with a version of the library that stores its configuration differently.
+	// The field was not found, so fall back to ReloadConfig. A program that embeds Forgeyard may use a version of the Raft library that stores its
+	// configuration differently.
 	settings := l.raft.ReloadableConfig()
 	settings.HeartbeatTimeout = t.Heartbeat
 	settings.ElectionTimeout = t.Election

@@ -42,8 +42,8 @@ type RecordedMaintenance struct {
 // one round trip.
 const LockGrace = 5 * time.Second
 
-// Compare runs every check once. The argument stored holds the database's facts, or is nil if the
-// database did not answer. The view must have been read after those facts.
+// Compare runs every check once. The parameter "stored" holds the state that was read from the database, or is nil if the database did not answer. The view
+// must have been read after that state.
 func Compare(v fsm.View, stored *Facts) []Finding {
 	found := checkView(v)
 	if stored != nil {
@@ -71,8 +71,7 @@ func checkView(v fsm.View) []Finding {
 	return found
 }
 
-// checkDatabase finds where the database and the view disagree. The view must
-// have been read after the facts.
+// checkDatabase finds where the database and the view disagree. The view must have been read after the database.
 func checkDatabase(v fsm.View, f Facts) []Finding {
 	found := checkLocks(v, f)
 	g := v.Role(fsm.SchedulerLeader)

@@ -137,8 +137,8 @@ func propose(t *testing.T, b *local.Backend, c fsm.Command) {
 	require.NoError(t, err)
 }
 
-// A finding is logged only when a second sweep confirms it, and again when it is resolved. The database checks are
-// skipped if the database does not respond.
+// A finding is logged only when a second run of the checks confirms it, and again when it is resolved. The database checks are skipped if the database does
+// not respond.
 func TestFindingIsLoggedOnlyAfterASecondSweep(t *testing.T) {
 	b := engine(t)
 	db := &database{}

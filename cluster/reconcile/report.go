@@ -18,9 +18,9 @@ const (
 	RoleOwner   Check = "role_owner"  // a role's owner is not a current process of the cluster
 	Exclusive   Check = "exclusive"   // an exclusive operation was abandoned
 	Lock        Check = "lock"        // a database lock is held without the current epoch
-	Dispatch    Check = "dispatch"    // an undelivered dispatch carries a stale epoch
-	Maintenance Check = "maintenance" // the database records another maintenance state
-	Epochs      Check = "epochs"      // the database is ahead of the committed epochs
+	Dispatch    Check = "dispatch"    // an undelivered job dispatch was written under an outdated epoch
+	Maintenance Check = "maintenance" // the database records a different maintenance state than Raft
+	Epochs      Check = "epochs"      // the database has a higher epoch than Raft has committed
 )
 
 // Checks returns all checks, in the order in which they run.

@@ -1,4 +1,5 @@
-// A sweep gathers facts, runs the checks, confirms the findings and stores the report.
+// This file implements a sweep, which is one run of all consistency checks. It reads the state, runs the checks, confirms the findings and stores the
+// report.
 
 package reconcile
 
@@ -22,12 +23,12 @@ type Coordination interface {
 	LinearizableView(ctx context.Context) (cluster.View, error)
 }
 
-// Database reads the Facts; its SQL lives in roles/store.
+// Database reads the coordination state that PostgreSQL holds. Package roles/store implements it.
 type Database interface {
 	CoordinationFacts(ctx context.Context) (Facts, error)
 }
 
-// errNoDatabase is why the database checks are skipped without a Database.
+// errNoDatabase is the reason that is reported for skipping the database checks when Config.Database is nil.
 var errNoDatabase = errors.New("none is configured")
 
 // Config holds a Reconciler's dependencies.
@@ -83,8 +84,7 @@ func (r *Reconciler) Sweep(ctx context.Context) (Report, error) {
 	}
 	found := check(r.cfg.Coordination.View())
 	if len(found) > 0 {
-		// The cached view may be older than the facts. A linearizable read costs a round trip, so it is made only to
-		// confirm findings.
+		// The cached view may be older than what was read from the database. A linearizable read costs a round trip, so it is made only to confirm findings.
 		v, err := r.cfg.Coordination.LinearizableView(ctx)
 		if err != nil {
 			return Report{}, fmt.Errorf("confirm the Raft state that differs from the database: %w", err)

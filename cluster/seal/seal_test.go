@@ -1,4 +1,4 @@
-// This file tests that Open returns what was sealed. It rejects anything else, or reports it as unsealed.
+// This file tests that Open returns the line that was given to Add. For any other content, Open must return an error or report that there is no checksum.
 
 package seal
 

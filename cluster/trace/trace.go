@@ -12,13 +12,13 @@ type Kind string
 // so its loop_end may precede the Service's three revocation lines. Mono gives the true order.
 const (
 	Grant        Kind = "grant"         // a guard was created
-	Fenced       Kind = "fenced"        // the database fence is raised, so the epoch may write
+	Fenced       Kind = "fenced"        // the role's epoch is recorded in the database's fence row, so it may write
 	Active       Kind = "active"        // loops may run
 	CheckRefused Kind = "check_refused" // a guard failed a check; traced only the first time for each grant
 	Inactive     Kind = "inactive"      // first step of a revocation: the guard is marked inactive
 	Cancel       Kind = "cancel"        // second step of a revocation: the guard's context is cancelled
 	Invalidate   Kind = "invalidate"    // third step of a revocation: the guard's epoch is invalidated
-	Spent        Kind = "spent"         // a revocation that was not caused by a view change
+	Spent        Kind = "spent"         // a guard was revoked although the view still assigns its epoch to this process
 	Bump         Kind = "bump"          // a BumpEpoch that renews a revoked epoch was committed
 	Release      Kind = "release"       // a ReleaseRole that gives up a revoked epoch was committed
 	Poison       Kind = "poison"

@@ -1,4 +1,4 @@
-// This file tests writing and reading traces, including truncated files and lost writes.
+// This file tests writing and reading traces, including truncated files and failed writes.
 
 package trace
 

@@ -19,7 +19,7 @@ import (
 const (
 	Issuer      = "forgeyard"
 	MaxLifetime = 12 * time.Hour   // from iat to exp; enforced when granting and again when verifying
-	MinLifetime = time.Minute      // a shorter token would expire within the leeway
+	MinLifetime = time.Minute      // a token with a shorter lifetime would expire within the allowed clock skew (Leeway)
 	Leeway      = 30 * time.Second // how far the clocks of two machines may differ
 	MaxSubject  = 64               // the maximum length of the subject, in characters
 	MaxSize     = 4096             // the maximum size of a token, in bytes
@@ -75,7 +75,7 @@ func (r Request) CheckWith(custom []access.Permission) error {
 		return access.ErrBadRequest.Because("the subject must have 1 to %d of letters, digits, '.', '_', '-', '@'", MaxSubject)
 	case len(r.Permissions) == 0:
 		return access.ErrBadRequest.Because("a token needs at least one permission; choose from %s", choices)
-	// Compare seconds, because a Duration could overflow.
+	// Compare the lifetime in seconds, because converting it to a time.Duration could overflow.
 	case r.TTLSeconds > int64(MaxLifetime/time.Second) || r.TTLSeconds < int64(MinLifetime/time.Second):
 		return access.ErrBadRequest.Because("the lifetime must be between %s and %s", MinLifetime, MaxLifetime)
 	}
@@ -94,7 +94,7 @@ func (r Request) CheckWith(custom []access.Permission) error {
 	return nil
 }
 
-// Claims makes the claims for a request that Check accepts.
+// Claims returns the JWT claims for a request. The request must have passed Check.
 func (r Request) Claims(c fsm.ClusterID, now time.Time) Claims {
 	now = now.Truncate(time.Second)
 	return Claims{

@@ -1,4 +1,4 @@
-// This file grants tokens. A daemon decides on a token's claims and records them. It has no signing key, so it cannot create a token alone.
+// This file grants tokens. A daemon chooses a token's JWT claims and writes them to the audit log. It has no signing key, so it cannot create a token alone.
 
 package token
 

@@ -68,7 +68,8 @@ func (v *Verifier) Verify(text string) (access.Caller, error) {
 	return access.NewCaller(access.ByToken, c.Subject, c.ID, c.Permissions...), nil
 }
 
-// key returns the key that a token names. It rejects critical extensions, because this build understands none.
+// key returns the public key that the token's kid header refers to. It rejects a token with critical extensions (the crit header), because this build
+// supports none.
 func (v *Verifier) key(t *jwt.Token) (any, error) {
 	if _, critical := t.Header["crit"]; critical {
 		return nil, ErrMalformed.Because("the token requires a JWT extension that this daemon does not support")

@@ -257,7 +257,7 @@ func (d *decoder) structure(v Value, dst reflect.Value, path string) error {
 			return f.Key.Errorf("%s", unknownField(name, path, names))
 		}
 		if isNone(f.Value) && dst.Field(i).Kind() != reflect.Pointer {
-			continue // None and null leave the field at its default.
+			continue // A value of None or null leaves the field at its default.
 		}
 		if err := d.value(f.Value, dst.Field(i), join(path, name), choices[name]); err != nil {
 			return err

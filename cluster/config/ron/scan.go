@@ -47,7 +47,7 @@ type scanner struct {
 	col  int
 }
 
-// peek returns the next character, 0 at the end.
+// peek returns the next character, or 0 at the end of the input.
 func (s *scanner) peek() rune {
 	if s.off >= len(s.src) {
 		return 0
@@ -154,7 +154,7 @@ func isRaw(rest string) bool { return strings.HasPrefix(strings.TrimLeft(rest, "
 
 func isName(r rune) bool { return r == '_' || unicode.IsLetter(r) || unicode.IsDigit(r) }
 
-// word consumes characters while ok returns true, and sets the token's text and length.
+// word consumes characters while the callback ok returns true, and sets the token's text and length.
 func (s *scanner) word(t *token, ok func(r, before rune) bool) {
 	var before rune
 	for s.off < len(s.src) && ok(s.peek(), before) {
@@ -221,7 +221,7 @@ func (s *scanner) char(t token) (token, error) {
 
 func (s *scanner) raw(t token) (token, error) {
 	t.kind = tokString
-	s.step() // Skip the r.
+	s.step() // Skip the "r" that starts a raw string.
 	hashes := 0
 	for s.peek() == '#' {
 		s.step()

@@ -37,7 +37,7 @@ func Explain(path string, text []byte, err error) error {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	message, lines := err.Error()[len(m[0]):], bytes.SplitAfter(text, []byte("\n"))
-	named, _ := strconv.Atoi(m[1]) // 0 if the message names no line
+	named, _ := strconv.Atoi(m[1]) // the line number in the error message, or 0 if it has none
 	at := firstBadLine(lines, named, message)
 	switch line := lines[at-1]; {
 	case strings.Contains(message, "unknown escape"):

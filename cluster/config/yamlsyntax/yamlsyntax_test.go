@@ -1,4 +1,4 @@
-// This file tests the advice that is added to the library's errors.
+// This file tests the advice that is added to the YAML library's errors.
 
 package yamlsyntax
 

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// These are the time limits of the rule.
+// These are the time limits of the rule that decides whether the leader has died.
 const (
 	// Silence is how long a voter waits after the leader's last append before it suspects that the leader has
 	// died. The leader sends heartbeats at least every fifth of the heartbeat timeout.
@@ -94,15 +94,16 @@ func (s Standing) about() Case {
 
 // Testimony is a voter's answer to whether it also believes that the leader has died, together with its own log position.
 type Testimony struct {
-	Case     Case     `cbor:"1,keyasint"`
-	Gone     bool     `cbor:"2,keyasint"` // whether the leader's port refused this voter's probe too, and no append has arrived since
+	Case Case `cbor:"1,keyasint"`
+	// whether this voter also believes that the leader is dead: its probe was refused too, and no append has arrived since
+	Gone     bool     `cbor:"2,keyasint"`
 	Position Position `cbor:"3,keyasint"`
 }
 
 // Finding is the result of checking whether the leader has died and whether this node should start an early election.
 type Finding string
 
-// These are the findings, in the order in which the rule checks them.
+// These are the possible results, in the order in which their conditions are checked.
 const (
 	NotFollowing Finding = "this node follows no leader"
 	NoVote       Finding = "this node has no vote"
@@ -110,7 +111,7 @@ const (
 	NotRefused   Finding = "the leader's port does not refuse probes"
 	NoEcho       Finding = "the leader's process has not answered a probe in the last few seconds"
 	Resting      Finding = "there was an early election a moment ago"
-	Gone         Finding = "the leader is gone" // according to this voter's own evidence only
+	Gone         Finding = "the leader is gone" // the leader appears dead to this voter; the other voters have not been asked yet
 	Minority     Finding = "no majority of voters sees the leader as dead"
 	Behind       Finding = "another voter is the better candidate"
 	Campaign     Finding = "a majority of voters sees the leader as dead"
@@ -176,9 +177,9 @@ func (r Rested) campaigned(now time.Time) bool {
 	return !r.Campaigned.IsZero() && now.Sub(r.Campaigned) < Rest
 }
 
-// forbids reports whether it is too soon to suspect the leader in c, because this node acted against a
-// different leader less than Rest ago. The leader that this node has already reported dead may still be
-// suspected, because other voters may not have noticed its death yet.
+// forbids reports whether it is too soon to suspect the leader in c. That is so if this node took part in an early election against a different leader
+// within the duration Rest. The leader that this node has already reported dead may still be suspected, because other voters may not have noticed its death
+// yet.
 func (r Rested) forbids(c Case, now time.Time) bool {
 	return c != r.Case && (r.campaigned(now) || !r.Testified.IsZero() && now.Sub(r.Testified) < Rest)
 }

@@ -222,7 +222,7 @@ func TestExactlyOneVoterCampaigns(t *testing.T) {
 		}
 		want := 1
 		if 2*(len(c.s.Voters)-1) <= len(c.s.Voters) {
-			want = 0 // The one remaining voter is not a majority.
+			want = 0 // Nobody may campaign, because the one remaining voter is not a majority.
 		}
 		require.Equal(t, want, campaigns)
 	})

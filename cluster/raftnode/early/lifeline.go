@@ -1,5 +1,4 @@
-// This file maintains the lifeline, an idle TCP connection to the leader. The watch polls rarely while it is open, and
-// is woken when it closes.
+// This file maintains the lifeline, an idle TCP connection to the leader. The Watch polls rarely while it is open, and is woken when it closes.
 
 package early
 
@@ -92,7 +91,8 @@ func (w *Watch) hurry(ctx context.Context, s Standing, closed time.Time) time.Du
 		// Use a short timeout: the kernel may close the dead leader's TCP connection before the UDP port, and a probe in between gets no answer.
 		w.probePort(min(echoWait, max(pace, 2*w.roundTrip)))
 	}
-	if w.judge(ctx) == Campaign { // Ignore any other result. It is too early to log it as the reason why no early election took place.
+	// Act only on the result Campaign. Any other result may still change, so it is too early to log it as the reason why no early election took place.
+	if w.judge(ctx) == Campaign {
 		w.doubt = doubt{s.about(), Campaign}
 	}
 	return pace - w.now().Sub(begun)

@@ -1,4 +1,5 @@
-// This file checks that a closed TCP connection to the leader skips the wait for missing appends, but no other condition of an early election.
+// This file checks early elections after the TCP connection to the leader has closed. The voter then need not wait for the leader's appends to stop, but all
+// other conditions still apply.
 
 package early
 
@@ -116,7 +117,7 @@ func TestEarlyElectionWorksWithoutATCPConnectionToTheLeader(t *testing.T) {
 	})
 }
 
-// busy is an engine that accepts only the second request to campaign.
+// busy is a fake Raft node that refuses the first request to start an election, and accepts the second.
 type busy struct {
 	lone
 	orders int

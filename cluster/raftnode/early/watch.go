@@ -1,4 +1,4 @@
-// This file watches the leader's appends and its port, collects suspicion votes, and starts the campaign.
+// This file monitors the leader's appends and its UDP port. If the leader seems dead, it asks the other voters whether they agree, and starts an election.
 
 package early
 
@@ -41,9 +41,10 @@ const (
 	echoAgain  = 200 * time.Millisecond // used after a probe that got no answer
 	echoWait   = 30 * time.Millisecond
 	doubtPause = 15 * time.Millisecond
-	hurryPause = 2 * time.Millisecond  // replaces doubtPause for the duration of Silence after the TCP connection to the leader has closed
-	askWait    = 40 * time.Millisecond // the timeout for the other voters' votes
-	orderWait  = 10 * time.Millisecond // the timeout for the engine to accept the campaign request
+	// the pause between checks just after the TCP connection to the leader has closed; it replaces doubtPause for the duration of Silence
+	hurryPause = 2 * time.Millisecond
+	askWait    = 40 * time.Millisecond // the timeout for asking the other voters whether the leader has died
+	orderWait  = 10 * time.Millisecond // the timeout for the Raft node to accept the request to start an election
 	orderTries = 3
 )
 
@@ -65,14 +66,14 @@ type Watch struct {
 	socket *echo.Socket
 	at     target
 	asked  time.Time     // when the last probe was sent
-	pause  time.Duration // the interval to the next probe, while the leader appends
+	pause  time.Duration // the interval between probes while the leader is still sending appends
 	doubt  doubt
 
 	roundTrip time.Duration // the round-trip time of the last answered probe
 	release   func()        // closes the TCP connection to the current leader; nil if there is none
 }
 
-// doubt is the latest finding about a silent leader. It is zero if no leader is suspected.
+// doubt holds the result of the latest check of a leader that has stopped sending appends. It is zero if no leader is suspected.
 type doubt struct {
 	of      Case
 	finding Finding
@@ -245,8 +246,8 @@ func (w *Watch) judge(ctx context.Context) Finding {
 	return found
 }
 
-// requestCampaign asks the engine to campaign. It retries, because a busy machine can exceed orderWait. The engine
-// checks the leader again each time.
+// requestCampaign asks the Raft node to start an election. It retries, because the request can time out (orderWait) on a busy machine. The node checks each
+// time that the leader is still missing.
 func (w *Watch) requestCampaign(ctx context.Context, s Standing) (err error) {
 	for range orderTries {
 		try, cancel := context.WithTimeout(ctx, orderWait)

@@ -1,4 +1,4 @@
-// This file runs a watch on a simulated network, and checks what evidence it has when the leader's process dies.
+// This file runs a Watch, which detects a leader's death, on a simulated network. It checks what the Watch has observed when the leader's process dies.
 
 package early
 
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/echo"
 )
 
-// lone is an engine whose leader appends until fallSilent is called. No other voter answers it.
+// lone is a fake Raft node that receives appends from its leader until fallSilent is called. No other voter answers it.
 type lone struct{ silent atomic.Pointer[time.Time] }
 
 func (l *lone) fallSilent() {

@@ -1,5 +1,4 @@
-// This file counts a node's failed elections and lapses. A lapse is a short time in which an owner of roles had no
-// current confirmation of its view.
+// This file counts a node's failed elections and lapses. A lapse is a short period in which a node that owns roles had no contact with the quorum.
 
 package adaptive
 
@@ -24,7 +23,7 @@ type Observation struct {
 	Term        uint64
 	AppliedTerm uint64    // the term of the newest applied entry
 	Confirmed   time.Time // the newest confirmation of the view
-	Overdue     bool      // whether that confirmation is too old under the configured timers
+	Overdue     bool      // whether the view's last confirmation by a quorum is too old under the configured timers
 	OwnsRole    bool
 }
 
@@ -92,7 +91,6 @@ func (h *History) FailedElections() int {
 	return h.failed
 }
 
-// Lapses returns how often, within LapseMemory, this process has owned a role, lost contact with the quorum and
-// soon regained it. A process that has died reports none. Lapses that the longer timers made harmless count too,
-// so the fleet keeps its longer timers for as long as they keep occurring.
+// Lapses returns how often, within LapseMemory, this process has owned a role, lost contact with the quorum and soon regained it. A process that has died
+// reports none. A lapse counts even if lengthened timers have made it harmless, so the timers stay long for as long as lapses keep occurring.
 func (h *History) Lapses() int { return len(h.lapses) }

@@ -11,8 +11,8 @@ const noticeTime = 500 * time.Millisecond
 // cut off in between would keep its roles running while the others elect a successor. The zero value is ready to use.
 type Notice struct{ since time.Time }
 
-// Lapses returns the number of brief losses of quorum on which this node bases its timers. The
-// argument confirmed is the time of its last contact with a majority.
+// Lapses returns the number of brief losses of quorum on which this node bases its timers. The parameter "confirmed" is the time of its last contact with a
+// majority.
 func (n *Notice) Lapses(fleet int, leads bool, now, confirmed time.Time) int {
 	if fleet < troubleLimit {
 		n.since = time.Time{}

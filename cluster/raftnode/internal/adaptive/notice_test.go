@@ -1,4 +1,4 @@
-// This file tests when a leader lengthens its timers.
+// This file tests when a leader lengthens its Raft timeouts.
 
 package adaptive
 

@@ -34,7 +34,7 @@ type Timers struct {
 	Heartbeat time.Duration // how long a follower waits for the leader before it campaigns
 	Election  time.Duration // how long a campaign, and each of its votes, may take
 	Lease     time.Duration // how long a leader waits for a majority before it steps down
-	// Confirmation is how old the confirmation of the view may be before the node's roles stop.
+	// Confirmation is how long a node may go without a quorum confirming its view before its roles stop.
 	Confirmation time.Duration
 }
 
@@ -45,7 +45,7 @@ type Trouble struct {
 	Lapses          int           // the number of brief losses of quorum in the whole fleet; see History.Lapses
 }
 
-// Patient reports whether live leaders are lost so often that the node must tolerate a longer silence.
+// Patient reports whether the node must lengthen its timers, because it has too often lost contact with a leader that was still alive.
 func (t Trouble) Patient() bool { return max(t.Lapses, t.FailedElections) >= troubleLimit }
 
 // Adapt returns a node's timers, lengthened according to the measurements in Trouble.

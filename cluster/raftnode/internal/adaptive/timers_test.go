@@ -36,7 +36,7 @@ func TestTimersAdaptToDiskLatency(t *testing.T) {
 	}
 }
 
-// observed is a History that receives four observations a second.
+// observed wraps a History, and feeds it four observations per second.
 type observed struct {
 	History
 	Observation

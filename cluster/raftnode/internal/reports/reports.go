@@ -51,7 +51,7 @@ func (r *Store) Put(x Report) {
 	r.byID[x.Node] = x
 }
 
-// Heard refreshes the time of a process's report when another message arrives from it.
+// Heard updates the receive time of a process's health report when any other message arrives from that process.
 func (r *Store) Heard(node fsm.NodeID, inc fsm.IncarnationID, at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

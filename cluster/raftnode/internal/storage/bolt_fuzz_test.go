@@ -44,7 +44,7 @@ func boltFileOf(f *testing.F, entries int) []byte {
 	b, err := os.ReadFile(path)
 	require.NoError(f, err)
 	pages := binary.NativeEndian.Uint64(newestMeta(b)[boltHighPageAt:])
-	// Bolt reads the first 4096 bytes in one call.
+	// Pad the file to 4096 bytes, because bolt reads that many in its first call.
 	return append(b[:pages*smallPage], make([]byte, max(0, 4096-int(pages)*smallPage))...)
 }
 

@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// An unreadable marker, high-water mark or tail mark must be an error, and must never make the node look new. Half of
-// the inputs get a valid checksum, so that they reach the decoder.
+// If one of the files that record the store's owner, applied index or last index is unreadable, that must be an error, and must never make the node look
+// new. Half of the inputs get a valid checksum, so that they reach the decoder.
 func FuzzGuardFiles(f *testing.F) {
 	for name, s := range map[string]string{
 		"marker": `{"cluster_id":"00000000000000000000000001","node_id":"00000000000000000000000002","created":"2026-11-29T00:00:00Z"}`,

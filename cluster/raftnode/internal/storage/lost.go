@@ -17,7 +17,7 @@ type neededFile struct {
 
 func neededFiles(cfg Options) []neededFile {
 	log := filepath.Join(cfg.Dir, LogFile)
-	opened, _ := os.Stat(log) // If this fails, only a deletion is noticed.
+	opened, _ := os.Stat(log) // The error is ignored: without the file's identity a replacement goes unnoticed, but a deletion is still detected.
 	files := []neededFile{{log, opened}}
 	for _, name := range []string{MarkerFile, MarkFile, TailFile} {
 		files = append(files, neededFile{path: filepath.Join(cfg.IdentityDir, name)})

@@ -24,7 +24,7 @@ const (
 	MarkFile   = "raft-high-water.json"
 )
 
-// marker says whose log store this is. It is written once, after the store was created.
+// marker records which cluster and node a log store belongs to. It is written once, after the store was created.
 type marker struct {
 	Cluster fsm.ClusterID `json:"cluster_id"`
 	Node    fsm.NodeID    `json:"node_id"`
@@ -60,10 +60,10 @@ type HighWater struct {
 
 	mu      sync.Mutex
 	current Mark
-	written Mark // changed only while turn is held
+	written Mark // the mark that is on disk; changed only while the lock "turn" is held
 }
 
-// createHighWater writes the mark of an empty log store, unless a mark already exists.
+// createHighWater writes the initial high-water mark (term and applied index) for an empty log store, unless the file already exists.
 func createHighWater(dir string) error {
 	path := filepath.Join(dir, MarkFile)
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {

@@ -272,7 +272,7 @@ func (s *snapshotSink) discard(dir string) error {
 	return nil
 }
 
-// restore decodes the state of a snapshot.
+// restore decodes the coordination state that a snapshot contains.
 func (s *Snapshots) restore(found foundSnapshot) (*fsm.State, error) {
 	if found.Err != nil {
 		return nil, found.Err

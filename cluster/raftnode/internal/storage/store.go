@@ -53,8 +53,9 @@ type contents struct {
 	Term        uint64
 	First, Last uint64
 	Snapshot    *raft.SnapshotMeta // the newest intact snapshot, or nil
-	overtaken   bool               // whether the log was replaced by the snapshot, whose installation was interrupted
-	State       *fsm.State         // the state after replaying the log up to the recorded applied index (the high-water mark)
+	// whether an installed snapshot has replaced the log, but the installation was interrupted before the log was deleted
+	overtaken bool
+	State     *fsm.State // the state after replaying the log up to the recorded applied index (the high-water mark)
 
 	Configuration *Membership // the newest configuration that is known to be committed, or nil
 }
@@ -100,7 +101,7 @@ func Open(cfg Options) (*Store, error) {
 	}
 	high, err := openHighWater(cfg.IdentityDir)
 	if err == nil && marked && !high.existed {
-		err = fs.ErrNotExist // This file is written before the identity marker, so its absence is an error.
+		err = fs.ErrNotExist // A missing file is an error here, because this file is written before the identity marker, which exists.
 	}
 	if err != nil {
 		return nil, Classify(cluster.ErrStoreCorrupt, err, "the high-water mark in %s cannot be read", cfg.IdentityDir)

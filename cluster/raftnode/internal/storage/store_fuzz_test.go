@@ -70,8 +70,8 @@ func FuzzSealedStable(f *testing.F) {
 	})
 }
 
-// A snapshot that is listed as intact must open, and must have the state, index, term and voters that were sealed. If
-// reseal is set, the checksum is recomputed to match the fuzzed metadata.
+// A snapshot that is listed as intact must open, and must have the state, index, term and voters that its checksum was computed for. If reseal is set, the
+// checksum is recomputed to match the fuzzed metadata.
 func FuzzSnapshotMeta(f *testing.F) {
 	const id = "2-9-1796000000000"
 	dir := f.TempDir()

@@ -32,7 +32,7 @@ type tailMark struct {
 
 func tailPath(dir string) string { return filepath.Join(dir, TailFile) }
 
-// createTail writes the mark of an empty log, unless a mark already exists.
+// createTail writes the tail mark, which records the log's last index, for an empty log. It does nothing if the file already exists.
 func createTail(dir string) error {
 	if _, err := os.Stat(tailPath(dir)); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -45,7 +45,7 @@ func tailText(last uint64) []byte {
 	return fmt.Appendf(nil, tailFormat, last, crc32.Checksum([]byte(digits), castagnoli))
 }
 
-// readTail returns the mark that is in the file.
+// readTail returns the log's last index as recorded in the tail mark file.
 func readTail(dir string) (last uint64, err error) {
 	b, err := os.ReadFile(tailPath(dir))
 	if err != nil {
@@ -58,7 +58,7 @@ func readTail(dir string) (last uint64, err error) {
 	return last, nil
 }
 
-// openTail opens the mark for writing.
+// openTail opens the file that records the log's last index (the tail mark) for writing.
 func openTail(dir string) (*tailMark, error) {
 	last, err := readTail(dir)
 	if err != nil {

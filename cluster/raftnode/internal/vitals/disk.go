@@ -22,7 +22,7 @@ type Probe struct {
 // DiskState classifies a disk by its probes.
 type DiskState int
 
-// These are the states of a disk. A daemon can store a vote only in the first.
+// These are the states of a disk. A daemon can store a Raft vote only in the state DiskHealthy.
 const (
 	DiskHealthy DiskState = iota
 	DiskHung

@@ -38,8 +38,8 @@ type Series struct {
 	missed   int // the number of consecutive failed measurements
 }
 
-// Add appends a sample; 0 means that the measurement has failed. Several failures in a row are an outage, which other
-// rules handle, and the series starts again after it.
+// Add appends a latency sample; 0 means that the measurement has failed. Several failures in a row count as an outage instead of slowness, and clear the
+// series.
 func (s *Series) Add(sample time.Duration) {
 	if sample <= 0 {
 		if s.missed++; s.missed >= smoothing {
