@@ -28,8 +28,8 @@ func (c StartExclusiveOperation) apply(b *body, _ entry) (Result, *Rejection) {
 	return Result{Epoch: x.Epoch}, nil
 }
 
-// expectScope checks that no other exclusive operation of this kind (its scope) is in progress, unless it is exactly
-// the abandoned one that c takes over.
+// expectScope checks that no other exclusive operation of this kind (its scope) is in progress. The only exception is the abandoned operation that c asks to
+// take over.
 func (c StartExclusiveOperation) expectScope(b *body, i int, held bool) *Rejection {
 	if !held {
 		if c.Abandoned != 0 {

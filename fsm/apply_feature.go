@@ -109,9 +109,8 @@ func (c RaiseGeneration) apply(b *body, _ entry) (Result, *Rejection) {
 	if c.Refound {
 		b.Founded = c.To
 	}
-	// Vacate every role, including those without an owner, so that the recorded reason for each release is replaced. An
-	// earlier reason may be that the database's epoch is ahead of Raft's, which stops the leader from assigning the
-	// role.
+	// Release every role, including those without an owner, in order to overwrite the recorded reason for its last release. The old reason may say that the
+	// database's epoch is ahead of Raft's, and the leader does not assign a role with that reason.
 	for _, g := range b.Roles {
 		b.vacate(g, CodeGenerationRaised, "a recovery raised the generation")
 	}

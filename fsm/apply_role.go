@@ -37,9 +37,9 @@ func (c BumpEpoch) apply(b *body, e entry) (Result, *Rejection) {
 	return c.renewGrant(b)
 }
 
-// beginLeadership commits the LeaderEpoch of a new leadership, at most once per term. Raft alone decides who leads, so
-// any member's process may propose this. The entry must belong to the term that the command names, so a proposal that a
-// later leader appended is refused. If the same process repeats the command in the same term, nothing changes.
+// beginLeadership allocates the epoch of a newly elected leader, at most once per Raft term. Raft alone decides who leads, so any member's process may
+// propose this. The entry must belong to the term that the command names, so a proposal that a later leader appended is refused. If the same process repeats
+// the command in the same term, nothing changes.
 func (c BumpEpoch) beginLeadership(b *body, e entry) (Result, *Rejection) {
 	if _, rej := b.process(c.Node, c.Incarnation); rej != nil {
 		return Result{}, rej

@@ -270,7 +270,7 @@ func testReleaseRole(t *testing.T) {
 	require.Equal(t, Release{Role: SchedulerLeader, Epoch: g.Epoch, Node: node(2), Incarnation: inc(2), Code: "FY-ROLE-099", Reason: "poison row"}, got)
 	l.refuse(RejectNotOwner, rel)
 
-	// The leader releases the role. Only the latest release is kept.
+	// The leader takes the role from its owner. Only the reason for the latest release is kept.
 	g = l.assign(SchedulerLeader, 3)
 	l.must(ReleaseRole{Leader: l.lead(), Role: SchedulerLeader, ExpectedEpoch: g.Epoch, Node: node(3), Incarnation: inc(3), Code: "FY-ROLE-022", Reason: "silent"})
 	require.Len(t, l.s.View().Releases, 1)
@@ -299,7 +299,7 @@ func testStartExclusive(t *testing.T) {
 	require.Equal(t, []ExclusiveLease{{Scope: GlobalGcCoordination, Owner: node(2), Incarnation: inc(2), Epoch: res.Epoch}}, l.s.View().Exclusive)
 	rej := l.refuse(RejectHeld, StartExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(1), Incarnation: inc(1)})
 	require.Equal(t, res.Epoch, rej.Current, "the holder's epoch")
-	// Another scope is independent.
+	// The lock of another scope can be acquired independently.
 	l.must(StartExclusiveOperation{Scope: TrustRootRotation, Owner: node(2), Incarnation: inc(2)})
 	l.must(UpdateMember{Node: node(3), ExpectedIncarnation: inc(3), State: Draining})
 	l.must(CompleteExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(2), Incarnation: inc(2), Epoch: res.Epoch})
@@ -324,7 +324,7 @@ func testCompleteExclusive(t *testing.T) {
 	require.Empty(t, l.s.View().Exclusive)
 	l.refuse(RejectStaleEpoch, done)
 
-	// The scope is free again, and the previous holder's epoch cannot complete the next operation.
+	// The lock is free again. The previous holder must not be able to complete the next operation with its old epoch.
 	l.must(StartExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(1), Incarnation: inc(1)})
 	l.refuse(RejectStaleEpoch, done)
 }

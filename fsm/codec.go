@@ -15,8 +15,8 @@ const CommandVersion byte = 1
 
 var (
 	encMode = mustEncMode()
-	// The decoder's limits can be this low, because no command has more than 16 fields, and
-	// none is nested deeper than the version range inside a member.
+	// The decoder's limits on nesting and size can be this low, because no command has more than 16 fields, and none is nested deeper than the version range
+	// inside a member.
 	commandMode = mustDecMode(4, 16, 16)
 	// The limit on a list's length is MaxRemoved, because the ids of removed members are the longest list in a
 	// snapshot.

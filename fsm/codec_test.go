@@ -138,7 +138,7 @@ func TestUndefinedEnumValuesAreRejected(t *testing.T) {
 					continue
 				}
 				require.NoError(t, textErr)
-				// A defined value may still be invalid in this command, but then the error must give a specific reason.
+				// A value that the enumeration defines may still be invalid in this command, but then the error must give a specific reason.
 				if err != nil {
 					require.NotErrorIs(t, err, errNoValue, "value %d has no place at all", v)
 				}
@@ -153,7 +153,7 @@ func TestOversizedCommandIsRejected(t *testing.T) {
 	_, err := DecodeProposal(make([]byte, MaxCommand+1))
 	require.ErrorIs(t, err, ErrTooLarge)
 
-	// The largest command that the limits of its fields allow must fit.
+	// Even with every field at its maximum length, a command must fit in MaxCommand bytes.
 	m := learner(2)
 	m.Name, m.Build = strings.Repeat("n", MaxName), strings.Repeat("b", MaxBuild)
 	m.Endpoint = longestEndpoint()

@@ -1,4 +1,4 @@
-// This file defines the commands. Each names the state that it expects, so that a stale command is rejected.
+// This file defines the commands. Each carries the epoch or version that it expects to find, so that a command based on outdated state is rejected.
 
 package fsm
 
@@ -97,13 +97,13 @@ type AssignRole struct {
 
 // BumpEpoch allocates a new epoch, for one of two purposes.
 //
-// If Role is 0, it begins a coordination leadership. Term, Node and Incarnation then describe the new leader, and
+// If Role is 0, it records a newly elected leader. Term, Node and Incarnation then describe the new leader, and
 // ExpectedEpoch is the epoch of the previous leadership.
 //
 // Otherwise it renews that role's grant for the same owner, which can no longer use its current epoch.
 type BumpEpoch struct {
 	Role          Role          `cbor:"1,keyasint"`
-	Term          uint64        `cbor:"2,keyasint"` // set only when beginning a leadership
+	Term          uint64        `cbor:"2,keyasint"` // set only when recording a new leader
 	ExpectedEpoch Epoch         `cbor:"3,keyasint"`
 	Node          NodeID        `cbor:"4,keyasint"`
 	Incarnation   IncarnationID `cbor:"5,keyasint"`
@@ -176,7 +176,7 @@ type Proposal struct {
 
 // Result is the outcome of an accepted command. Fields that do not apply to the command are zero.
 type Result struct {
-	Epoch  Epoch         `cbor:"1,keyasint"` // the epoch that was allocated or, for a release, released
+	Epoch  Epoch         `cbor:"1,keyasint"` // the epoch that the command allocated; for ReleaseRole, the epoch that was given up
 	Config ConfigVersion `cbor:"2,keyasint"` // the configuration version after the command
 	NoOp   bool          `cbor:"3,keyasint"` // the command was accepted but changed nothing
 	Replay bool          `cbor:"-"`          // the request was applied earlier, and this is its original result

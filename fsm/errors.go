@@ -31,14 +31,14 @@ const (
 	RejectStaleEpoch    RejectCode = 4  // the expected epoch is not the current one
 	RejectStaleLeader   RejectCode = 5  // the proposer does not hold the current LeaderEpoch
 	RejectIncarnation   RejectCode = 6  // the process is not the committed incarnation of its node
-	RejectNotOwner      RejectCode = 7  // the role or scope has another owner
-	RejectHeld          RejectCode = 8  // another exclusive operation holds the scope; Rejection.Current is its epoch
+	RejectNotOwner      RejectCode = 7  // the role or the cluster-wide lock has another owner
+	RejectHeld          RejectCode = 8  // another exclusive operation holds the lock; Rejection.Current is its epoch
 	RejectConfig        RejectCode = 9  // the expected configuration version is not the current one
 	RejectMember        RejectCode = 10 // the node's role or state as a member does not allow the command
 	RejectRemoved       RejectCode = 11 // the id was removed and may never rejoin
 	RejectBound         RejectCode = 12 // a limit on the size of the state would be exceeded
 	RejectUnsupported   RejectCode = 13 // a member does not support the feature version
-	RejectAbandoned     RejectCode = 14 // the operation that holds the scope has lost its owner; Rejection.Current is its epoch
+	RejectAbandoned     RejectCode = 14 // the exclusive operation that holds the lock has lost its owner; Rejection.Current is its epoch
 )
 
 var rejectNames = map[RejectCode]string{

@@ -38,7 +38,7 @@ func TestExclusiveOperationCanBeTakenOverAfterItsOwnerRestarts(t *testing.T) {
 	require.Empty(t, l.s.View().Exclusive)
 }
 
-// A scope with a coordinator can be held only by the owner of that role, and only until the role's epoch changes.
+// Some cluster-wide locks (scopes) require a coordinator role. Only that role's owner may hold such a lock, and only until the role's epoch changes.
 func TestOnlyTheCoordinatorRolesOwnerMayRunItsExclusiveOperation(t *testing.T) {
 	for scope, role := range map[Scope]Role{
 		ReleaseChannelPromotion: ReleaseCoordinator, ClusterMigration: MigrationCoordinator, DeploymentGlobalSwitch: DeploymentCoordinator,

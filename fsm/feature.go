@@ -24,8 +24,8 @@ const Feature5 FeatureVersion = 5
 // newer settings of containers and volumes.
 const Feature6 FeatureVersion = 6
 
-// Feature7 adds nothing to Raft. It enables data that daemons of feature version 6 would ignore or misread, such as the
-// sequence of snapshots and the fleet's own notifications.
+// Feature7 adds nothing to Raft. It enables data that daemons of feature version 6 would ignore or misread, such as the sequence of snapshots and the
+// notifications about the fleet itself.
 const Feature7 FeatureVersion = 7
 
 // Feature8 adds nothing to Raft. It enables data that daemons of feature version 7 would reject or misread, such as the
@@ -150,9 +150,8 @@ type RevokeCertificate struct {
 	Now        UnixMilli  `cbor:"2,keyasint"`
 }
 
-// RotateAuthority records that every member trusts the authority Rotation.To. If Retire is set, it instead completes
-// that rotation and revokes Rotation.From until Retire, which is when the old authority expires. Epoch must be that of
-// the exclusive operation that currently holds the TrustRootRotation scope.
+// RotateAuthority records that every member trusts the authority Rotation.To. If Retire is set, it instead completes that rotation and revokes Rotation.From
+// until Retire, which is when the old authority expires. Epoch must be that of the exclusive operation that currently holds the TrustRootRotation lock.
 type RotateAuthority struct {
 	Epoch    Epoch     `cbor:"1,keyasint"`
 	Rotation Rotation  `cbor:"2,keyasint"`
@@ -166,7 +165,8 @@ type RaiseGeneration struct {
 	Expected Generation `cbor:"1,keyasint"`
 	To       Generation `cbor:"2,keyasint"`
 	MinEpoch Epoch      `cbor:"3,keyasint"`
-	Refound  bool       `cbor:"4,keyasint"` // set after a lost quorum; View.FoundedGeneration then returns To
+	// set in a recovery from a lost quorum, which starts a new Raft log; View.FoundedGeneration then returns To
+	Refound bool `cbor:"4,keyasint"`
 }
 
 // Kind implements [Command], as do the following methods.

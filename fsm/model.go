@@ -90,7 +90,7 @@ type Release struct {
 	Reason      string        `json:"reason" cbor:"6,keyasint"` // one sentence, at most MaxReason bytes
 }
 
-// ExclusiveLease records who holds the scope of an exclusive operation. Despite its name, it never expires.
+// ExclusiveLease records which process holds the cluster-wide lock (scope) of an exclusive operation. Despite its name, it never expires.
 type ExclusiveLease struct {
 	Scope       Scope         `json:"scope" cbor:"1,keyasint"`
 	Owner       NodeID        `json:"owner" cbor:"2,keyasint"`
@@ -113,7 +113,7 @@ type View struct {
 	Config           ConfigVersion    `json:"config_version"`
 	Members          []Member         `json:"members"`
 	Roles            []RoleGrant      `json:"roles"`    // one entry for every role ever granted
-	Releases         []Release        `json:"releases"` // the last release of each role
+	Releases         []Release        `json:"releases"` // for each role, why it was last given up
 	Exclusive        []ExclusiveLease `json:"exclusive"`
 	Maintenance      Maintenance      `json:"maintenance"`
 	MaintenanceEpoch Epoch            `json:"maintenance_epoch"`
@@ -155,7 +155,7 @@ func (v View) KnownRoles() []Role {
 	return roles
 }
 
-// Release returns the last release of a role.
+// Release returns the record of why a role was last given up, and reports whether there is one.
 func (v View) Release(r Role) (Release, bool) {
 	for _, x := range v.Releases {
 		if x.Role == r {

@@ -13,7 +13,7 @@ import (
 // sequences is the number of command sequences that TestStateMachineAgreesWithTheReferenceModel generates.
 const sequences = 10_000
 
-// counted adds a suite to the report of chaos runs, and returns a function that records how many sequences it ran.
+// counted adds a suite to the report of chaos runs, and returns a function that records how many command sequences the suite ran.
 func counted(t *testing.T) func(resumed int) {
 	t.Helper()
 	counts := record.Begin(t, "models")

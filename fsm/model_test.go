@@ -265,7 +265,7 @@ func (r *reference) requireEqual(t require.TestingT, got View) {
 	}
 	require.Len(t, got.Releases, len(r.last))
 	for _, x := range got.Releases {
-		if r.last[x.Role].Reason == "" { // Apply chose the reason, so the model does not know it.
+		if r.last[x.Role].Reason == "" { // The model cannot predict a reason that Apply has chosen itself, so do not compare it.
 			require.NotEmpty(t, x.Reason)
 			x.Reason = ""
 		}
@@ -287,7 +287,7 @@ func (r *reference) requireEqual(t require.TestingT, got View) {
 func TestStateMachineAgreesWithTheReferenceModel(t *testing.T) {
 	keep := counted(t)
 	kinds := map[string]int{}
-	resumed, replayed := 0, 0                // the restores that were followed by commands, and the number of those commands
+	resumed, replayed := 0, 0                // the number of snapshot restores that were followed by commands, and the total number of those commands
 	for resumed < sequences && !t.Failed() { // rapid generates 100 sequences per call, or 20 with -short.
 		rapid.Check(t, func(t *rapid.T) {
 			s := founded(t)

@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// aim usually draws the current value, and sometimes a wrong one.
+// aim generates the value that a command expects to find. It usually returns the current value, and sometimes a wrong one.
 func aim[T ~uint64](t *rapid.T, current T) T {
 	if rapid.IntRange(0, 5).Draw(t, "aim") > 0 {
 		return current
@@ -125,7 +125,7 @@ func founded(t *rapid.T) *State {
 		l.found().voter(2).voter(3)
 		l.elect(1)
 	}
-	l.s.body.Recent = l.s.body.Recent[:0] // Forget the earlier requests, because the function run numbers its request ids from the start again.
+	l.s.body.Recent = l.s.body.Recent[:0] // Forget the earlier requests, because the helper "run" numbers its request ids from the start again.
 	return l.s
 }
 

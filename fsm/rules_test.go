@@ -140,7 +140,7 @@ func TestOnlyLegalMemberStateTransitionsAreAccepted(t *testing.T) {
 func TestNoCommandChangesTheClusterID(t *testing.T) {
 	l := fleet(t)
 	for _, c := range everyCommand() {
-		_, _ = l.try(c) // Most of these are rejected, and none may change the id.
+		_, _ = l.try(c) // The error is ignored, because most of these commands are rejected. None of them may change the cluster's id.
 		require.Equal(t, clusterID(1), l.s.View().ClusterID, "%s", c.Kind())
 		require.Equal(t, FirstGeneration, l.s.View().Generation, "%s", c.Kind())
 	}

@@ -103,8 +103,7 @@ func checksum(versions, payload []byte) [sha256.Size]byte {
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-// encodeBody encodes the state without its log position. It cannot fail, because a body holds only integers, byte
-// arrays and validated text.
+// encodeBody encodes the state without its log position. It cannot fail, because the state holds only integers, byte arrays and validated text.
 func encodeBody(b body) []byte {
 	out, err := encMode.Marshal(b)
 	if err != nil {
