@@ -154,7 +154,7 @@ func (e *Endpoint) call(ctx context.Context, c *conn, fam Family, method string,
 	return e.codec.decode(b, resp)
 }
 
-// exchange sends a request and reads its reply. The result again reports whether the stream can carry another call.
+// exchange sends a request and reads its reply. The result named "again" is true if the stream can carry another call.
 func (e *Endpoint) exchange(ctx context.Context, s *Stream, request []byte) (answer []byte, again bool, err error) {
 	// A peer that replies early, or refuses the call, stops reading before the whole request is written. Its reply is
 	// then more informative than the write error.
@@ -169,8 +169,7 @@ func (e *Endpoint) exchange(ctx context.Context, s *Stream, request []byte) (ans
 	return nil, false, withUnknownOutcome(s.c.reason(err))
 }
 
-// readAnswer reads the reply to a call or to the opening of a stream. The result again
-// reports whether the peer accepts another call on the stream.
+// readAnswer reads the reply to a call or to the opening of a stream. The result named "again" is true if the peer accepts another call on the stream.
 func (e *Endpoint) readAnswer(ctx context.Context, s *Stream) (answer []byte, again bool, err error) {
 	b, err := s.ReadFrame(ctx)
 	if err == io.EOF || err == nil && len(b) == 0 { //nolint:errorlint // only an unwrapped io.EOF means the end of the stream

@@ -54,7 +54,7 @@ const (
 type codeFact struct {
 	fy, text, hint string
 	kind           uint8
-	final          bool // whether a retry is pointless
+	final          bool // whether the error is permanent, so that a retry cannot succeed
 }
 
 // These are the values of cluster.Kind that the transport produces. They are repeated here because this package must

@@ -1,4 +1,4 @@
-// This file reports a daemon's condition, which agents and hosts use to choose between daemons.
+// This file lets agents and hosts ask how healthy a daemon is, so that they can choose between daemons.
 
 package transport
 
@@ -32,8 +32,7 @@ func (e *Endpoint) ServeCondition(current func(context.Context) Condition) {
 	}
 }
 
-// AskCondition returns the condition of the daemon at addr. A daemon of a release that does not support this call
-// counts as fit.
+// AskCondition returns the condition of the daemon at addr. An older daemon that does not support this call is reported as healthy (Fit).
 func (e *Endpoint) AskCondition(ctx context.Context, addr string, fam Family) (Condition, error) {
 	var c Condition
 	_, err := e.CallAddr(ctx, addr, fam, methodCondition, nil, &c)

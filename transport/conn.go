@@ -34,7 +34,7 @@ func (c *conn) alive() bool { return c.qc.Context().Err() == nil }
 
 // close closes the connection, and sends the reason to the peer.
 func (c *conn) close(err *Error) {
-	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(err.Code), clip(err.Message)) // It always returns nil.
+	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(err.Code), clip(err.Message)) // CloseWithError always returns nil.
 }
 
 // accept accepts incoming connections until the endpoint is closed.
@@ -113,7 +113,8 @@ func (e *Endpoint) answerHello(qc *quic.Conn) (*conn, *Error) {
 	return c, nil
 }
 
-// greet authenticates a dialled connection and sends the hello. It registers the connection once the peer has replied.
+// greet authenticates a connection that this side has dialled, and sends the first message (the hello). It registers the connection once the peer has
+// replied.
 func (e *Endpoint) greet(ctx context.Context, qc *quic.Conn, k dialKey) (*conn, *Error) {
 	revision := e.cfg.Identity.Revision()
 	peer, until, refused := e.authenticate(qc, pki.Expect{Purpose: pki.AsServer, Kind: pki.KindNode, ID: k.id})

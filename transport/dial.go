@@ -135,8 +135,8 @@ func (e *Endpoint) dial(ctx context.Context, k dialKey) (*conn, error) {
 	}
 }
 
-// join returns the dial attempt for the target k, or else the time to wait before a
-// new one may start. Both are zero if the endpoint is closed.
+// join returns the dial attempt that is in progress for the target k, and starts one if necessary. During a backoff it returns the remaining wait instead.
+// Both results are zero if the endpoint is closed.
 func (d *dialer) join(k dialKey, e *Endpoint) (a *attempt, wait time.Duration, last *Error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

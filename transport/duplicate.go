@@ -27,7 +27,7 @@ func (e *Endpoint) checkDuplicate(ctx context.Context, c *conn) *Error {
 	case earlier == nil, earlier.peer.Hello.Incarnation == c.peer.Hello.Incarnation:
 		return nil
 	case earlier.peer.Remote.String() == c.peer.Remote.String():
-		return nil // The same address means a restart, because two processes cannot share a socket.
+		return nil // A new process at the same address is a restart and not a duplicate, because two processes cannot share a socket.
 	case earlier.peer.Hello.Incarnation != e.cfg.Incumbent(node):
 		return nil
 	}

@@ -40,10 +40,10 @@ type Config struct {
 	// Conn is the socket. Once Listen has succeeded, the endpoint owns it and closes it.
 	Conn     net.PacketConn
 	Identity *pki.Identity
-	// Accept is the only kind of peer that may connect to this socket. It is empty for a socket that only dials.
+	// Accept is the only kind of peer, such as node or agent, that may connect to this socket. It is empty for a socket that only dials.
 	Accept pki.Kind
-	// AcceptHosts also lets hosts, the machines that run services, connect to this socket. Each kind of peer can still
-	// use only its own message family.
+	// AcceptHosts also lets hosts, the machines that run services, connect to this socket. Agents and hosts can still make only the calls that are meant for
+	// their own kind.
 	AcceptHosts bool
 	// Hello returns this side's current description of itself.
 	Hello func() Hello
@@ -123,7 +123,7 @@ func Listen(cfg Config) (*Endpoint, error) {
 
 			InitialPacketSize:       packetSize,
 			DisablePathMTUDiscovery: true,
-			EnableDatagrams:         true, // needed by checkPath
+			EnableDatagrams:         true, // needed for the probe datagrams with which checkPath tests the network path
 		},
 	}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
@@ -198,7 +198,7 @@ func (e *Endpoint) Close() error {
 // reject reports a refusal by either side, and closes the connection.
 func (e *Endpoint) reject(qc *quic.Conn, peer pki.Subject, err *Error) {
 	e.rejected(qc.RemoteAddr(), peer, err)
-	_ = qc.CloseWithError(quic.ApplicationErrorCode(err.Code), clip(err.Message)) // It always returns nil.
+	_ = qc.CloseWithError(quic.ApplicationErrorCode(err.Code), clip(err.Message)) // CloseWithError always returns nil.
 }
 
 func (e *Endpoint) rejected(remote net.Addr, peer pki.Subject, err *Error) {
@@ -242,7 +242,7 @@ func (e *Endpoint) clientTLS() *tls.Config {
 	return c
 }
 
-// acceptedKind returns the kind that a connecting peer's certificate must prove.
+// acceptedKind returns the kind of peer, such as agent or host, that the certificate of an incoming connection must prove.
 func (e *Endpoint) acceptedKind(qc *quic.Conn) pki.Kind {
 	if chain := qc.ConnectionState().TLS.PeerCertificates; e.cfg.AcceptHosts && len(chain) > 0 {
 		if claimed, err := pki.SubjectOf(chain[0]); err == nil && claimed.Kind == pki.KindHost {

@@ -1,4 +1,4 @@
-// This file fuzzes the endpoint's own messages: the hello, the opening, a refusal and a handler's error.
+// This file fuzzes the transport's own messages: the hello, the first frame of a stream, a refusal and a handler's error.
 
 package transport
 

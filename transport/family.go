@@ -14,10 +14,10 @@ type Family uint8
 
 // These are the message families. The numbers are part of the protocol, and must never be reused.
 const (
-	familyHello   Family = 0x48 // used only for the first exchange of a connection
-	FamilyRaft    Family = 1    // between nodes
-	FamilyControl Family = 2    // between nodes
-	FamilyDeploy  Family = 3    // between nodes
+	familyHello   Family = 0x48 // used only for the hello messages with which a connection begins
+	FamilyRaft    Family = 1    // Raft's messages between nodes
+	FamilyControl Family = 2    // other RPCs between nodes
+	FamilyDeploy  Family = 3    // deployment calls between nodes
 	FamilyAgent   Family = 4    // between an agent and a node
 	FamilyHost    Family = 5    // between a host and a node
 )
@@ -36,8 +36,7 @@ func (f Family) rule() (familyRule, bool) {
 	case familyHello:
 		return familyRule{"hello", 4 << 10}, true
 	case FamilyRaft:
-		// A frame fits 1024 log entries, which is the most that the Raft library sends at once, with commands of 8 KiB
-		// and their headers.
+		// The limit fits 1024 log entries with commands of 8 KiB and their headers. The Raft library sends no more than that at once.
 		return familyRule{"raft", 9 << 20}, true
 	case FamilyControl:
 		return familyRule{"control", 1 << 20}, true

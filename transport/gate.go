@@ -1,5 +1,5 @@
-// This file limits the number of unauthenticated connections. An incoming connection counts from its first packet until
-// its hello.
+// This file limits the number of unauthenticated connections. An incoming connection counts from its first packet until the peer has identified itself in
+// its hello message.
 
 package transport
 
@@ -51,7 +51,7 @@ func (e *Endpoint) enter(ctx context.Context, info *quic.ClientInfo) (context.Co
 		if !v.leave() {
 			return
 		}
-		// The connection was closed before its hello. Either the handshake failed, or a refusal has already been
+		// The connection was closed before the peer sent its hello message. Either the TLS handshake failed, or the peer was refused, which has already been
 		// reported.
 		var err *Error
 		if errors.As(classify(context.Cause(ctx)), &err) && (err.Code == CodeNetwork || err.Code == CodeNoCertificate) {

@@ -133,7 +133,7 @@ func node(t *testing.T, ca *pki.Authority) *side {
 	return listen(t, options{identity: identity(t, ca, pki.Node(ca.Cluster(), nodeID())), accept: pki.KindNode})
 }
 
-// knows tells the endpoint a the addresses of the given peers.
+// knows gives the addresses of the given peers to the endpoint in the first argument.
 func knows(a *side, peers ...*side) {
 	a.SetResolver(func(n fsm.NodeID) (string, bool) {
 		for _, p := range peers {

@@ -1,5 +1,5 @@
-// This file defines the hello, which is the first exchange on a connection. A connection counts as established only
-// once the hello has been answered.
+// This file defines the hello, the message with which each side of a new connection describes itself. A connection counts as established only once the hello
+// has been answered.
 
 package transport
 
@@ -8,7 +8,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Hello is the description of itself that each side sends before anything else.
+// Hello is the first message on a connection, in which each side describes itself.
 type Hello struct {
 	Cluster fsm.ClusterID `cbor:"1,keyasint"`
 	// Generation is the recovery generation in which the sender's Raft log was created, which only a recovery from a

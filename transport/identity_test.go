@@ -121,7 +121,8 @@ func TestClientRefusesAServerWithAnInvalidCertificate(t *testing.T) {
 			require.Equal(t, c.want, client.refused.next(t).Code)
 			theirs := server.refused.next(t)
 			require.Equal(t, c.want, theirs.Code)
-			if name != "other cluster" { // For a certificate of another cluster, each side refuses the other independently.
+			// Skip this check for a certificate of another cluster, because then each side refuses the other independently.
+			if name != "other cluster" {
 				require.True(t, theirs.Remote)
 			}
 		})
@@ -210,7 +211,7 @@ func TestAgentMaySendOnlyAgentMessages(t *testing.T) {
 	})
 }
 
-// The policy decides for each method, its reason reaches the caller, and a removed node loses its connection.
+// The admission policy decides separately for each RPC method. The caller receives the reason for a refusal, and a removed node is disconnected.
 func TestAdmissionPolicyDecidesPerMethodAndDisconnectsRemovedNodes(t *testing.T) {
 	ca := authority(t)
 	removed := make(chan struct{})

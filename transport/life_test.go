@@ -45,14 +45,13 @@ func TestCallersShareOneConnection(t *testing.T) {
 	}
 	require.Equal(t, int64(1), hellos.Load())
 
-	// The dialled side reuses the connection, although it does not know the client's address.
+	// The server can call the client over the same connection, although it does not know the client's address.
 	client.Handle(transport.FamilyControl, "echo", echo)
 	require.NoError(t, server.Call(soon(t), client.id, transport.FamilyControl, "echo", 1, nil))
 	require.Equal(t, int64(1), hellos.Load())
 }
 
-// The surviving side still has a connection to the dead process. The new process on the same port must reset it
-// immediately.
+// After a restart, the peer still has a connection to the dead process. The new process on the same port must reset that connection immediately.
 func TestRestartOnTheSamePortIsDetectedImmediately(t *testing.T) {
 	ca := authority(t)
 	id := identity(t, ca, pki.Node(ca.Cluster(), nodeID()))
@@ -104,7 +103,7 @@ func TestConnectionClosesWhenItsCertificateExpires(t *testing.T) {
 		require.Equal(t, transport.CodeExpired, await(t, server.refused, 2*time.Hour).Code)
 		require.WithinDuration(t, began.Add(time.Hour), time.Now(), 2*time.Second)
 		require.Equal(t, transport.CodeExpired, await(t, client.refused, time.Minute).Code)
-		<-time.After(time.Second) // A certificate is still valid at the instant of its expiry.
+		<-time.After(time.Second) // Wait one more second, because a certificate is still valid at the instant of its expiry.
 		require.ErrorIs(t, client.Call(soon(t), server.id, transport.FamilyControl, "echo", 1, nil), &transport.Error{Code: transport.CodeExpired})
 		for _, s := range []*side{client, server} {
 			require.NoError(t, s.Close())
@@ -193,7 +192,7 @@ func TestReconnectAttemptsToAnUnreachablePeerBackOff(t *testing.T) {
 		sim := netsim.New(3)
 		ca := authority(t)
 		client := listen(t, options{conn: sim.Listen("10.0.0.1:1"), identity: identity(t, ca, pki.Node(ca.Cluster(), nodeID())), accept: pki.KindNode})
-		// The agents' socket refuses a node immediately, so only the backoff slows the attempts.
+		// The server accepts only agents and refuses a node immediately, so only the backoff slows the connection attempts.
 		server := listen(t, options{conn: sim.Listen("10.0.0.2:1"), identity: identity(t, ca, pki.Node(ca.Cluster(), nodeID())), accept: pki.KindAgent})
 		until := time.Now().Add(time.Minute)
 		for time.Now().Before(until) {

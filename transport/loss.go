@@ -2,7 +2,7 @@
 //
 // QUIC's own count of lost packets is far too low for that, because it leaves out acknowledgements and the packets that
 // it resends after a timeout. The two ends therefore exchange their counts of sent and received packets, in the padding
-// of the path probes. A release before 0.9.0 ignores that padding.
+// of the path probes. Forgeyard before 0.9.0 ignores that padding.
 
 package transport
 
@@ -27,8 +27,8 @@ const (
 	minLossPackets = 50
 )
 
-// PacketLoss returns the share of the packets to and from a node that were lost in about the last 20 seconds, from 0 to 1.
-// It returns false if too few packets were counted, or if the node's release does not report its counts.
+// PacketLoss returns the share of the packets to and from a node that were lost in about the last 20 seconds, from 0 to 1. It returns false if too few
+// packets were counted, or if the node runs an older build that does not report its counts.
 func (e *Endpoint) PacketLoss(node fsm.NodeID) (share float64, known bool) {
 	var total packetCounts
 	for _, c := range e.peers.of(nodeKey(node)) {
@@ -46,8 +46,8 @@ func (p packetCounts) plus(q packetCounts) packetCounts {
 	return packetCounts{p.sent + q.sent, p.received + q.received}
 }
 
-// connectionEnd says whether the packet counts in a probe are those of the dialling or the accepting end. The
-// distinction is needed because a release before 0.9.0 echoes the dialler's counts, and sends none of its own.
+// connectionEnd says whether the packet counts in a probe are those of the dialling or the accepting end. The distinction is needed because Forgeyard before
+// 0.9.0 echoes the dialler's counts, and sends none of its own.
 type connectionEnd byte
 
 const (
@@ -58,7 +58,7 @@ const (
 // countsSize is the size of a connectionEnd and two counts.
 const countsSize = 1 + 8 + 8
 
-// put writes the counts of one end to the start of a probe.
+// put writes one end's counts of sent and received packets to the start of a probe packet.
 func (p packetCounts) put(probe []byte, of connectionEnd) {
 	if len(probe) >= countsSize {
 		probe[0] = byte(of)
@@ -67,7 +67,7 @@ func (p packetCounts) put(probe []byte, of connectionEnd) {
 	}
 }
 
-// countsIn returns the counts in a probe, if it carries those of the given end.
+// countsIn returns the counts of sent and received packets in a probe packet, if they are those of the given end of the connection.
 func countsIn(probe []byte, of connectionEnd) (packetCounts, bool) {
 	if len(probe) < countsSize || connectionEnd(probe[0]) != of {
 		return packetCounts{}, false
@@ -110,7 +110,7 @@ func (c *conn) counts() packetCounts {
 	return packetCounts{stats.PacketsSent, stats.PacketsReceived}
 }
 
-// compareCounts records the counts that the other end has put into a probe.
+// compareCounts takes a sample for measuring packet loss, from this end's packet counts and those that the other end has put into a probe packet.
 func (c *conn) compareCounts(probe []byte, from connectionEnd) {
 	if theirs, ok := countsIn(probe, from); ok {
 		c.loss.add(theirs.plus(c.counts()), time.Now())

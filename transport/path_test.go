@@ -36,7 +36,7 @@ const (
 	tunnelPayload = 1280 - 40 - 8 // the UDP payload over IPv6 with the minimum MTU
 )
 
-// tunnel is a connected agent and daemon. The daemon writes to every stream for as long as the agent reads it.
+// tunnel is a test fixture with an agent that is connected to a daemon. The daemon writes to every stream for as long as the agent reads it.
 type tunnel struct {
 	*netsim.Network
 	agent, daemon *side

@@ -161,7 +161,7 @@ func (c *rawConn) send(b []byte) error {
 	if _, err := s.Write(b); err != nil {
 		return err
 	}
-	_ = s.Close() // This fails if the peer has already replied and stopped reading, but only its reply matters.
+	_ = s.Close() // The error is ignored: Close fails if the peer has already replied and stopped reading, but only that reply matters.
 	require.NoError(c.t, s.SetReadDeadline(time.Now().Add(10*time.Second)))
 	if n, err := s.Read(make([]byte, 4096)); n == 0 {
 		return err

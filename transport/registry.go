@@ -95,8 +95,8 @@ func (r *registry) get(k peerKey) *conn {
 	return nil
 }
 
-// dialled returns a live connection that was made to this address, or nil. The argument bulk selects one for file
-// transfers instead of an ordinary one.
+// dialled returns a live connection that was made to this address, or nil. If bulk is true, it looks for a connection for file transfers instead of an
+// ordinary one.
 func (r *registry) dialled(addr string, bulk bool) *conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()

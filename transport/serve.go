@@ -86,7 +86,7 @@ func (r *routes) stream(fam Family) StreamHandler {
 	return r.streams[fam]
 }
 
-// opening is the first frame of each call, and of every stream except that of the hello.
+// opening is the first frame of each call or stream. Only the stream that carries the hello has none.
 type opening struct {
 	Call    bool          `cbor:"1,keyasint"` // true for a call, which is one request and one reply; false for a stream
 	Method  string        `cbor:"2,keyasint,omitempty"`
@@ -137,7 +137,7 @@ func (e *Endpoint) serveStream(c *conn, qs *quic.Stream) {
 	if err := s.WriteFrame(qs.Context(), []byte{statusOK}); err != nil {
 		return
 	}
-	// Do not recover here. Raft panics if it cannot store a term or a vote, and the node must not continue then.
+	// Do not recover from a panic in a Raft handler. Raft panics if it cannot store a term or a vote, and the node must not continue then.
 	if s.fam == FamilyRaft {
 		h(qs.Context(), c.peer, s)
 	} else if e.protect(s, "", func() { h(qs.Context(), c.peer, s) }) != nil {
@@ -155,7 +155,7 @@ func (e *Endpoint) protect(s *Stream, method string, handler func()) error {
 	return err
 }
 
-// open reads a stream's first frame, and checks its family and version against the peer's kind.
+// open reads a stream's first frame. It checks the frame's version, and that this kind of peer may send this kind of traffic (the message family).
 func (e *Endpoint) open(ctx context.Context, c *conn, qs *quic.Stream) (*Stream, opening, *Error) {
 	s := newStream(c, qs, familyHello)
 	var o opening
@@ -183,8 +183,7 @@ func (e *Endpoint) open(ctx context.Context, c *conn, qs *quic.Stream) (*Stream,
 	return s, o, nil
 }
 
-// refuseStream aborts a stream whose first frame is invalid. If the peer used a family that it may never use, its whole
-// connection is closed.
+// refuseStream aborts a stream whose first frame is invalid. If the peer has sent a kind of traffic that it may never send, its whole connection is closed.
 func (e *Endpoint) refuseStream(s *Stream, err *Error) {
 	switch err.Code {
 	case CodeWrongFamily:
@@ -297,7 +296,7 @@ func (e *Endpoint) serveCall(s *Stream, open opening) (again bool) {
 			out, err = e.encodeAnswer(s.fam, resp)
 		}
 	}); panicked != nil {
-		err = panicked // The caller learns that the outcome is unknown.
+		err = panicked // Return the handler's panic as an error, which tells the caller that the outcome is unknown.
 	}
 	if err != nil {
 		status = statusError

@@ -105,7 +105,7 @@ func (s *Stream) bounded(ctx context.Context, setDeadline func(time.Time) error,
 	if ctx.Done() != nil {
 		expired := make(chan struct{})
 		stop := context.AfterFunc(ctx, func() {
-			_ = setDeadline(time.Unix(1, 0)) // This cannot fail on an open stream.
+			_ = setDeadline(time.Unix(1, 0)) // The error is ignored, because setting a deadline cannot fail on an open stream.
 			close(expired)
 		})
 		defer func() {
@@ -130,7 +130,7 @@ func (s *Stream) Close() { s.end(CodeOK) }
 
 func (s *Stream) end(code Code) {
 	s.qs.CancelRead(quic.StreamErrorCode(code))
-	_ = s.qs.Close() // This fails only if the direction was cancelled, which closes it too.
+	_ = s.qs.Close() // The error is ignored: Close fails only if sending was already cancelled, which closes that direction too.
 	if s.release != nil {
 		(*s.release)()
 	}

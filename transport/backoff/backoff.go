@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Delay returns the pause before a retry. It starts at the duration first, doubles with each earlier failure, and is capped at limit.
+// Delay returns the pause before a retry. It starts at "first", doubles with each earlier failure, and is capped at "limit".
 func Delay(failures int, first, limit time.Duration) time.Duration {
 	d := first
 	for ; failures > 0 && d > 0 && d < limit; failures-- {

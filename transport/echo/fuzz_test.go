@@ -1,4 +1,4 @@
-// This file fuzzes the two packet types, because anyone may send one to the port.
+// This file fuzzes the parsing of probes and their replies, because anyone may send such a packet to the port.
 
 package echo
 

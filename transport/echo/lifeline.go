@@ -19,8 +19,8 @@ import (
 const (
 	// greeting, followed by the process's incarnation id, is the only data that is ever sent on a lifeline connection.
 	greeting = "Forgeyard lifeline 1"
-	// maxLifelines limits the accepted lifeline connections, and is far above the number of
-	// voters. When it is exceeded, the oldest connection is reset.
+	// maxLifelines limits the accepted lifelines (idle TCP connections that reveal this process's death), and is far above the number of voters. When it is
+	// exceeded, the oldest connection is reset.
 	maxLifelines = 64
 	greetWait    = 2 * time.Second
 	acceptPause  = 100 * time.Millisecond // the pause after an error, such as a lack of file descriptors
@@ -96,14 +96,14 @@ func (l *lifelines) keep(n int) {
 
 func reset(conn net.Conn) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0) // This fails only if the connection is already closed.
+		_ = tcp.SetLinger(0) // The error is ignored, because SetLinger fails only if the connection is already closed.
 	}
 	_ = conn.Close()
 }
 
-// HoldLifeline reads the peer's incarnation from a TCP connection, passes it to the function held, and waits until the
-// connection closes or ctx is done. It closes conn. It returns nil only after an orderly close, which is what the kernel does
-// when that process dies. A reset or a timeout is an error, because a firewall can cause either.
+// HoldLifeline reads the peer's incarnation from a TCP connection, passes it to the callback "held", and waits until the connection closes or ctx is done.
+// It closes conn. It returns nil only after an orderly close, which is what the kernel does when that process dies. A reset or a timeout is an error,
+// because a firewall can cause either.
 func HoldLifeline(ctx context.Context, conn net.Conn, held func(fsm.IncarnationID)) error {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()

@@ -1,4 +1,4 @@
-// Tests with real TCP that only an orderly close counts as the death of a process.
+// This file checks, over real TCP, that only an orderly close counts as the death of the process at the other end.
 
 package echo
 

@@ -1,4 +1,4 @@
-// A Socket sends one probe at a time to one port.
+// This file defines Socket, which sends one probe at a time to one UDP port.
 
 package echo
 
@@ -76,8 +76,8 @@ func (s *Socket) Ask(wait time.Duration) (Reply, error) {
 	}
 }
 
-// send sends a packet. The kernel reports a pending error for an earlier packet on the next write, which then sends
-// nothing.
+// send sends a packet, and retries if the write returns the "connection refused" error of an earlier packet. The kernel reports such an error on the next
+// write, which then sends nothing.
 func (s *Socket) send(packet []byte) error {
 	_, err := s.conn.Write(packet)
 	if errors.Is(err, syscall.ECONNREFUSED) {

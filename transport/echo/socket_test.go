@@ -1,4 +1,4 @@
-// Tests with real sockets of an open port, a closed port and a silent port.
+// This file probes an open port, a closed port and a port that does not answer, with real sockets.
 
 package echo
 

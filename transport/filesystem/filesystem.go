@@ -22,7 +22,8 @@ func Device(dir string) (uint64, error) {
 	}
 	// Each subvolume of Btrfs has a device number of its own, although all share their space. The list of mounts has the common number.
 	if unix.Statfs(dir, &system) == nil && uint32(system.Type) == btrfsMagic {
-		mounts, _ := os.ReadFile("/proc/self/mountinfo") // Without it, the subvolume's number is used.
+		// The error is ignored: without the list of mounts, the subvolume's own device number is used.
+		mounts, _ := os.ReadFile("/proc/self/mountinfo")
 		resolved, _ := filepath.EvalSymlinks(dir)
 		if device, found := mountedDevice(string(mounts), resolved); found {
 			return device, nil

@@ -12,8 +12,8 @@ import (
 // nextAfter is how long one connection attempt runs before the next address is tried in parallel, as in RFC 8305.
 const nextAfter = 300 * time.Millisecond
 
-// Dial resolves the host of a host:port, and returns the first connection that the function dial makes to one of its addresses. The lookup does
-// not count toward that function's timeout. If all attempts fail, Dial returns the error of the first that failed.
+// Dial resolves the host of a host:port, and returns the first connection that the callback "dial" makes to one of its addresses. The lookup does not count
+// toward that function's timeout. If all attempts fail, Dial returns the error of the first that failed.
 func (c *Cache) Dial(ctx context.Context, address string, dial func(ctx context.Context, address string) (net.Conn, error)) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || host == "" {

@@ -35,11 +35,11 @@ type Cache struct {
 
 // entry is the state of one name. Cache.mu guards it.
 type entry struct {
-	addresses []string      // addresses is the last answer, or nil.
-	err       error         // err is the error of the last lookup.
-	answered  time.Time     // answered is when addresses was received.
-	began     time.Time     // began is when the last lookup started.
-	running   chan struct{} // running is closed when the lookup in progress finishes. It is nil if there is none.
+	addresses []string      // the IP addresses from the last DNS answer, or nil
+	err       error         // the error of the last lookup
+	answered  time.Time     // when the last DNS answer was received
+	began     time.Time     // when the last lookup started
+	running   chan struct{} // closed when the lookup in progress finishes; nil if there is none
 }
 
 // Host returns the addresses of a name. If the name servers are slow or fail, it returns their last answer.

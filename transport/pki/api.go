@@ -28,7 +28,7 @@ func (i *Identity) VerifyClient(chain []*x509.Certificate, now time.Time) (Subje
 	return i.check(chain, Expect{Purpose: AsClient, Now: now})
 }
 
-// Authorities is what an API client trusts: the authorities of one cluster.
+// Authorities holds the certificate authorities of one cluster, which an API client trusts.
 type Authorities struct {
 	cluster fsm.ClusterID
 	roots   *x509.CertPool
@@ -68,7 +68,7 @@ func clusterOf(c *x509.Certificate) (fsm.ClusterID, error) {
 	return id, nil
 }
 
-// Cluster is the cluster of the authorities.
+// Cluster returns the id of the cluster to which the certificate authorities belong.
 func (a *Authorities) Cluster() fsm.ClusterID { return a.cluster }
 
 // ClientTLS returns the configuration of an API client. Node certificates have no host name, so it instead verifies

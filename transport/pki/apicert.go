@@ -60,7 +60,7 @@ func (i *Identity) serverCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 }
 
 func (a *apiCertificate) current() *tls.Certificate {
-	_ = a.reload() // the previous pair stays in use; WarnOfExpiry logs the error
+	_ = a.reload() // The error is ignored: the previous certificate and key stay in use, and WarnOfExpiry logs it.
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.cert
@@ -130,7 +130,7 @@ func IssueAPI(dir string, hosts []string, v Validity) (*Issued, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Append the authority's certificate, because a daemon has no other way to learn when that authority expires.
+	// Append the certificate authority's own certificate, because a daemon has no other way to learn when that authority expires.
 	issued.CertPEM = append(issued.CertPEM, encodeCert(ca.Leaf)...)
 	return issued, nil
 }

@@ -53,7 +53,7 @@ func TestDamagedFilesAreDetectedOrHarmless(t *testing.T) {
 			_, seen := other.Verify([]*x509.Certificate{id.Leaf()}, expect(pki.KindNode, pki.AsServer))
 			_, sees := id.Verify([]*x509.Certificate{peer.Certificate}, expect(pki.KindNode, pki.AsServer))
 			if seen != nil || sees != nil {
-				useless++ // Count the damaged files with which no connection is possible.
+				useless++ // Count the cases in which the damaged file loads, but no connection is possible with it.
 				continue
 			}
 			require.True(t, bytes.Equal(mine.Certificate.Raw, id.Leaf().Raw), "%s: %s", name, how)

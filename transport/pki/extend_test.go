@@ -1,4 +1,4 @@
-// This file tests extending an authority while some machines and clients still have its old certificate.
+// This file tests extending the validity of a certificate authority while some machines and clients still have its old certificate.
 
 package pki
 

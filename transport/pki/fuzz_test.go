@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// A certificate names a subject only if it has exactly the canonical text.
+// A certificate identifies a subject only if its URI is exactly the subject's canonical text.
 func FuzzCertificateName(f *testing.F) {
 	const good = "forgeyard://01M8M7W1DW74Q8ZFNF70DAVE21/agent/a-1"
 	for name, uri := range map[string]string{
@@ -32,7 +32,7 @@ func FuzzCertificateName(f *testing.F) {
 	corpus.Add(f, "a directory name beside it", good, byte(6), true)
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(f, err)
-	// Go's parser skips names of an unknown kind.
+	// Add a subject alternative name of an unknown kind, which Go's certificate parser skips.
 	strange := asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 8, Bytes: []byte{0x2a, 0x03}}
 	f.Fuzz(func(t *testing.T, uri string, tag byte, beside bool) {
 		names := []asn1.RawValue{{Class: asn1.ClassContextSpecific, Tag: int(tag % 9), Bytes: []byte(uri)}}

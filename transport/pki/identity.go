@@ -126,7 +126,7 @@ func (i *Identity) fresh() *material {
 		i.mu.Lock()
 		if now, err := i.stamps(); err == nil && now != i.stamp {
 			if err := i.read(); err != nil {
-				// Only one of the certificate and the key may have been replaced so far, so reload at the next handshake.
+				// The reload may have failed because only one of the certificate and the key has been replaced so far. Try again at the next handshake.
 				i.stamp = [3]fileStamp{}
 			}
 		}

@@ -101,7 +101,7 @@ func Renew(dir, certFile string, v Validity) (*Issued, error) {
 		return nil, ErrExpired.Because("%s cannot be renewed, because its authority expired on %s", certFile, end.Format(time.DateOnly)).
 			Hinted("run forgeyard pki extend --dir %s, and then renew every certificate", dir)
 	}
-	// The authority file goes first, so that the holder trusts its own new certificate.
+	// Replace ca.crt first, so that the holder already trusts its own new certificate when it loads it.
 	return issued, replaceFiles(append(files, replacement{KeyFileOf(certFile), issued.KeyPEM}, replacement{certFile, issued.CertPEM})...)
 }
 

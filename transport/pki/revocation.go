@@ -77,17 +77,16 @@ func (i *Identity) check(chain []*x509.Certificate, want Expect) (Subject, error
 	return s, nil
 }
 
-// Revision identifies the files and revocations in use. A peer that was verified
-// under one revision must be verified again under another.
+// Revision identifies the current version of the certificate files and the revocation list. When it changes, connected peers must be verified again.
 type Revision struct {
 	material *material
 	revoked  *revokedSet
 }
 
-// Revision reloads changed files and returns the current revision.
+// Revision reloads any changed certificate files, and returns the current version of those files and the revocation list.
 func (i *Identity) Revision() Revision { return Revision{i.fresh(), i.revoked.Load()} }
 
-// SameCertificate reports whether this process shows the same certificate under both revisions.
+// SameCertificate reports whether this process presents the same certificate in r as in other.
 func (r Revision) SameCertificate(other Revision) bool {
 	return r.material.cert.Leaf.Equal(other.material.cert.Leaf)
 }

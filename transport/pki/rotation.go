@@ -65,7 +65,7 @@ func LoadRotation(dir string) (*Rotation, error) {
 	return r, nil
 }
 
-// Switch makes the new authority sign, and discards the old one's key.
+// Switch makes the new certificate authority the one that signs certificates, and deletes the old one's key.
 func (r *Rotation) Switch() error {
 	if r.Switched {
 		return nil
@@ -77,7 +77,7 @@ func (r *Rotation) Switch() error {
 	return nil
 }
 
-// Finish takes the old authority out of ca.crt.
+// Finish completes the rotation by removing the old certificate authority from ca.crt.
 func (r *Rotation) Finish() error {
 	if !r.Switched {
 		return ErrNoRotation.Because("the new authority does not sign yet")

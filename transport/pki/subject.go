@@ -21,7 +21,7 @@ type Kind string
 // The kinds of certificate holder.
 const (
 	KindNode  Kind = "node"  // a daemon; client and server authentication
-	KindAgent Kind = "agent" // a runner; client authentication only
+	KindAgent Kind = "agent" // an agent, which runs jobs; client authentication only
 	KindHost  Kind = "host"  // a machine that runs services; client authentication only
 	KindAdmin Kind = "admin" // an operator; client authentication only
 )

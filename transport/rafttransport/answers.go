@@ -56,7 +56,7 @@ func encodeAnswer(a raft.RPCResponse, self raft.ServerAddress) ([]byte, error) {
 	return w.b, nil
 }
 
-// remoteError is an error that the other node's raft answered with.
+// remoteError is an error that the other node's Raft library has returned.
 type remoteError struct{ text string }
 
 func (e *remoteError) Error() string { return e.text }

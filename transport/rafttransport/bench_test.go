@@ -111,7 +111,7 @@ func tcpTrio(b *testing.B) *benchTrio {
 	return startTrio(b, ids, func(i int) raft.ServerAddress { return addrs[i] }, transports)
 }
 
-// tlsLayer is the library's stream layer with the same certificates, both sides verified.
+// tlsLayer is a raft.StreamLayer over TLS and TCP. It uses the same certificates as the QUIC transport, and verifies both sides.
 type tlsLayer struct {
 	net.Listener
 	client *tls.Config
@@ -134,13 +134,14 @@ func listenTLS(b *testing.B, identity *pki.Identity) *tlsLayer {
 	require.NoError(b, err)
 	layer := &tlsLayer{Listener: l, client: &tls.Config{
 		MinVersion: tls.VersionTLS13, GetClientCertificate: identity.GetClientCertificate,
-		InsecureSkipVerify: true, VerifyConnection: verify(pki.AsServer), // Our certificates have no host names.
+		// The default verification is off, because our certificates have no host names.
+		InsecureSkipVerify: true, VerifyConnection: verify(pki.AsServer),
 	}}
 	b.Cleanup(func() {
 		layer.mu.Lock()
 		defer layer.mu.Unlock()
 		for _, c := range layer.conns {
-			_ = c.Close() // Most are already closed.
+			_ = c.Close() // The error is ignored, because most of the connections are already closed.
 		}
 	})
 	return layer

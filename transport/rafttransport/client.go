@@ -44,7 +44,7 @@ type streamKey struct {
 // peerStream is the stream to one node for one kind of traffic. The channel turn is a lock, which the request in progress holds.
 type peerStream struct {
 	turn   chan struct{}
-	stream *transport.Stream // nil until it is opened; guarded by the lock turn
+	stream *transport.Stream // nil until the stream is opened; guarded by the lock "turn"
 }
 
 // drop closes the stream; the next request opens another.
@@ -75,7 +75,7 @@ func (t *Transport) peerStream(k streamKey) (*peerStream, error) {
 	return l, nil
 }
 
-// roundTrip sends a request and reads its response, within the given timeout. The result sent is the time just before the successful attempt was
+// roundTrip sends a request and reads its response, within the given timeout. The result named "sent" is the time just before the successful attempt was
 // sent. Repeating a Raft request is harmless, so if the stream has died unnoticed, roundTrip retries once on a new one.
 func (t *Transport) roundTrip(
 	id raft.ServerID, kind streamKind, wait time.Duration, req []byte, decode func([]byte) (raft.RPCHeader, error),
@@ -114,7 +114,7 @@ func (t *Transport) roundTrip(
 	}
 }
 
-// exchange makes one attempt on the stream, opening it if needed.
+// exchange sends one request and reads its response, without retrying. It opens the stream if necessary.
 func (t *Transport) exchange(
 	ctx context.Context, l *peerStream, node fsm.NodeID, kind streamKind, req []byte, decode func([]byte) (raft.RPCHeader, error),
 ) (sent time.Time, err error) {

@@ -1,4 +1,4 @@
-// This file tests that leadership is confirmed as of the send time of an append that a majority acknowledged.
+// This file tests the time at which a leader counts as confirmed: it is when the leader sent the newest append that a majority has acknowledged.
 
 package rafttransport_test
 
@@ -131,7 +131,7 @@ func TestQuorumConfirmationUsesTheSendTimeOfTheAppend(t *testing.T) {
 		require.True(t, l.trans.Confirmed(1, append(three, newID(), newID())).IsZero())
 		// Acknowledgements from nodes that are not voters do not count.
 		require.True(t, l.trans.Confirmed(1, []fsm.NodeID{l.id, paused.id, newID()}).IsZero())
-		// A node that is not a voter does not count itself.
+		// The leader does not count its own acknowledgement if it is not a voter.
 		require.True(t, before.Equal(l.trans.Confirmed(1, []fsm.NodeID{quick.id})))
 
 		// A paused follower answers ten seconds late: that confirms leadership only as of the send time.

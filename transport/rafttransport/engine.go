@@ -1,4 +1,4 @@
-// This file defines what the transport reads from the engine above it: the current timeouts, and the engine's state in a term.
+// This file defines what the transport needs to know about the Raft node that uses it: its current timeouts, and its state in a term.
 
 package rafttransport
 

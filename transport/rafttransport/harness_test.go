@@ -108,7 +108,7 @@ func openAs(t testing.TB, identity *pki.Identity, dir *directory, conn net.Packe
 	return p
 }
 
-// memory is a state machine that keeps every command; its snapshot has padding.
+// memory is a fake Raft state machine that keeps every command. Its snapshots are padded to a chosen size.
 type memory struct {
 	mu      sync.Mutex
 	applied [][]byte
@@ -160,7 +160,7 @@ func (p padded) Persist(s raft.SnapshotSink) error {
 
 func (padded) Release() {}
 
-// member is a node with raft on it.
+// member is an endpoint that runs a Raft node.
 type member struct {
 	*peer
 	trans *rafttransport.Transport

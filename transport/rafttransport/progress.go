@@ -1,4 +1,4 @@
-// Tracking the followers' acknowledgements in the current term, and the time as of which they confirm leadership.
+// This file tracks the followers' acknowledgements in the current term, and computes the latest time at which a majority still followed this leader.
 
 package rafttransport
 
@@ -28,7 +28,7 @@ type ack struct {
 
 func (p *progress) init() { p.by = map[fsm.NodeID]ack{} }
 
-// acknowledged records a follower's success in the request's term.
+// acknowledged records that a follower has accepted an append in the request's term.
 func (p *progress) acknowledged(n fsm.NodeID, req *raft.AppendEntriesRequest, sent, read time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -33,7 +33,7 @@ func TestRaftReplicatesAndTransfersLeadershipOverQUIC(t *testing.T) {
 	}, 30*time.Second, 5*time.Millisecond)
 	require.WithinDuration(t, time.Now(), lead.trans.Confirmed(lead.raft.CurrentTerm(), ids(ms)), realTimer)
 
-	// A handover uses TimeoutNow, votes with a known leader, and a new term.
+	// A leadership transfer exercises the TimeoutNow request, votes while a leader is known, and a change of term.
 	require.NoError(t, lead.raft.LeadershipTransfer().Error())
 	require.Eventually(t, func() bool { return lead.raft.State() == raft.Follower }, 30*time.Second, 5*time.Millisecond)
 	next := leader(t, ms)

@@ -20,7 +20,7 @@ const repeatEvery = 2 * time.Second
 type repeats struct {
 	mu      sync.Mutex
 	last    uint64                  // the index of this node's newest log entry; 0 turns the delay off
-	changed chan struct{}           // closed when the field last is set
+	changed chan struct{}           // closed whenever the field "last" is set
 	settled map[raft.ServerID]point // what each follower has stored and knows to be committed
 }
 
@@ -53,7 +53,7 @@ func (r *repeats) wait(closed <-chan struct{}, id raft.ServerID, req *raft.Appen
 	at := settles(req)
 	r.mu.Lock()
 	repeat := at.index != 0 && at.index == r.last && at == r.settled[id]
-	delete(r.settled, id) // Do not delay requests to this follower until it acknowledges one again.
+	delete(r.settled, id) // Stop delaying empty appends to this follower until it has acknowledged another one.
 	if repeat && r.changed == nil {
 		r.changed = make(chan struct{})
 	}

@@ -1,4 +1,4 @@
-// This file tests which repeated appends are delayed, and what releases them.
+// This file tests which redundant empty appends are delayed, and what ends the delay.
 
 package rafttransport
 

@@ -41,7 +41,7 @@ func (t *Transport) sendSnapshot(id raft.ServerID, req *raft.InstallSnapshotRequ
 	if err != nil && !(errors.As(err, &stopped) && stopped.Remote) {
 		return err
 	}
-	// A follower that has stopped reading the snapshot has sent a response, which gives the reason.
+	// A follower that stops reading the snapshot early has sent a response with the reason, so read that response.
 	if answer := t.snapshotAnswer(ctx, s, resp); err == nil || isRemote(answer) {
 		return answer
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// joinBySnapshot adds a node that must be sent a snapshot of size bytes, and calls the function watch until the node has received it.
+// joinBySnapshot adds a node that must be sent a snapshot of size bytes, and keeps calling the callback "watch" until the node has received it.
 func joinBySnapshot(t *testing.T, size int, timer time.Duration, socket func(int) net.PacketConn, slow func(), watch func(l *member, term uint64, voters []fsm.NodeID)) {
 	t.Helper()
 	ms, dir, ca := trio(t, size, timer, socket)
@@ -156,14 +156,14 @@ func TestSnapshotTransferTimesOutOnlyWhenItStopsProgressing(t *testing.T) {
 		require.NoError(t, send(1000, bytesOf(5000)))
 		require.Equal(t, 1000, <-s.size)
 		require.NoError(t, <-s.got)
-		// What raft leaves unread is drained, so that its answer arrives.
+		// If Raft leaves part of the snapshot unread, the receiver discards the rest, so that the sender still gets the response.
 		limit = 10
 		require.NoError(t, send(300<<10, bytesOf(300<<10)))
 		require.Equal(t, 10, <-s.size)
 		require.NoError(t, <-s.got)
 		limit = -1
 
-		// Data that is too short fails both sides.
+		// If the data is shorter than the announced size, both sides must get an error.
 		require.ErrorContains(t, send(1000, slowly{bytesOf(999), time.Second}), "1 bytes short")
 		<-s.size
 		require.Error(t, <-s.got)

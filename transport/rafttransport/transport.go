@@ -71,7 +71,7 @@ var (
 	_ raft.WithClose   = (*Transport)(nil)
 )
 
-// New starts serving the raft family of the endpoint.
+// New returns a Transport, and starts serving the Raft streams that arrive at the endpoint.
 func New(cfg Config) *Transport {
 	def(&cfg.HeartbeatTimeout, 500*time.Millisecond)
 	def(&cfg.ElectionTimeout, 500*time.Millisecond)
@@ -127,7 +127,7 @@ func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (ra
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// AppendEntries sends entries, or a heartbeat on a stream of its own, and records what the follower confirmed.
+// AppendEntries sends log entries or a heartbeat, and records the follower's acknowledgement. Heartbeats use a separate stream.
 func (t *Transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	kind, wait := appendStream, t.cfg.AppendTimeout
 	if isHeartbeat(req) {

@@ -1,4 +1,4 @@
-// Goroutines whose panic reaches the goroutine that waits for them, instead of crashing the process.
+// This file runs goroutines whose panic is passed to the goroutine that waits for them, instead of crashing the process.
 
 package tasks
 
