@@ -17,7 +17,7 @@ import (
 // such work as background/NAME while it is failing, and permanently after a panic. A Background is safe for concurrent
 // use.
 type Background struct {
-	sys *System // never started; it only provides the clock, logger and registry that an Entry needs
+	sys *System // this System is never started; it only provides the clock, logger and registry that an Entry needs
 }
 
 // NewBackground returns a Background for use in [Config]. If logger is nil, nothing is logged. If now is nil, time.Now
@@ -35,9 +35,8 @@ func (b *Background) Entry(name string) Entry {
 	return Entry{b.sys, rec}
 }
 
-// Run calls work on the calling goroutine, and calls it again after each panic until ctx is done. The pause after a
-// panic doubles from 250 ms to 30 s. The context that work receives carries a new [Entry], so work can record its
-// failures with [Report].
+// Run calls the function "work" on the calling goroutine, and calls it again after each panic until ctx is done. The pause after a panic doubles from 250 ms
+// to 30 s. The context that the function receives carries a new [Entry], so it can record its failures with [Report].
 func (b *Background) Run(ctx context.Context, name string, work func(context.Context) error) error {
 	entry := b.Entry(name)
 	ctx = context.WithValue(ctx, entryKey{}, entry)

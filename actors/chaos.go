@@ -78,7 +78,7 @@ func (s *System) chaosTarget(path string) (*record, error) {
 // handleChaos handles a wakeUp or stall message, and reports whether msg was one of those.
 func (s *System) handleChaos(msg any) bool {
 	switch m := msg.(type) {
-	case *wakeUp: // Reaching this case means that the actor already crashed on an earlier message.
+	case *wakeUp: // Nothing is left to do: an actor that receives this message has already crashed on an earlier one.
 		return true
 	case *stall:
 		<-m.release

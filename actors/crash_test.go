@@ -58,7 +58,7 @@ func TestRoleIsReleasedWhenItsRestartBudgetIsExhausted(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A panic in any step of becoming active uses up an epoch, but never stops the node.
+// A panic in any step of a role's startup restarts the role under a new epoch, and never stops the node.
 func TestPanicDuringRoleStartupRestartsTheRoleUnderANewEpoch(t *testing.T) {
 	for _, step := range []string{"raise", "reconcile"} {
 		t.Run(step, func(t *testing.T) {
@@ -96,7 +96,7 @@ func TestPanicWhileStoppingDoesNotReviveAnActor(t *testing.T) {
 				stopping := rec.onStopping
 				rec.onStopping = func() {
 					stopping()
-					rec.crash.Store(2) // Panic in Stopping and in Stopped.
+					rec.crash.Store(2) // Make the actor panic at its next two messages, which are Stopping and Stopped.
 				}
 				if meanwhile != "" {
 					h.crash(meanwhile)
@@ -123,13 +123,12 @@ func TestWatcherRecoversFromLostNotifications(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// deaf is a cluster.Service whose change notifications are all lost.
+// deaf wraps a cluster.Service, and drops all of its change notifications.
 type deaf struct{ cluster.Trees }
 
 func (deaf) Changes() (<-chan struct{}, func()) { return make(chan struct{}), func() {} }
 
-// The service expects TreeEnded for every epoch that it has returned, including those that were superseded before an
-// instance started.
+// cluster.Service expects a TreeEnded report for every epoch that Desired has returned, including those that were superseded before a role instance started.
 func TestInstancesOfARoleNeverOverlap(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		moves := rapid.SliceOfN(rapid.SampledFrom([]string{"here", "there", "fenced", "cut", "pause"}), 1, 25).Draw(rt, "moves")
@@ -179,7 +178,7 @@ func TestRepeatedWatcherFailuresExitTheProcess(t *testing.T) {
 				var code int
 				h.sys.cfg.Exit = func(c int, reason string) { code = c; h.exits <- reason }
 				for n := 0; len(h.exits) == 0 && n < 100; n++ {
-					_ = h.sys.Crash(path) // This fails if the actor is being restarted.
+					_ = h.sys.Crash(path) // The error is ignored, because Crash fails while the actor is being restarted.
 					h.settle(20 * time.Millisecond)
 				}
 				require.Equal(t, ExitRootDied, code)

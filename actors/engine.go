@@ -56,8 +56,7 @@ func (s *System) undelivered(to string, msg any) {
 	s.log.Warn("a message could not be delivered to its actor", "to", to, "message", typeName(msg))
 }
 
-// ignored is the default case of every Receive. It counts any message that is not a lifecycle message
-// as unhandled.
+// ignored handles the default case of every actor's Receive method. It counts the message as unhandled, unless it is a lifecycle message.
 func (s *System) ignored(rec *record, msg any) {
 	if _, infrastructure := msg.(actor.AutoReceiveMessage); infrastructure || !fromMailbox(msg) {
 		return

@@ -1,4 +1,4 @@
-// This file tests the workers of a service, and how the tree shows work that keeps failing.
+// This file tests the workers of a service, and how System.Tree shows work that keeps failing.
 
 package actors
 

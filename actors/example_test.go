@@ -14,13 +14,13 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// A loop that panics starts again under the same guard, so the fence is raised only once.
+// A loop that panics is restarted under the same guard and epoch, so the role's Raise function is called only once.
 func Example_restartedLoop() {
 	ctx, done := context.Background(), make(chan struct{})
 	var first fsm.Epoch
 	spec := actors.RoleSpec{
 		Role: fsm.SchedulerLeader,
-		Raise: func(context.Context, cluster.RoleGuard) error { // A daemon uses Store.RaiseFence here.
+		Raise: func(context.Context, cluster.RoleGuard) error { // A real daemon calls Store.RaiseFence here, to record the epoch in PostgreSQL.
 			fmt.Println("raising the fence")
 			return nil
 		},

@@ -20,14 +20,14 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// idle is a planner that leaves placement to the test.
+// idle is a planner that assigns no roles, so that the test can assign them itself.
 type idle struct{}
 
 func (idle) Plan(cluster.View, []cluster.NodeReport, time.Time) []fsm.Command { return nil }
 
 func (idle) Settled(cluster.View, []cluster.NodeReport) bool { return true }
 
-// probe is a role that records its steps. Its hooks may be set before the role runs.
+// probe is a fake role that records the steps that it runs. Its hooks may be set before the role runs.
 type probe struct {
 	role      fsm.Role
 	raise     func(context.Context, cluster.RoleGuard) error
@@ -199,7 +199,7 @@ func (h *host) shutdown() {
 	defer cancel()
 	require.NoError(h.t, h.service.Close(ctx))
 	require.NoError(h.t, h.sys.Stop(ctx))
-	h.settle(10 * time.Millisecond) // Let the goroutine of the engine's dead-letter throttle exit.
+	h.settle(10 * time.Millisecond) // Wait for the goroutine that rate-limits the actor engine's logging of undeliverable messages to exit.
 }
 
 // eventually waits in virtual time until ok holds.

@@ -70,7 +70,8 @@ func (s *System) RoleFailure(role fsm.Role, epoch fsm.Epoch) string {
 	if len(failures) == 0 {
 		return ""
 	}
-	return fsm.Clip(slices.Min(failures), 2*maxFailure) // The smallest string is chosen, so a failing loop is reported in preference to a failing worker.
+	// Return the message that sorts first, so that a failing loop is reported in preference to a failing worker.
+	return fsm.Clip(slices.Min(failures), 2*maxFailure)
 }
 
 // kindRank returns a sort key that puts the root and the "coordination" supervisor first. Sorting by path would not,

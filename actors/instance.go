@@ -25,7 +25,7 @@ var (
 	errNotOurs = errors.New("this process does not own this epoch of the role")
 )
 
-// failed tells an actor that one of its goroutines has panicked.
+// failed is the message that tells an actor that one of its goroutines has panicked.
 type failed struct{ err error }
 
 // roleActor is the actor of a role instance. Its message handler never blocks. Everything that can block runs in the
@@ -64,7 +64,7 @@ type roleInstance struct {
 	mu      sync.Mutex
 	guard   cluster.RoleGuard // zero until it is acquired
 	leaving bool              // set once the actor is stopping; a guard that is acquired after that must be revoked
-	grace   *time.Timer       // forces the actor to stop if it is still running stopGrace after being asked to
+	grace   *time.Timer       // a timer that forces the actor to stop if it has not done so within stopGrace of being asked to
 }
 
 func newRoleInstance(s *System, rs *roleState, epoch fsm.Epoch) *roleInstance {
@@ -158,8 +158,8 @@ func (t *roleInstance) acquire() (cluster.RoleGuard, error) {
 	t.mu.Unlock()
 	context.AfterFunc(g.Context(), func() { // This runs in its own goroutine, so it cannot block the cluster.Service that revokes the guard.
 		t.cancel(context.Cause(g.Context()))
-		// Ask the supervisor to stop this instance. The watcher normally does, but it may never have seen this epoch if
-		// the next view arrived before it checked.
+		// Ask the supervisor to stop this role instance. The watcher actor normally does that, but it misses this epoch if a newer view arrives before it
+		// checks.
 		t.sys.send(rolePath(t.role()), &poison{t.epoch})
 	})
 	if leaving {
@@ -176,7 +176,7 @@ func (t *roleInstance) advance(g cluster.RoleGuard, ev cluster.TreeEvent, to clu
 			return err
 		}
 	}
-	return context.Cause(g.Context()) // Use the guard's context: after a revocation, t.ctx is cancelled only a moment later.
+	return context.Cause(g.Context()) // Take the cause from the guard's context, because after a revocation t.ctx is cancelled only a moment later.
 }
 
 // attempt retries a startup step of the role with backoff, for at most Config.BringUp, unless its error is
@@ -203,8 +203,8 @@ func (t *roleInstance) attempt(what string, step func() error) error {
 	}
 }
 
-// isPermanent reports whether a retry cannot help. For example, if the database refuses to accept this epoch as the
-// current one, it means that Raft state was lost or that a second fleet exists, and both need an operator.
+// isPermanent reports whether a retry cannot help. For example, the database may refuse to accept this epoch as the current one. That means that Raft state
+// was lost or that a second fleet exists, and both need an operator.
 func isPermanent(err error) bool {
 	var e *cluster.Error
 	if !errors.As(err, &e) {

@@ -1,4 +1,4 @@
-// This file tests role instances: their rows in the tree, how they become active, and the order in which they stop.
+// This file tests role instances: their entries in System.Tree, how they become active, and the order in which they stop.
 
 package actors
 
@@ -139,7 +139,7 @@ func TestGuardIsRevokedWhileTheActorIsBlocked(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A loop that ignores its context delays the next epoch, but its guard is revoked all the same.
+// A loop that ignores its context delays the start of the role's next instance, but its guard is still revoked.
 func TestLoopThatIgnoresCancellationDelaysTheNextRoleInstance(t *testing.T) {
 	p := &probe{role: role}
 	p.loop = func(context.Context, cluster.RoleGuard) error { <-p.release; return nil }
@@ -381,7 +381,7 @@ func TestStartRejectsInvalidRoleSpecs(t *testing.T) {
 	}
 }
 
-// A role that is granted to this node again while it stops gets no instance, and Stop does not wait for one.
+// If a role is granted to this node while the node is shutting down, no instance of it is started, and Stop does not wait for one.
 func TestRoleGrantedDuringShutdownIsNotStarted(t *testing.T) {
 	p := &probe{role: role}
 	p.loop = func(ctx context.Context, _ cluster.RoleGuard) error { <-p.release; return ctx.Err() }

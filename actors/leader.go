@@ -143,7 +143,7 @@ func (a *leaderActor) Receive(c actor.Context) {
 	}
 }
 
-// leadership is one term in which this node leads, and the goroutine that runs it.
+// leadership holds the state of one Raft term in which this node is the leader, including the goroutine that assigns roles.
 type leadership struct {
 	sys    *System
 	term   uint64

@@ -58,8 +58,8 @@ func TestLeaderCommitsItsEpochBeforeAssigningRoles(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A node that is elected before its new incarnation is committed must not propose. Each rejection would be a log entry,
-// and would wake it for the next attempt.
+// A restarted node that is elected before Raft has recorded its new process must not propose anything. Each rejected proposal would add a log entry, which
+// would wake the leader for yet another attempt.
 func TestLeaderProposesNothingUntilItsProcessIsRegistered(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		m, ok := h.backend.view().Member(member(1).Node)
@@ -95,7 +95,7 @@ func TestLeaderStepsDownIfItsProcessIsNeverRegistered(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A leader that is not a member must append nothing, since each rejection is a log entry, and must transfer leadership.
+// A leader that is not in the member list must transfer leadership. It must not propose anything, because each rejected proposal adds a log entry.
 func TestLeaderThatIsNotAMemberStepsDown(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.commit(fsm.RemoveMember{ExpectedConfig: h.backend.view().Config, Node: member(1).Node, Force: true})
@@ -110,7 +110,7 @@ func TestLeaderThatIsNotAMemberStepsDown(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A leader whose epoch is rejected for any reason must transfer leadership.
+// A leader must transfer leadership if the proposal of its leadership epoch is rejected for any reason.
 func TestLeaderStepsDownIfItsEpochProposalIsRejected(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-004"})
@@ -136,7 +136,7 @@ func TestSoleMemberDoesNotStepDown(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A rejection wakes the leader too, so it must back off before it proposes again.
+// A rejected proposal adds a log entry, which wakes the leader. The leader must therefore back off before it proposes again.
 func TestLeaderBacksOffAfterARejectedProposal(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-004"})

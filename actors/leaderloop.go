@@ -41,7 +41,7 @@ func (l *leadership) leaderLoop() error {
 		for _, cmd := range planner.Plan(view, reports, l.sys.cfg.Now()) {
 			commit, ok := l.propose(fsm.Proposal{Request: cluster.NewRequestID(), Command: cmd})
 			if !ok {
-				break // The view has changed or nothing can be committed now, so plan again.
+				break // Stop proposing and plan again, because the view has changed or nothing can be committed now.
 			}
 			seen = max(seen, commit.Index)
 		}
@@ -132,14 +132,13 @@ func (l *leadership) propose(p fsm.Proposal) (cluster.Commit, bool) {
 		l.sys.log.Warn("proposal of the coordination leader failed", "term", l.term, "command", typeName(p.Command), "error", err)
 		// Back off before proposing again. A rejected command is still appended to the Raft log, which changes the view
 		// and would wake this loop immediately.
-		_ = l.retry.Sleep(l.ctx) // The caller checks whether the leadership was cancelled.
+		_ = l.retry.Sleep(l.ctx) // The error is ignored, because the caller checks whether the leadership was cancelled.
 	}
 	return commit, err == nil
 }
 
-// wait blocks until the next wake-up or until the duration pace has elapsed, and then until the view has reached the
-// given log index. A view before that log index lacks the commands that were just committed, so planning from it
-// would propose them again. It returns false if the leadership is cancelled.
+// wait blocks until the next wake-up or until the interval "pace" has elapsed, and then until the view has reached the given log index. A view before that
+// log index lacks the commands that were just committed, so planning from it would propose them again. It returns false if the leadership is cancelled.
 func (l *leadership) wait(index uint64, pace time.Duration) bool {
 	again := tasks.NewTicker(pace)
 	defer again.Stop()

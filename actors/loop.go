@@ -65,7 +65,7 @@ type Retained interface{ Close() }
 // Retain returns the value that an earlier run of the loop retained in this epoch. If there is none, it calls create
 // and retains the result. A loop can retain one value, which is closed when the loop stops permanently.
 //
-// Call the function release when the loop's current run returns. If e is not a loop's
+// Call the returned "release" function when the loop's current run returns. If e is not a loop's
 // Entry, nothing is retained, and release closes the value.
 func (e Entry) Retain(create func() Retained) (value Retained, release func()) {
 	if e.rec == nil || e.rec.kind != KindLoop {

@@ -59,8 +59,7 @@ func (m *mailbox) PostUserMessage(msg any) {
 	m.Mailbox.PostUserMessage(msg)
 }
 
-// posted records that a message was added to the actor's mailbox. For each such message, taken and then handled are
-// called later.
+// posted records that a message was added to the actor's mailbox. The methods taken and handled are called later for each such message.
 func (r *record) posted(now time.Time) {
 	r.queued.Add(1)
 	r.mu.Lock()

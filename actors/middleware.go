@@ -40,7 +40,7 @@ func (s *System) props(rec *record, producer actor.Producer) *actor.Props {
 // children.
 func (s *System) receive(rec *record, next actor.ReceiverFunc, c actor.ReceiverContext, env *actor.MessageEnvelope) {
 	if rec.done.Load() {
-		return // A Restart that was in flight when the actor stopped would otherwise revive it.
+		return // Ignore messages after the actor has stopped. A Restart that was already in flight would otherwise revive it.
 	}
 	// Set the pprof labels, because the actor engine starts this goroutine, and it would otherwise inherit the labels of the message's sender.
 	pprof.SetGoroutineLabels(rec.labels)

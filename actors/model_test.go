@@ -24,12 +24,12 @@ type fakeService struct {
 	failed  map[fsm.Epoch]bool
 
 	answers []fsm.Epoch // the results of Desired so far
-	late    []fsm.Epoch // outdated results that Desired returns before any new ones
+	late    []fsm.Epoch // outdated epochs that Desired will return before any new ones
 	changes int         // how often the desired epoch has changed since the last result
 	seen    views
 }
 
-// views counts the irregularities in the delivery of views, so that the test can check that they occurred.
+// views counts the out-of-order, merged and duplicated results of Desired, so that the test can check that each kind has occurred.
 type views struct {
 	back    int // results that were older than one already delivered
 	lower   int // how many of those results have a lower epoch than an earlier result
@@ -60,7 +60,7 @@ func (o *fakeService) Desired(role fsm.Role) cluster.Tree {
 	return cluster.Tree{Role: role, Epoch: o.desired}
 }
 
-// want changes what should run.
+// want sets the epoch whose role instance should run.
 func (o *fakeService) want(e fsm.Epoch) {
 	if e != o.desired {
 		o.desired = e
@@ -142,7 +142,8 @@ func TestOneInstancePerEpochUnderRandomMessageFaults(t *testing.T) {
 			state:       newRoleState(RoleSpec{Role: fsm.SchedulerLeader}), started: map[fsm.Epoch]int{}, stops: map[fsm.Epoch]int{},
 		}
 		var epoch fsm.Epoch
-		pick := func(t *rapid.T, do func(i int)) { // This does nothing if the mailbox is empty.
+		// pick calls its callback with the index of a random message in the mailbox. It does nothing if the mailbox is empty.
+		pick := func(t *rapid.T, do func(i int)) {
 			if len(d.mailbox) > 0 {
 				do(rapid.IntRange(0, len(d.mailbox)-1).Draw(t, "message"))
 			}
@@ -159,7 +160,7 @@ func TestOneInstancePerEpochUnderRandomMessageFaults(t *testing.T) {
 			"a new epoch is wanted": func(*rapid.T) { epoch += fsm.Epoch(rapid.IntRange(1, 3).Draw(t, "gap")); wants(epoch) },
 			"nothing is wanted":     func(*rapid.T) { wants(0) },
 			"the watcher looks":     func(*rapid.T) { d.look() },
-			"a view goes back": func(t *rapid.T) { // Outdated results arrive now, each once or twice.
+			"a view goes back": func(t *rapid.T) { // In this action, Desired returns outdated epochs, each once or twice.
 				if len(d.fakeService.answers) > 0 {
 					old := rapid.SampledFrom(d.fakeService.answers).Draw(t, "older")
 					d.fakeService.late = slices.Repeat([]fsm.Epoch{old}, rapid.IntRange(1, 2).Draw(t, "times"))
@@ -208,14 +209,14 @@ func TestOneInstancePerEpochUnderRandomMessageFaults(t *testing.T) {
 				}
 			},
 		})
-		// The next ticks must reach the right state, even though every message so far is lost.
+		// Drop all pending messages. The watcher's next ticks must still bring the role to the right state.
 		d.mailbox, d.fakeService.late = nil, nil
 		for range 4 {
 			d.told = request{}
 			d.look()
 			d.converge(t)
 			if len(d.running) > 0 && (d.running[0].epoch != d.fakeService.desired || d.stops[d.running[0].epoch] > 0) {
-				d.end() // An instance that was told to stop does so, even if an outdated view caused that.
+				d.end() // A role instance that was told to stop does stop, even if the request was based on an outdated view.
 			}
 		}
 		if d.fakeService.desired == 0 {
@@ -225,7 +226,7 @@ func TestOneInstancePerEpochUnderRandomMessageFaults(t *testing.T) {
 			require.Len(t, d.running, 1)
 			require.Equal(t, d.fakeService.desired, d.running[0].epoch)
 		}
-		// When the node stops, no instance may start and no TreeEnded may stay outstanding.
+		// Once the node stops, no role instance may start, and every epoch must have had its TreeEnded report.
 		old, late := d.state.close()
 		if late != 0 {
 			d.state.decline(d.fakeService, late)

@@ -17,7 +17,7 @@ func TestPlacementResetsItsBackoffForANewLeadership(t *testing.T) {
 	now := time.Now()
 	self, inc := fsm.NodeID{1}, fsm.IncarnationID{1}
 	p := NewPlacement(self, func() time.Time { return now })
-	// This leadership assigned the role, and its owner released it immediately.
+	// Build a view in which the current leader has assigned the role, and its owner has released it immediately.
 	v := cluster.View{}
 	v.Leader, v.LeaderInc, v.LeaderEpoch = self, inc, fsm.LeaderEpoch{Term: 1, Epoch: 1}
 	v.Members = []fsm.Member{{Node: self, Incarnation: inc, Role: fsm.Voter, State: fsm.Active}}

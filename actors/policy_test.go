@@ -37,7 +37,7 @@ func TestWatcherStartsAndStopsRoleInstancesOnlyWhenTheEpochChanges(t *testing.T)
 	}
 }
 
-// Duplicated, coalesced and outdated views cause the same messages as the newest view alone would.
+// If views are duplicated, merged or outdated, the watcher must send the same messages as for the newest view alone.
 func TestWatcherIgnoresDuplicateAndOutdatedViews(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var w request

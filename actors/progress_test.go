@@ -24,7 +24,7 @@ func TestRepeatedFailuresMarkAServiceOrWorkerAsFailing(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind   Kind
 		period time.Duration
-		needed int // the number of failures after which it is reported as failing
+		needed int // the number of failures after which the work is reported as failing
 	}{
 		"a service that retries often": {KindService, time.Second, 61},
 		"a part of a service":          {KindWorker, 30 * time.Second, 5},

@@ -22,9 +22,9 @@ type Reconciler interface {
 
 // These constants set the timing of sweeps, which are runs of all consistency checks.
 const (
-	// recheck is the delay before the next sweep, if the last one failed or found a problem.
+	// recheck is the delay before the consistency checks run again, if their last run failed or found a problem.
 	recheck = 5 * time.Second
-	// sweepTimeout is how long one sweep may take.
+	// sweepTimeout is how long one run of the consistency checks may take.
 	sweepTimeout = 10 * time.Second
 )
 
@@ -35,8 +35,8 @@ type reconcilerActor struct {
 	rec *record
 
 	ctx      context.Context // cancelled when the actor stops or is restarted
-	term     uint64          // the term of the last sweep
-	due      time.Time       // when the next sweep in that term is due
+	term     uint64          // the Raft term in which the consistency checks last ran
+	due      time.Time       // when the consistency checks are next due in that term
 	sweeping bool
 }
 
@@ -46,7 +46,7 @@ func newReconciler(s *System, rec *record) *reconcilerActor {
 	return a
 }
 
-// swept tells the actor that a sweep has finished.
+// swept is the message that tells the actor that a run of the consistency checks has finished.
 type swept struct {
 	from   *reconcilerActor // the actor that started the sweep, so that a result from before a restart can be ignored
 	report reconcile.Report
@@ -68,7 +68,7 @@ func (a *reconcilerActor) Receive(c actor.Context) {
 	}
 }
 
-// sweepIfDue starts a sweep if this node has begun to lead a new term, or if the next periodic sweep is due.
+// sweepIfDue starts the consistency checks if this node has begun to lead a new term, or if their next periodic run is due.
 func (a *reconcilerActor) sweepIfDue() {
 	view := a.sys.cfg.Backend.View()
 	leadership, leads := a.sys.cfg.Backend.Leadership()

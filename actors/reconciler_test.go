@@ -127,7 +127,7 @@ func TestPanickingReconcilerAffectsNoRole(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A crash cancels the sweep that is in progress, and the restarted actor begins a new one.
+// If the reconciler's actor crashes, the consistency checks in progress are cancelled, and the restarted actor runs them again.
 func TestReconcilerCrashCancelsTheChecksInProgress(t *testing.T) {
 	s := &sweeper{}
 	s.will(func(ctx context.Context) (reconcile.Report, error) {

@@ -58,7 +58,7 @@ type record struct {
 
 	labels        context.Context // the pprof labels for the goroutines that handle an actor's messages
 	crashRequests chan error      // set only for a loop
-	retained      Retained        // set only for a loop, and used only by its goroutine
+	retained      Retained        // the value that a loop keeps across its restarts (see Entry.Retain); used only by the loop's goroutine
 
 	onStopping func() // called before the actor handles Stopping or Restarting, even if that panics
 	onStopped  func() // called after the actor's last message
@@ -96,7 +96,7 @@ func (r *record) failed(reason any, restarted bool) {
 	}
 }
 
-// beginRun and endRun enclose one call of a loop's or a worker's function.
+// beginRun and endRun are called before and after each call of a loop's or a worker's function.
 func (r *record) beginRun(now time.Time, interrupt func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -50,9 +50,8 @@ type Loop struct {
 	Run  func(ctx context.Context, g cluster.RoleGuard) error
 }
 
-// Stuck marks a loop's error as local to this node, so the role is released at once. Otherwise a loop
-// that fails slowly would never exhaust its restart budget, and the role would stay on a node that
-// cannot run it.
+// Stuck wraps a loop's error to say that the loop cannot run on this node. The role is then released at once. Otherwise a loop that fails slowly would never
+// exhaust its restart budget, and the role would stay on a node that cannot run it.
 func Stuck(err error) error { return &stuckError{err} }
 
 type stuckError struct{ error }

@@ -46,7 +46,7 @@ func (s *roleState) wanted(trees cluster.Trees) fsm.Epoch {
 		skipped, s.last = s.requested, s.requested
 	}
 	s.requested = max(s.requested, want)
-	late := fsm.Epoch(0) // set if close was called while Desired was running
+	late := fsm.Epoch(0) // the wanted epoch, if the state was closed while Desired was running; otherwise 0
 	if s.closed && s.requested > s.last {
 		late, s.last = s.requested, s.requested
 	}
@@ -61,8 +61,7 @@ func (s *roleState) wanted(trees cluster.Trees) fsm.Epoch {
 	return want
 }
 
-// decline releases the role, which was granted under this epoch, without starting an instance, because the node is
-// stopping.
+// decline gives up a role that was granted under this epoch, without starting an instance. It is used when the node is stopping.
 func (s *roleState) decline(trees cluster.Trees, epoch fsm.Epoch) {
 	trees.Report(s.spec.Role, epoch, cluster.TreeFailed, CodeNodeStopping, "the node is stopping")
 	trees.Report(s.spec.Role, epoch, cluster.TreeEnded, "", "")

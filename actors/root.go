@@ -40,7 +40,7 @@ func (r *root) Receive(c actor.Context) {
 func (r *root) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	switch {
 	case r.sys.stopping.Load():
-		sup.StopChildren(child) // A restart would undo Stop.
+		sup.StopChildren(child) // Stop the child instead of restarting it, because the actor system is shutting down.
 	case r.crashes.add(r.sys.cfg.Now()):
 		r.rec.failed(reason, true)
 		sup.RestartChildren(child)

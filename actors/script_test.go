@@ -87,7 +87,7 @@ func (s *script) apply(p fsm.Proposal) (cluster.Commit, error) {
 	return cluster.Commit{Result: res, Index: s.index, Term: s.term}, nil
 }
 
-// office makes node n the committed coordination leader, without starting a leader actor here.
+// office records node n as the leader in the committed state, without starting a leader actor here.
 func (s *script) office(n uint64) {
 	s.mu.Lock()
 	s.term++

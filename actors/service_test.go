@@ -34,7 +34,7 @@ func TestRestartedServiceNeverRunsTwiceAtOnce(t *testing.T) {
 		synctest.Wait()
 		require.EqualValues(t, 3, starts.Load(), "restarted after its actor crashed")
 
-		for range 2 { // Exceed the budget of three restarts.
+		for range 2 { // Crash the service twice more, which exceeds the budget of three restarts.
 			require.NoError(t, h.sys.Crash("services/probe"))
 			synctest.Wait()
 		}

@@ -22,7 +22,7 @@ func TestRestartedStandaloneNodeRunsItsRoleUnderAHigherEpoch(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	dir := t.TempDir()
 	last := fsm.Epoch(0)
-	for range 2 { // The node's second process must start above every epoch of the first.
+	for range 2 { // Start the node twice. The second process must use higher epochs than any of the first.
 		last = runStandalone(t, dir, last)
 	}
 }

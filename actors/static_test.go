@@ -39,7 +39,7 @@ func waits(set *token.FileSet, files []*ast.File) []string {
 	bodies := map[string][]*ast.BlockStmt{}
 	for _, f := range files {
 		for _, d := range f.Decls {
-			// Do and Stop are called only from outside, but have the same names as methods of the engine. handleChaos
+			// Skip Do and Stop: no message handler calls them, but they have the same names as methods of the actor engine. Skip handleChaos too, which
 			// blocks only when a test asks for it.
 			if fn, ok := d.(*ast.FuncDecl); ok && fn.Body != nil && !slices.Contains([]string{"Do", "Stop", "handleChaos"}, fn.Name.Name) {
 				bodies[fn.Name.Name] = append(bodies[fn.Name.Name], fn.Body)
@@ -99,7 +99,7 @@ func TestMessageHandlersNeverBlock(t *testing.T) {
 	require.Empty(t, waits(set, files))
 }
 
-// This test checks that the analysis in waits can find a violation.
+// This test checks that the function waits, which looks for blocking operations in message handlers, does find them.
 func TestBlockingAnalysisFindsViolations(t *testing.T) {
 	set := token.NewFileSet()
 	f, err := parser.ParseFile(set, "bad.go", `package bad
@@ -109,8 +109,8 @@ func (a *actor) step(c context) { f.Result(); <-ch; select { case <-ch: }; go fu
 	require.Len(t, waits(set, []*ast.File{f}), 3+1, "Result, receive, and a select with its receive")
 }
 
-// Every message type is declared in this package, so it suffices to check that only the role instance and functions
-// hold a guard.
+// No actor message may contain a role's guard. All message types are declared in this package, so it suffices to check that guards appear only in the role
+// instance and in function types.
 func TestNoActorMessageTypeContainsARoleGuard(t *testing.T) {
 	_, files := sources(t)
 	holders := []string{}

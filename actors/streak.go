@@ -12,7 +12,7 @@ const (
 	// A loop, service or worker is reported as "keeps failing" after failingCount consecutive failures that span at
 	// least failingFor.
 	failingCount, failingFor = 5, time.Minute
-	// Work that is rarely attempted is also reported once its consecutive failures span failingLong.
+	// Work that is rarely attempted is also reported as failing once its consecutive failures span failingLong, even if there are fewer than failingCount.
 	failingLong = 30 * time.Minute
 	// streakExpiry is the time without a failure after which a service's or loop's count of consecutive failures is reset.
 	// The count has to expire, because services and loops are not required to report a success.

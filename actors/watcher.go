@@ -9,8 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// spawn and poison tell a role supervisor to start and to stop an instance. Their epoch is only for logging. The
-// supervisor asks cluster.Service again which epoch is wanted, so a duplicated, late or reordered message is harmless.
+// spawn and poison are the messages that tell a role supervisor to start and to stop an instance. Their epoch is only for logging. The supervisor asks
+// cluster.Service again which epoch is wanted, so a duplicated, late or reordered message is harmless.
 type (
 	spawn  struct{ epoch fsm.Epoch }
 	poison struct{ epoch fsm.Epoch }
