@@ -1,5 +1,5 @@
-// This file tests the migrations of the jobs module: that deletions leave no orphans without the two
-// foreign keys that it removes, and that it can be applied while daemons run.
+// This file tests the migrations of the module "jobs". They drop two foreign keys, so the tests check that deletions still leave no orphaned rows. They also
+// check that the migrations can be applied while daemons run.
 
 package migrations_test
 
@@ -36,8 +36,8 @@ const undoJobsSQL = `
 	ALTER TABLE forge.leases ADD FOREIGN KEY (job_id) REFERENCES forge.jobs;
 	DELETE FROM coordination.schema_version_jobs WHERE version_id > 0`
 
-// A transaction locks the table jobs and then needs leases, which the migration has locked first. The migration must
-// release its lock.
+// A transaction locks the table "jobs" and then needs the table "leases", which the migration has already locked. The migration must release its lock
+// instead of deadlocking.
 func TestJobsMigrationYieldsItsLockInsteadOfDeadlocking(t *testing.T) {
 	db := pgtest.New(t)
 	super := session(t, db.Super)

@@ -20,7 +20,7 @@ const lockKey int64 = 0x46590002
 // LockedError says that another migrator held the lock, or that a dump ran, for the whole wait.
 type LockedError struct {
 	Waited time.Duration
-	Holder string // what PostgreSQL knows of the holding session
+	Holder string // PostgreSQL's description of the session that holds the lock
 }
 
 func (e *LockedError) Error() string {

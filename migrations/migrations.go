@@ -34,7 +34,7 @@ const VersionTable = "coordination.schema_version"
 // RolesSQL makes the two database roles; an administrator runs it once per server.
 func RolesSQL() string { return rolesSQL }
 
-// Sources are the migration files of the first release. Later ones belong to Modules.
+// Sources returns the migration files of Forgeyard's first release. Later migrations belong to Modules.
 func Sources() fs.FS { return sources }
 
 // Config names the two connections a migration needs.

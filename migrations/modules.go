@@ -1,5 +1,5 @@
-// Migrations of modules. The first release refuses a database whose coordination.schema_version is above its own, so
-// every later migration is recorded in a version table of its module, which that release never reads.
+// This file applies the migrations of modules. Forgeyard's first release refuses a database whose coordination.schema_version is above its own. Every later
+// migration is therefore recorded in its module's own version table, which that release never reads.
 
 package migrations
 
@@ -29,8 +29,8 @@ type Module struct {
 	Files fs.FS  // the migration files, named NNNN_name.sql, in the root directory
 }
 
-// moduleFolders lists the folders below modules/ in the order in which they are applied. Add a new one at the end.
-// The numbers are part of the names of released folders, and mean nothing else.
+// moduleFolders lists the folders below modules/ in the order in which they are applied. Add a new one at the end. The numeric prefixes have no meaning, and
+// remain only because released folders cannot be renamed.
 var moduleFolders = []string{
 	"10_shared",
 	"20_operations",
@@ -94,7 +94,7 @@ func (m Module) Version() int64 {
 type TooOldError struct {
 	Module        string
 	Needs, Binary int64  // the module version that the database requires, and the one that this binary has
-	OldestBuild   string // the first build that has version Needs
+	OldestBuild   string // the oldest build of Forgeyard that has the required module version
 }
 
 func (e *TooOldError) Error() string {
@@ -160,7 +160,7 @@ func (m Module) up(ctx context.Context, db *sql.DB, wait time.Duration) (int, er
 }
 
 func provider(db *sql.DB, table string, files fs.FS) (*goose.Provider, error) {
-	// Give the SQL dialect to the version store. NewProvider must then be called without one.
+	// Pass the SQL dialect to goose's version store. goose.NewProvider must then be called without a dialect.
 	versions, err := database.NewStore(goose.DialectPostgres, table)
 	if err != nil {
 		return nil, fmt.Errorf("version table: %w", err)

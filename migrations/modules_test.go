@@ -1,5 +1,5 @@
-// This file tests that modules' migrations stay out of the first release's version table, and
-// that only a recorded minimum version locks an older build out.
+// This file tests that the migrations of modules are not recorded in the version table of Forgeyard's first release. It also tests that an older build is
+// refused only if the database records a minimum version.
 
 package migrations_test
 

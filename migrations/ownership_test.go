@@ -130,7 +130,7 @@ func TestColumnsRejectUpdatesFromAnyoneButTheirOwner(t *testing.T) {
 	}
 }
 
-// Completing a job needs no fence, whereas a leader's state transition does.
+// Any daemon may complete a job, without a fenced transaction. The state transitions that belong to the scheduler need one.
 func TestStateTransitionsAreRejectedFromTheWrongWriter(t *testing.T) {
 	columns, moves := design(t)
 	db := filled(t)
@@ -140,8 +140,8 @@ func TestStateTransitionsAreRejectedFromTheWrongWriter(t *testing.T) {
 	covered := map[string]bool{}
 	for _, m := range moves {
 		covered[m.table] = true
-		// Set the row's old state with the triggers disabled. Like the transition itself, this leaves out the columns
-		// that a check constraint ties to the state.
+		// Put the row into its starting state with the triggers disabled. Like the tested transition, this sets only the state, and not the other columns
+		// that a check constraint ties to it.
 		_, err := super.Exec(t.Context(), "ALTER TABLE "+m.table+" DISABLE TRIGGER ALL")
 		require.NoError(t, err)
 		dropChecks(t, super, m.table)
@@ -173,7 +173,7 @@ func dropChecks(t *testing.T, super *pgx.Conn, table string) {
 	}
 }
 
-// In a fenced transaction the leader may make all these writes, and the rows record the fence's epoch.
+// In a transaction that has checked the role's epoch (a fenced transaction), the leader may make all these writes. The rows then record that epoch.
 func TestCurrentLeaderMayWriteAndItsRowsRecordItsEpoch(t *testing.T) {
 	db := filled(t)
 	columns, _ := design(t)

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// These are the connect timeouts for each of several hosts, unless the DSN sets connect_timeout.
+// These are the connect timeouts for each host of a DSN that lists several. They apply unless the DSN sets connect_timeout.
 const (
 	dialTimeout    = 3 * time.Second
 	sessionTimeout = 10 * time.Second

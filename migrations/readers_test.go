@@ -1,4 +1,4 @@
-// This file checks which packages query the database tables of services. The test of Go imports cannot detect such dependencies.
+// This file checks which packages query the database tables of package roles/service. The test of Go imports cannot detect dependencies through SQL.
 
 package migrations_test
 

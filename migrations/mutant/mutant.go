@@ -3,28 +3,31 @@
 // Each fault is a patch that testkit/mutants applies while it compiles a test. The product does not import this package.
 package mutant
 
-// Name is one fault.
+// Name identifies one bug that can be injected.
 type Name string
 
-// The faults.
+// These are the bugs that can be injected.
 const (
-	PlainReadFence        Name = "plain-read-fence"           // the fence row is read without the lock
-	KeyShareFence         Name = "key-share-fence"            // a FOR KEY SHARE row lock replaces the advisory lock
-	FenceInsideStatement  Name = "fence-inside-the-statement" // the mutation's own statement takes the lock and reads the row
-	NoBarrier             Name = "no-barrier-before-leading"  // a leader acts before it has applied all committed entries
-	GuardOutlivesLease    Name = "guard-outlives-its-lease"   // a guard is not revoked when the view cannot be confirmed
-	LoopNotJoined         Name = "loop-not-joined"            // the next epoch does not wait for the loops of the one before
-	AgentIgnoresEpochs    Name = "agent-ignores-epochs"       // an agent accepts dispatches from a replaced scheduler
-	AckBeforeCommit       Name = "ack-before-commit"          // a batch is acknowledged before BatchResults.Close
-	HeaderUnchecked       Name = "header-id-unchecked"        // a Raft header may name another node than the certificate
-	CommittedTokenExpires Name = "committed-token-expires"    // a node rolls a deployment back by itself after it has committed it
-	CursorBySeq           Name = "cursor-by-seq"              // the event outbox is read by sequence number alone, which can skip late commits
+	PlainReadFence       Name = "plain-read-fence"           // the fence row is read without the lock
+	KeyShareFence        Name = "key-share-fence"            // a FOR KEY SHARE row lock replaces the advisory lock
+	FenceInsideStatement Name = "fence-inside-the-statement" // the mutation's own statement takes the lock and reads the row
+	NoBarrier            Name = "no-barrier-before-leading"  // a leader acts before it has applied all committed entries
+	GuardOutlivesLease   Name = "guard-outlives-its-lease"   // a guard is not revoked when the view cannot be confirmed
+	LoopNotJoined        Name = "loop-not-joined"            // a role's next instance starts without waiting for the loops of the previous one
+	AgentIgnoresEpochs   Name = "agent-ignores-epochs"       // an agent accepts dispatches from a replaced scheduler
+	// a write is acknowledged before its batch of statements has committed (in BatchResults.Close)
+	AckBeforeCommit Name = "ack-before-commit"
+	HeaderUnchecked Name = "header-id-unchecked" // a Raft header may name another node than the certificate
+	// a node rolls a deployment back by itself although it has already committed that deployment
+	CommittedTokenExpires Name = "committed-token-expires"
+	CursorBySeq           Name = "cursor-by-seq" // the event outbox is read by sequence number alone, which can skip late commits
 
 	CancelBeforeInactive   Name = "cancel-before-inactive"   // a revocation cancels the context of a guard that is still active
 	InvalidateBeforeCancel Name = "invalidate-before-cancel" // a revocation invalidates the epoch before it cancels the context
 
-	PointerNotFenced Name = "pointer-not-fenced" // a new coordinator reads a channel's pointer without first raising the epoch stored in it
-	ContractUngated  Name = "contract-ungated"   // a requested schema cleanup (contract step) runs although its preconditions are not met
+	// a new release coordinator reads which version a channel has published, without first locking out its predecessor there
+	PointerNotFenced Name = "pointer-not-fenced"
+	ContractUngated  Name = "contract-ungated" // a requested schema cleanup (contract step) runs although its preconditions are not met
 
 	GenerationReused Name = "generation-reused" // a recovery ignores the generation that is recorded in the artifact store, and reuses it
 
@@ -33,12 +36,12 @@ const (
 	LiveBeforeEveryCommit Name = "live-before-every-commit"   // a rollout goes live although a host may still revert
 	TaskLostBeforeLease   Name = "task-lost-before-its-lease" // a task counts as lost as soon as its host disconnects, although it may still be running
 
-	SecretRightOfThePlan Name = "secret-right-of-the-plan" // a job gets its secrets although its permission was withdrawn while it waited
+	SecretRightOfThePlan Name = "secret-right-of-the-plan" // a job gets its secrets although its right to them was withdrawn while it was queued
 
 	OrderNotResumed Name = "order-not-resumed" // a new coordinator orders a certificate again instead of resuming the stored ACME order
 
-	ErrorSwallowed Name = "error-swallowed" // a step of a rollout that was not stored counts as a success
-	GuardMissing   Name = "guard-missing"   // a build's run is submitted without the role's fence
+	ErrorSwallowed Name = "error-swallowed" // a rollout step counts as a success although it could not be stored
+	GuardMissing   Name = "guard-missing"   // a build's run is submitted without checking that the submitting role's epoch is still current
 
 	// MoveIgnoresStop makes the old host keep serving after it was told to stop, when an environment's data moves to another host.
 	MoveIgnoresStop      Name = "move-ignores-stop"

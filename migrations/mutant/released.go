@@ -1,11 +1,10 @@
-// This file keeps the hooks through which releases before 0.5.0 injected a bug for
-// testing. They do nothing, and remain because they were exported.
+// This file keeps the hooks through which Forgeyard before 0.5.0 injected a bug for testing. They do nothing, and remain only because they were exported.
 
 package mutant
 
 import "io/fs"
 
-// Env is the environment variable that named the planted mutant.
+// Env is the environment variable that selected the bug to inject.
 //
 // Deprecated: nothing reads it.
 const Env = "FORGEYARD_MUTANT"
