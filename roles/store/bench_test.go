@@ -1,4 +1,4 @@
-// These benchmarks measure the overhead of a fenced write, and how much stale writers delay a takeover, with fsync on.
+// These benchmarks measure the overhead of a fenced write, and how long writers with an old epoch delay a role's new owner. They run with fsync on.
 
 package store
 
@@ -57,7 +57,7 @@ func durable(b *testing.B, conns int) *Store {
 	return s
 }
 
-// lease inserts leases as the scheduler does: the fenced statement reads its epoch once, not for each row.
+// lease returns a batch that inserts job leases as the scheduler does. The fenced variant reads its epoch once, and not for each row.
 func lease(table string, jobs []string) func(*pgx.Batch) {
 	columns, values := "", ""
 	if table == "lease_fenced" {

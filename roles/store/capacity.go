@@ -30,8 +30,8 @@ const (
 // poolSizes are the numbers of connections of a node's pools.
 type poolSizes struct{ app, fenced, reserved, leases int }
 
-// divide splits a node's connection limit among its pools. Even at the minimum, the scheduler gets one connection for
-// fenced writes and the other roles two, and the probe can run while one role raises its fence.
+// divide splits a node's connection limit among its pools. Even with the lowest limit, the scheduler has one connection for fenced writes, and the other
+// roles share two. The write probe can also run while one role records its epoch in the fence row.
 func divide(connections int) poolSizes {
 	pooled := connections - otherConns
 	scale := func(size, least int) int { return max(least, size*pooled/pooledConns) }

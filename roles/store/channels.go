@@ -1,4 +1,4 @@
-// This file lists the release channels, so that they can be compared with the publishers' pointers.
+// This file lists the release channels, so that their versions can be compared with what each publisher has actually published.
 
 package store
 

@@ -23,7 +23,8 @@ const confirmSQL = "SELECT FROM coordination.probe WHERE pg_current_xact_id_if_a
 func (s *Store) Confirmation() func(context.Context) error {
 	timeline, synchronous := s.history.timeline.Load(), s.history.synchronous.Load()
 	return func(ctx context.Context) error {
-		if !synchronous && !s.history.synchronous.Load() { // A standby that was just promoted may have no standby of its own.
+		// Check both the earlier and the current value, because a standby that was just promoted may have no standby of its own.
+		if !synchronous && !s.history.synchronous.Load() {
 			return nil
 		}
 		const hint = "check PostgreSQL's standbys with forgeyard cluster doctor, and then repeat the request"
@@ -37,7 +38,7 @@ func (s *Store) Confirmation() func(context.Context) error {
 	}
 }
 
-// confirming wraps the function fill, so that its batch waits for the synchronous standby even if it changes no row.
+// confirming wraps the callback "fill", so that its batch of statements waits for the synchronous standby even if it changes no row.
 func (s *Store) confirming(fill func(*pgx.Batch)) func(*pgx.Batch) {
 	return func(b *pgx.Batch) {
 		fill(b)

@@ -43,13 +43,12 @@ var errReadOnlyServer = errors.New("the server is read-only")
 type poolSpec struct {
 	is   **pgxpool.Pool
 	kind string
-	// The field size is the maximum number of sessions. The field idle is the number that stay
-	// open, so that a newly assigned role need not connect first.
+	// size is the maximum number of sessions. idle is the number that stay open, so that a newly assigned role need not connect first.
 	size, idle  int
-	direct      bool // The pool uses the direct DSN.
+	direct      bool // whether the pool uses the direct DSN, which bypasses any connection pooler
 	warm        bool
-	queues      bool // The pool polls tables of short-lived rows, so bitmap scans are turned off; they would keep rereading dead rows.
-	planOnce    bool // The pool's statements are planned once, with a generic plan, instead of at every call.
+	queues      bool // set for a pool that polls tables of short-lived rows; it turns off bitmap scans, which would keep rereading dead rows
+	planOnce    bool // whether the pool's statements are planned once, with a generic plan, instead of at every call
 	lockTimeout time.Duration
 }
 
@@ -99,8 +98,8 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	if spec.direct {
 		s.directSettings = set
 	}
-	// With several hosts in the DSN, this selects the writable one. With one host, it keeps a demoted server's sessions
-	// out of the pool.
+	// Validate each new connection. With several hosts in the DSN, that selects the writable one. With one host, it keeps the sessions of a demoted,
+	// read-only server out of the pool.
 	cfg.ConnConfig.ValidateConnect = s.validate
 	if severalHosts {
 		s.order.watch(cfg.ConnConfig)
@@ -155,8 +154,8 @@ func (s *Store) admit(ctx context.Context, c *pgx.Conn, set settings, mayPool, w
 	case mayPool && c.Config().DefaultQueryExecMode == pgx.QueryExecModeCacheDescribe && s.behindPooler.Load():
 		return nil // Behind a pooler, session settings would not last, so each transaction applies them instead.
 	case mayPool && proxied:
-		// A busy pooler's mode cannot be detected reliably, so assume transaction mode. What works there works in every
-		// mode.
+		// Assume that the connection pooler runs in transaction mode, because the mode of a busy pooler cannot be detected reliably. Anything that works in
+		// transaction mode works in every mode.
 		s.behindPooler.Store(true)
 		return errUsePoolerMode
 	case proxied:
@@ -263,12 +262,11 @@ func (s *Store) rejectPooler(ctx context.Context, c *pgx.Conn) error {
 func rollback(ctx context.Context, tx pgx.Tx) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
 	defer cancel()
-	// A failed rollback closes the connection, which ends the transaction too.
+	// The error is ignored, because a failed rollback closes the connection, which ends the transaction too.
 	_ = tx.Rollback(ctx)
 }
 
-// Migrate brings the database to this binary's schema version and claims it for
-// this cluster. It refuses another cluster's database before it changes
+// Migrate brings the database to this binary's schema version and records this cluster as its owner. It refuses another cluster's database before it changes
 // anything, and one whose schema is newer than this binary.
 func (s *Store) Migrate(ctx context.Context) error { return s.MigrateWith(ctx) }
 
@@ -291,8 +289,8 @@ func (s *Store) MigrateWith(ctx context.Context, extra ...migrations.Module) err
 	return nil
 }
 
-// checkOwnership checks, over the owner's connection, that the database belongs to no other cluster. If claim is set, it
-// claims an unclaimed database for this cluster.
+// checkOwnership checks that the database belongs to no other cluster, using the connection of the schema's owner role. If claim is true, it records this
+// cluster as the owner of a database that has none.
 func (s *Store) checkOwnership(ctx context.Context, claim bool) error {
 	conn, err := migrations.Connect(ctx, s.cfg.Owner)
 	if err != nil {
@@ -305,7 +303,7 @@ func (s *Store) checkOwnership(ctx context.Context, claim bool) error {
 	} else {
 		err = conn.QueryRow(ctx, "SELECT cluster_id FROM coordination.cluster").Scan(&owner)
 		if code := state(err); code == "42P01" || code == "3F000" || errors.Is(err, pgx.ErrNoRows) {
-			// No cluster has claimed the database yet, so this is the time to refuse a wrong encoding, before any data is written.
+			// The database belongs to no cluster yet. Refuse a wrong encoding now, before any data is written.
 			return checkEncoding(conn)
 		}
 	}

@@ -150,8 +150,8 @@ func TestTransactionPoolerIsRefused(t *testing.T) {
 	}
 }
 
-// newPooler starts a proxy that, like a pooler, gives each client a made-up backend ID. If swap is set, it also changes
-// the backend after each transaction.
+// newPooler starts a proxy that, like a pooler, gives each client a made-up backend ID. If swap is true, it also switches to another PostgreSQL backend
+// after each transaction.
 func newPooler(t *testing.T, db *pgtest.Database, swap bool) (dsn string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -221,7 +221,7 @@ func serveClient(conn net.Conn, socket string, swap bool) error {
 	}
 }
 
-// relay reads the server's messages until it is ready for the next query, and forwards them if pass is set.
+// relay reads the server's messages until it is ready for the next query, and forwards them if the parameter "pass" is true.
 func relay(client *pgproto3.Backend, b *pgproto3.Frontend, pass bool) error {
 	for {
 		msg, err := b.Receive()
@@ -246,7 +246,8 @@ func TestSessionsEnableSynchronousCommit(t *testing.T) {
 		db := newDatabase(t)
 		_, err := session(t, db.Super).Exec(t.Context(), "ALTER DATABASE "+pgx.Identifier{db.Name}.Sanitize()+" SET synchronous_commit = '"+set+"'")
 		require.NoError(t, err)
-		s := open(t, db, func(c *Config) { c.Warm = []string{"SELECT 1"} }) // Enable the warming of sessions, as a daemon does.
+		// Make the store prepare a statement on each new session, as a daemon does.
+		s := open(t, db, func(c *Config) { c.Warm = []string{"SELECT 1"} })
 		for kind, pool := range map[string]*pgxpool.Pool{"app": s.app, "fenced": s.fenced, "reserved": s.reserved, "leases": s.leases} {
 			var is string
 			require.NoError(t, pool.QueryRow(t.Context(), "SHOW synchronous_commit").Scan(&is))

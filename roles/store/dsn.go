@@ -13,7 +13,8 @@ import (
 
 var errMalformedDSN = errors.New("it is malformed; in a URL, write special characters of the password as %40 for @, %2F for /, %23 for # and so on")
 
-// addressInName matches a database name that contains the real address of a URL, such as "word@db.example.org/shop".
+// addressInName matches a database name that contains a host address, such as "word@db.example.org/shop". Such a name results from a URL whose password was
+// not escaped.
 var addressInName = regexp.MustCompile(`@.*[/:]`)
 
 // parseDSN is the driver's parser, except that it refuses a URL whose password has an unescaped @ or /. The driver takes the

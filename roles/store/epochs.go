@@ -25,9 +25,9 @@ func (s Stored) Highest() Stamp {
 	return s.Fence
 }
 
-// epochsSQL reads the fences, the tick, the active leases and the open dispatches. The last two have partial indexes,
-// and the fleet's slots limit their number. It skips finished rows, which cannot be above the fence: a row gets the
-// fence's stamp when it is written, and a fence only rises.
+// epochsSQL reads the epochs of the fence rows, the scheduler's tick row, the active job leases and the open dispatches. Leases and dispatches have partial
+// indexes, and the fleet's job slots limit their number. Finished rows are skipped, because their epoch cannot exceed the fence's: a row gets the fence's
+// epoch when it is written, and that epoch only rises.
 const epochsSQL = `
 SELECT role, generation, epoch, true AS fence FROM coordination.fence
 UNION ALL (SELECT 1, generation, epoch, false FROM forge.leases WHERE state = 'active' ORDER BY generation DESC, epoch DESC LIMIT 1)

@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-// ended inserts a long history of leases, of which only one is active. It bypasses triggers and foreign keys, so that
-// it needs no jobs or agents.
+// ended is SQL that inserts a long history of job leases, of which only one is active. It bypasses triggers and foreign keys, so that it needs no jobs or
+// agents.
 const ended = `
 	INSERT INTO forge.leases (job_id, attempt, agent_id, epoch, generation, expires_at, state, ended_at, outcome)
 		SELECT lpad(n::text, 26, '0'), 1, 'agent', 3, 1, now(), 'done', now(), 'succeeded' FROM generate_series(1, 5000) n;

@@ -50,8 +50,8 @@ var (
 		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseAhead, Message: "the database has recorded a higher epoch for the role than Raft has committed",
 		Hint: "Raft state was lost or a second fleet uses this database: stop the other fleet, then run: forgeyard cluster recover database",
 	}
-	// ErrDatabaseHistory (FY-DB-007) means that PostgreSQL's system identifier or timeline
-	// has changed since the fence was raised, as after a restore.
+	// ErrDatabaseHistory (FY-DB-007) means that PostgreSQL's system identifier or timeline has changed since the role's epoch was recorded in its fence row,
+	// as after a restore.
 	ErrDatabaseHistory = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseHistory,
 		Message: "PostgreSQL's system identifier or timeline has changed since the fence was raised", Hint: recoverHint,
@@ -80,12 +80,14 @@ var (
 		Kind: cluster.StorageFailure, Code: "FY-DB-012", Message: "PostgreSQL refuses the DSN",
 		Hint: "check user, password and database name; migrations/roles.sql makes the roles",
 	}
-	// ErrRaiseBlocked (FY-DB-013): the sessions of a previous owner could not be terminated in time.
+	// ErrRaiseBlocked (FY-DB-013) means that a role's new owner could not take over, because the database sessions of the previous owner could not be
+	// terminated in time.
 	ErrRaiseBlocked = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-013", Message: "database sessions of an older epoch could not be terminated",
 		Hint: "find them in pg_locks (locktype advisory) and end them; the role is tried again by itself",
 	}
-	// ErrNotAdmitted (FY-DEPLOY-013): a run or promotion does not name the live revision of the admission modules. It may be retried.
+	// ErrNotAdmitted (FY-DEPLOY-013) means that a run or promotion was not checked by the revision of the admission modules that is live now. The request
+	// may be retried.
 	ErrNotAdmitted = &cluster.Error{
 		Kind: cluster.TransportFailure, Code: "FY-DEPLOY-013", Message: "the live admission modules changed while the request was admitted",
 		Hint: "nothing was stored; try again",

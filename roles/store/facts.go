@@ -57,7 +57,8 @@ func (s *Store) CoordinationFacts(ctx context.Context) (reconcile.Facts, error) 
 			var recorded reconcile.RecordedMaintenance
 			var state string
 			_, err := pgx.ForEachRow(rows, []any{&state, &recorded.Epoch}, func() error {
-				if recorded.State.UnmarshalText([]byte(state)) == nil { // A newer release may have recorded an unknown state.
+				// Ignore a maintenance state that this build does not know. A newer version of Forgeyard may have recorded it.
+				if recorded.State.UnmarshalText([]byte(state)) == nil {
 					facts.Maintenance = &recorded
 				}
 				return nil

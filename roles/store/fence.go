@@ -1,4 +1,5 @@
-// This file raises fences and runs fenced transactions, which are the only way to write leader-owned columns.
+// This file records a role's epoch in its fence row ("raises the fence"), and runs fenced transactions, which check that epoch. They are the only way to
+// write the columns that belong to a role.
 
 package store
 
@@ -38,9 +39,9 @@ func (a authority) queueFence(b *pgx.Batch) {
 
 type guardKey struct{}
 
-// WithGuard returns a context that carries a role's guard into another subsystem that also serves ordinary clients.
-// That subsystem begins its writes with QueueFence. Call WithGuard from a small function that takes the guard as an
-// argument and makes only that call, so that the compiler notices a missing guard.
+// WithGuard returns a context that carries a role's guard. Use it when a role calls another subsystem that also serves ordinary clients. That subsystem
+// begins its writes with QueueFence, which checks the guard's epoch. Call WithGuard from a small function that takes the guard as an argument and makes only
+// that call, so that the compiler notices a missing guard.
 func WithGuard(ctx context.Context, g cluster.RoleGuard) context.Context {
 	return context.WithValue(ctx, guardKey{}, authorityOf(g))
 }
@@ -93,9 +94,9 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 	return err
 }
 
-// sendFenced sends the fence check and the statements of fill as one batch, without BEGIN and COMMIT. The batch is one implicit
-// transaction, so the session is idle again after an error. Each statement gets a new snapshot, so the fence row is read after its lock
-// is granted. The function recheck is called after the wait for a connection, and can abort the write.
+// sendFenced sends the fence check and the statements that "fill" queues as one batch, without BEGIN and COMMIT. The batch is one implicit transaction, so
+// the session is idle again after an error. Each statement gets a new snapshot, so the fence row is read after its lock is granted. The callback "recheck"
+// is called after the wait for a connection, and can abort the write.
 func (s *Store) sendFenced(ctx context.Context, p *pgxpool.Pool, a authority, recheck func() error, fill func(*pgx.Batch)) error {
 	b := &pgx.Batch{}
 	a.queueFence(b)
@@ -147,7 +148,7 @@ const (
 	raiseRetry  = 50 * time.Millisecond
 )
 
-// RaiseFence raises the role's fence to the guard's epoch. The role must not read or write until it returns nil.
+// RaiseFence records the guard's epoch in the role's fence row. The role must not read or write until it returns nil.
 // Raising is idempotent, so RaiseFence retries when a reply is lost, for about 5 s in total.
 //
 // It returns cluster.ErrFenced if a later owner exists. ErrDatabaseAhead and ErrDatabaseHistory need an operator, and
@@ -205,9 +206,9 @@ func (s *Store) raise(ctx context.Context, a authority) error {
 	})
 }
 
-// explainHigherFence chooses the error for a fence that is above the guard's epoch. Usually a later owner has raised it, and this
-// node's view has not caught up yet. If the guard is still valid some time after a quorum has reconfirmed the view,
-// then Raft's committed state itself is behind the database.
+// explainHigherFence chooses the error to return when the database's fence row has a higher epoch than the guard. Usually a later owner has written that
+// epoch, and this node's view has not caught up yet. If the guard is still valid some time after a quorum has reconfirmed the view, then Raft's committed
+// state itself is behind the database.
 func (s *Store) explainHigherFence(ctx context.Context, g cluster.RoleGuard, cause error) error {
 	if g.AwaitConfirmation(ctx) != nil {
 		return cluster.ErrFenced.Wrap(cause, "a newer owner has taken over the role in the database")

@@ -96,7 +96,7 @@ func TestFenceRequiresReadCommittedIsolation(t *testing.T) {
 	}
 }
 
-// A promoted or restored database has a different history. The operator must accept it by raising the generation.
+// A promoted or restored database has a different timeline or system identifier. It is refused until an operator accepts it by raising the generation.
 func TestFenceRefusesARestoredDatabase(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
@@ -120,7 +120,7 @@ func TestFenceRefusesARestoredDatabase(t *testing.T) {
 	require.ErrorIs(t, s.raise(t.Context(), never), ErrDatabaseHistory, "also for a role that was never raised here")
 }
 
-// A guard can write only after its fence is raised. After that, a single refused write (FENCED) revokes every copy of the guard.
+// A guard can write only after its epoch is recorded in the fence row. After that, a single refused write (FENCED) revokes every copy of the guard.
 func TestEveryGuardedWriteRequiresTheCurrentEpoch(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
@@ -219,7 +219,7 @@ func TestLockTimeoutKeepsTheGuardValid(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db, func(c *Config) { c.FencedConns, c.Timeout = 1, 2*time.Second })
 	g := newHolder(t).fenced(t, s, 1)
-	require.NoError(t, s.Fenced(t.Context(), g, insert("before"))) // This prepares the statements.
+	require.NoError(t, s.Fenced(t.Context(), g, insert("before"))) // This first write prepares the statements, so that the later ones need not.
 	tx := locked(t, db)
 	both := make(chan error, 2)
 	for range cap(both) {

@@ -46,8 +46,8 @@ type server struct {
 	Synchronous     bool   `json:"synchronous"`
 }
 
-// checkHistory returns an error if the server has lost commits or is a different system. The argument known must have been
-// read before the server's state, or a value that was committed in between would appear to be missing.
+// checkHistory returns an error if the server has lost commits or is a different system. The parameter "known" holds the acknowledged commit counters. It
+// must have been read before the server's state, or a value that was committed in between would appear to be missing.
 func (sv server) checkHistory(known Witnessed) error {
 	switch {
 	case sv.System != sv.ClaimedSystem:
@@ -70,8 +70,8 @@ func (sv server) checkHistory(known Witnessed) error {
 	return nil
 }
 
-// loss reports whether the server has lost commits, which shows as a missing value of a witness counter. The result has
-// is the time of the newest value on the server, and had is the time of the newest missing one.
+// loss reports whether the server has lost commits, which is so if one of its commit counters (the commit witness) is lower than an acknowledged value. The
+// result "has" is the time of the newest value on the server, and "had" is the time of the newest missing one.
 func (sv server) loss(known Witnessed) (has, had time.Time, lost bool) {
 	for node, v := range known.Values {
 		if sv.Values[node].Value < v.Value {
@@ -92,14 +92,14 @@ func (sv server) loss(known Witnessed) (has, had time.Time, lost bool) {
 // history holds the state with which a store detects failovers and lost commits.
 type history struct {
 	refusal atomic.Pointer[cluster.Error] // why the last probe refused the server; nil when it did not
-	// Something may have been committed since the witness counter, which detects lost commits, was last advanced.
+	// mayHaveWritten is set if something may have been committed since this node last incremented its counter that detects lost commits.
 	mayHaveWritten atomic.Bool
 	instance       atomic.Pointer[string] // the server instance that was last checked for lost commits against the other nodes' counters
 	timeline       atomic.Int32           // the timeline of the last accepted server
 
-	synchronous atomic.Bool // Commits on that server wait for a standby.
+	synchronous atomic.Bool // whether commits on the last accepted server wait for a standby
 
-	raisedOn sync.Map // maps each fsm.Role to the PostgreSQL timeline (an int32) on which its fence was raised
+	raisedOn sync.Map // maps each fsm.Role to the PostgreSQL timeline (an int32) on which its epoch was recorded in the fence row
 }
 
 // Refusal returns ErrCommitsLost if this node refuses its database because it lacks acknowledged commits, or
@@ -154,7 +154,7 @@ func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 		return nil // Accept the connection here, because Store.admit will refuse this database with a more specific error.
 	}
 	if last := s.history.instance.Load(); err == nil && (last == nil || *last != sv.Instance) {
-		// Another node may know of a missing commit that this node has not seen.
+		// Ask the other nodes for their commit counters, because one of them may know of a lost commit that this node has not seen.
 		s.cfg.Witness.askPeers(ctx)
 		known = s.cfg.Witness.Known()
 		sv, err = readServer(ctx, c)
@@ -172,7 +172,8 @@ func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 	return nil
 }
 
-// accept checks a server's history. After a failover that lost nothing, it moves the fences to the new timeline.
+// accept returns an error if the server has lost commits or is a different system. After a failover that lost nothing, it updates the fence rows to the new
+// timeline.
 func (s *Store) accept(ctx context.Context, c *pgconn.PgConn, sv server, known Witnessed) error {
 	if err := sv.checkHistory(known); err != nil {
 		return err
@@ -228,8 +229,8 @@ func (s *Store) committed() {
 	}
 }
 
-// failedOver returns ErrFenced for a role whose fence was raised on an earlier primary. The role's in-memory state may
-// depend on a commit that the failover has lost, so it must reconcile again under a new epoch.
+// failedOver returns ErrFenced if PostgreSQL has failed over since the role recorded its epoch in the fence row. The role's in-memory state may depend on a
+// commit that the failover has lost, so it must reconcile again under a new epoch.
 func (s *Store) failedOver(role fsm.Role) error {
 	if on, ok := s.history.raisedOn.Load(role); ok && on != s.history.timeline.Load() {
 		return cluster.ErrFenced.Because("PostgreSQL has failed over since the fence was raised")

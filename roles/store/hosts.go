@@ -22,12 +22,12 @@ import (
 // timeout would never reach it. An attempt therefore uses the short connectTimeout if the previous attempt succeeded,
 // and the long beginTimeout otherwise. At most one attempt is wasted.
 type adaptiveTimeout struct {
-	unsuccessful atomic.Bool // No session has been established since the last attempt began.
+	unsuccessful atomic.Bool // whether no session has been established since the last attempt began
 }
 
-// install makes a pool use p. The pool's ValidateConnect must already be set.
+// install makes a pool use this adaptive connect timeout. The pool's ValidateConnect must already be set.
 func (p *adaptiveTimeout) install(cfg *pgxpool.Config) {
-	// Connections outside the pool, such as those of Session, make one attempt under their caller's deadline.
+	// Use the short timeout for connections outside the pool, such as those of Session. They make only one attempt, under their caller's deadline.
 	cfg.ConnConfig.ConnectTimeout = connectTimeout
 	cfg.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
 		if p.unsuccessful.Swap(true) {

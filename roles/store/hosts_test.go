@@ -56,7 +56,7 @@ func TestSlowPrimaryIsReachedAmongSeveralHosts(t *testing.T) {
 	s := open(t, db, func(c *Config) {
 		c.App = fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=1,%d user=forgeyard_app dbname=%s sslmode=disable", p.addr.Port, db.Name)
 		c.Direct, c.MaxConns, c.FencedConns = db.Direct, 1, 1
-		c.Timeout = 2 * beginTimeout // A statement that timed out would close the session.
+		c.Timeout = 2 * beginTimeout // Use a long timeout, because a statement that timed out would close the session.
 	})
 	require.Eventually(t, func() bool {
 		_, err := s.Exec(t.Context(), "SELECT 1")

@@ -1,5 +1,5 @@
-// These tests run every interleaving of the statements of a fenced write and a takeover. They also check that three
-// plausible but wrong implementations of the fence are detected.
+// These tests run every interleaving of the statements of a fenced write and of a takeover, in which a role's new owner records its epoch. They also check
+// that three plausible but wrong implementations of the fence are detected.
 
 package store
 
@@ -130,7 +130,7 @@ func (a *actor) reset(t *testing.T) {
 		if _, err := a.conn.Exec(t.Context(), "ROLLBACK"); err == nil {
 			return
 		}
-		a.close() // The takeover terminated the session.
+		a.close() // Close the connection, because the role's new owner has terminated its session.
 	}
 	var err error
 	a.conn, err = pgx.Connect(t.Context(), a.dsn)
@@ -138,7 +138,7 @@ func (a *actor) reset(t *testing.T) {
 }
 
 func (a *actor) close() {
-	_ = a.conn.Close(context.Background()) // The takeover may have terminated the session.
+	_ = a.conn.Close(context.Background()) // The error is ignored, because the role's new owner may have terminated the session.
 }
 
 func (a *actor) finished() bool {

@@ -32,7 +32,7 @@ func newDatabase(t testing.TB) *pgtest.Database {
 	return db
 }
 
-// open returns a store on db, and claims db for the store's cluster.
+// open returns a store on db, and records the store's cluster as the owner of db.
 func open(t testing.TB, db *pgtest.Database, change ...func(*Config)) *Store {
 	t.Helper()
 	cfg := Config{Owner: db.Owner, App: db.App, Direct: db.Direct, Cluster: cluster.NewClusterID(), Name: "test", ProbeInterval: 50 * time.Millisecond}
@@ -54,7 +54,7 @@ func session(t testing.TB, dsn string) *pgx.Conn {
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		_ = c.Close(ctx) // The test may have terminated the session.
+		_ = c.Close(ctx) // The error is ignored, because the test may have terminated the session.
 	})
 	return c
 }
@@ -181,7 +181,7 @@ func (h *holder) end(t testing.TB) {
 	h.service.Report(fsm.SchedulerLeader, h.last, cluster.TreeEnded, "", "")
 }
 
-// granted returns a guard that may raise its fence, but may not write yet.
+// granted returns a guard that may record its epoch in the fence row, but may not make other writes yet.
 func (h *holder) granted(t testing.TB, epoch fsm.Epoch) (g cluster.RoleGuard) {
 	t.Helper()
 	if h.last != epoch {
@@ -197,7 +197,7 @@ func (h *holder) granted(t testing.TB, epoch fsm.Epoch) (g cluster.RoleGuard) {
 	return g
 }
 
-// fenced returns a guard whose fence has been raised in s.
+// fenced returns a guard whose epoch is recorded in the fence row of s, so that it may write.
 func (h *holder) fenced(t testing.TB, s *Store, epoch fsm.Epoch) cluster.RoleGuard {
 	t.Helper()
 	g := h.granted(t, epoch)

@@ -27,15 +27,14 @@ type Operation struct {
 	Role       fsm.Role
 	Generation fsm.Generation
 	Epoch      fsm.Epoch
-	Began      time.Time     // Began comes from Config.Now.
-	Took       time.Duration // Took is measured on the monotonic clock.
+	Began      time.Time     // when the operation began, according to Config.Now
+	Took       time.Duration // the operation's duration, measured on the monotonic clock
 	Sent       bool          // Sent is false if the guard refused the operation or there was no connection.
 	Outcome    Outcome
 	Err        error // Err is nil if the outcome is Applied.
 }
 
-// operation starts recording an Operation. The returned function completes it, logs a lost epoch, and calls
-// Config.Observe.
+// operation starts recording an Operation. The returned function completes it, logs it if the role has lost its epoch, and calls Config.Observe.
 func (s *Store) operation(ctx context.Context, kind OperationKind, g cluster.RoleGuard) (*Operation, func(error)) {
 	op := &Operation{Kind: kind, Role: g.Role(), Generation: g.Generation(), Epoch: g.Epoch(), Began: s.cfg.Now()}
 	return op, func(err error) {

@@ -85,7 +85,7 @@ func TestFencedOperationsAreReportedOnce(t *testing.T) {
 	expect(OperationWrite, 5, Lost, false, 0, write(g, insert("too early")))
 	expect(OperationRaise, 5, Applied, true, 0, func() error { return s.RaiseFence(ctx, g) })
 	g = h.fenced(t, s, 5)
-	o.next(t) // Skip the report of the second, repeated raise.
+	o.next(t) // Skip the report of the second, repeated call of RaiseFence.
 	expect(OperationWrite, 5, Applied, true, 0, write(g, insert("good")))
 	expect(OperationAssert, 5, Applied, true, 0, func() error { return s.AssertFence(ctx, g) })
 	expect(OperationWrite, 5, NotApplied, true, 0, write(g, func(b *pgx.Batch) { b.Queue("SELECT 1/0") }))

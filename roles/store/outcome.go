@@ -34,7 +34,7 @@ func (o Outcome) String() string {
 	return [...]string{"Applied", "NotApplied", "Lost", "Unknown"}[o]
 }
 
-// readOnly is read_only_sql_transaction: nothing was applied, and the server was demoted.
+// readOnly is the SQLSTATE read_only_sql_transaction. It means that the server was demoted to a standby, and that nothing was written.
 const readOnly = "25006"
 
 // Classify tells the outcome of a write by its error:

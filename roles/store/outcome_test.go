@@ -117,7 +117,7 @@ func TestDatabaseErrorsAreClassified(t *testing.T) {
 	}
 }
 
-// Each error code is used once and has a hint to act on.
+// Each error code is used only once, and each error has a hint that says what to do.
 func TestEveryErrorHasAUniqueCodeAndAHint(t *testing.T) {
 	seen := map[string]bool{}
 	for _, e := range []*cluster.Error{

@@ -178,7 +178,7 @@ func TestRowsReleaseTheirConnection(t *testing.T) {
 		r, err = s.Query(ctx, "SELECT * FROM generate_series(1, 3)")
 		require.NoError(t, err)
 		require.True(t, r.Next())
-		r.Close() // Some rows are still unread.
+		r.Close() // Close the result while some rows are still unread.
 		r.Close()
 		boom := errors.New("boom")
 		require.ErrorIs(t, s.Tx(ctx, func(context.Context, pgx.Tx) error { return boom }), boom)

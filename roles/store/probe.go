@@ -28,7 +28,7 @@ type prober struct {
 
 	mu         sync.Mutex
 	ok         bool
-	since      time.Time     // when the field ok last changed
+	since      time.Time     // when the probe's result (the field "ok") last changed
 	last       time.Time     // when the last probe was begun
 	took       time.Duration // the duration of the last probe, or 0 if it failed
 	lastLogged string        // the result that was logged last
@@ -182,7 +182,8 @@ const probeSQL = "UPDATE coordination.probe SET at = coordination.clock()"
 func (s *Store) probeOn(ctx context.Context, p *pgxpool.Pool, f func(*pgx.Conn) error) error {
 	c, err := acquire(ctx, p)
 	if err == nil {
-		defer func() { s.release(p, c, err) }() // This also runs after a panic, from which the probe recovers.
+		// The connection is released after a panic too, because the prober recovers from panics and keeps running.
+		defer func() { s.release(p, c, err) }()
 		err = f(c.Conn())
 	}
 	return explain(err)

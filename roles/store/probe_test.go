@@ -118,7 +118,7 @@ func TestProbeLogsEachFailureReasonOnce(t *testing.T) {
 	}
 }
 
-// The roles commit once a second even when idle, and each commit triggers a probe. That probe must replace the scheduled one.
+// The roles commit once a second even when idle, and each commit triggers a write probe. The scheduled probe must then be skipped.
 func TestTriggeredProbeReplacesTheScheduledOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var probes atomic.Int32

@@ -20,8 +20,8 @@ type NodeProgress struct {
 	Index       uint64         `cbor:"5,keyasint"`
 }
 
-// readProgressSQL reads a node's progress. It also returns the highest Founded generation of all
-// nodes, so that a member that has missed a disaster recovery learns of it.
+// readProgressSQL reads the recorded position of a node's Raft store. It also returns the highest Founded generation of all nodes, so that a member that has
+// missed a disaster recovery learns of it.
 const readProgressSQL = `
 SELECT coalesce(incarnation, ''), newest, coalesce(boots, 0), coalesce(term, 0), coalesce(log_index, 0)
   FROM (SELECT coalesce(max(founded), 0) newest FROM coordination.node_progress) n
@@ -32,8 +32,8 @@ INSERT INTO coordination.node_progress AS p (node, incarnation, founded, boots, 
     ON CONFLICT (node) DO UPDATE SET incarnation = $2, founded = $3, boots = $4, term = $5, log_index = $6
  WHERE (p.founded, p.boots, p.term, p.log_index) < ($3, $4, $5, $6)`
 
-// NodeProgress reads a node's progress in the newest Raft history. It also works on a server that the store refuses,
-// whose data is at worst outdated.
+// NodeProgress reads the recorded position of a node's Raft store. Positions from before the last recovery from a lost quorum are ignored. It also works on
+// a server that the store refuses, whose data is at worst outdated.
 func (s *Store) NodeProgress(ctx context.Context, node fsm.NodeID) (p NodeProgress, err error) {
 	err = s.unchecked(ctx, writable, func(c *pgx.Conn) error {
 		return c.QueryRow(ctx, readProgressSQL, node.String()).Scan(&p.Incarnation, &p.Founded, &p.Boots, &p.Term, &p.Index)
@@ -41,7 +41,7 @@ func (s *Store) NodeProgress(ctx context.Context, node fsm.NodeID) (p NodeProgre
 	return p, err
 }
 
-// RecordProgress stores a node's progress, but never lowers it.
+// RecordProgress stores the position of a node's Raft store, but never lowers the stored one.
 func (s *Store) RecordProgress(ctx context.Context, node fsm.NodeID, p NodeProgress) error {
 	_, err := s.Exec(ctx, writeProgressSQL, node.String(), p.Incarnation, int64(p.Founded), int64(p.Boots), int64(p.Term), int64(p.Index))
 	return err

@@ -1,4 +1,4 @@
-// This file runs unfenced work, which is reads and writes of columns that no leader owns.
+// This file runs the queries that need no check of a role's epoch: reads, and writes of columns that belong to no role.
 
 package store
 
@@ -76,7 +76,7 @@ func (s *Store) withConn(ctx context.Context, p *pgxpool.Pool, f func(context.Co
 	}
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	defer func() { s.release(p, c, err) }() // This also runs after a panic. The pool closes a session that is still in a transaction.
+	defer func() { s.release(p, c, err) }() // The connection is released after a panic too. The pool closes a session that is still in a transaction.
 	err = f(ctx, c.Conn())
 	return err
 }
@@ -118,8 +118,8 @@ func withoutMode(args []any) []any {
 	return args
 }
 
-// Batch runs the statements that the function fill queues, in one transaction and one round trip. The results that their
-// callbacks receive are valid only if Batch returns nil, because the commit can still fail afterwards.
+// Batch runs the statements that the callback "fill" queues, in one transaction and one round trip. The results that their callbacks receive are valid only
+// if Batch returns nil, because the commit can still fail afterwards.
 func (s *Store) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return s.batch(ctx, s.app, fill)
 }
@@ -189,7 +189,7 @@ func (s *Store) Tx(ctx context.Context, f func(ctx context.Context, tx pgx.Tx) e
 		if err != nil {
 			return err
 		}
-		defer rollback(ctx, tx) // This does nothing after a commit.
+		defer rollback(ctx, tx) // The rollback does nothing if the transaction has been committed.
 		if first := s.preamble(s.app); first != nil {
 			if err := tx.SendBatch(ctx, &pgx.Batch{QueuedQueries: first}).Close(); err != nil {
 				return err
@@ -258,7 +258,7 @@ func (s *Store) startQuery(ctx context.Context, c *pgx.Conn, sql string, args []
 	}
 	r, err := results.Query()
 	if err != nil {
-		_ = results.Close() // Close would only return the same error again.
+		_ = results.Close() // The error is ignored, because Close would only return the same one again.
 		return r, nil, err
 	}
 	return r, results, nil

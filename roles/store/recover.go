@@ -29,8 +29,8 @@ const undefinedTable = "42P01"
 
 var errSkipped = errors.New("another host has more of the cluster's commits")
 
-// furthest returns a connection check that accepts only the writable host with the newest data. An old primary that is still
-// running may come first in the DSN, and recovering that one would discard everything since the failover.
+// furthest returns a connection check that accepts only the writable host with the newest data. An old primary that is still running may come first in the
+// DSN. Recovering from it would discard everything since the failover.
 func (s *Store) furthest(ctx context.Context) pgconn.ValidateConnectFunc {
 	cfg := s.directConfig()
 	if !migrations.HasSeveralHosts(&cfg.Config) {
@@ -47,7 +47,7 @@ func (s *Store) furthest(ctx context.Context) pgconn.ValidateConnectFunc {
 	}
 	_, _ = pgx.ConnectConfig(ctx, cfg) // This always fails, because every host is rejected.
 	if best.Instance == "" {
-		return writable // The caller's own connection attempt will report the error.
+		return writable // No host could be examined, so accept any writable one. The caller's own connection attempt will report the error.
 	}
 	return func(ctx context.Context, c *pgconn.PgConn) error {
 		if err := writable(ctx, c); err != nil {
@@ -61,8 +61,7 @@ func (s *Store) furthest(ctx context.Context) pgconn.ValidateConnectFunc {
 	}
 }
 
-// ahead reports whether sv has more history than other. It compares generations and then witness counters, so it needs
-// no clock.
+// ahead reports whether the server sv has newer data than the other one. It compares their generations and then their commit counters, so it needs no clock.
 func (sv server) ahead(other server) bool {
 	advances := func(sv server) (n int64) {
 		for _, v := range sv.Values {
@@ -73,7 +72,7 @@ func (sv server) ahead(other server) bool {
 	return cmp.Or(cmp.Compare(sv.Generation, other.Generation), cmp.Compare(advances(sv), advances(other))) > 0
 }
 
-// unchecked runs f on a session of the first server that the function choose accepts, without checking whether the server has lost commits.
+// unchecked runs f on a session of the first server that the callback "choose" accepts, without checking whether the server has lost commits.
 func (s *Store) unchecked(ctx context.Context, choose pgconn.ValidateConnectFunc, f func(*pgx.Conn) error) error {
 	cfg := s.directConfig()
 	cfg.ValidateConnect = choose
@@ -139,8 +138,8 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 	return in, err
 }
 
-// Recover accepts the database's current contents under a new generation, and changes no business row. expected is the
-// generation that Inspect reported. Daemons refuse the database until Raft has the new generation too.
+// Recover accepts the database's current contents under a new generation, and changes no user data. The parameter "expected" is the generation that Inspect
+// reported. Daemons refuse the database until Raft has the new generation too.
 func (s *Store) Recover(ctx context.Context, expected, to fsm.Generation) error {
 	return s.unchecked(ctx, s.furthest(ctx), func(c *pgx.Conn) error {
 		_, err := c.Exec(ctx, "SELECT coordination.recover_database($1, $2)", int64(expected), int64(to))

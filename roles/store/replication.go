@@ -32,9 +32,9 @@ type ServerState int
 // The states of a server.
 const (
 	ServerPrimary   ServerState = iota + 1
-	ServerStreaming             // It is a standby that follows the primary.
-	ServerStalled               // It refuses connections, does not follow the primary, or is a second primary.
-	ServerSilent                // It has not answered in time.
+	ServerStreaming             // a standby that follows the primary
+	ServerStalled               // the server refuses connections, does not follow the primary, or is a second primary
+	ServerSilent                // the server has not answered in time
 )
 
 // Server is one of the servers that the DSN names.
@@ -47,7 +47,7 @@ type Server struct {
 
 // Replication describes the primary's standbys. It is zero if no primary has answered.
 type Replication struct {
-	Servers  []Server // Servers is empty if the DSN names only one.
+	Servers  []Server // Servers is empty if the DSN lists only one server.
 	Senders  int      // Senders counts the standbys that are connected to the primary, including those that the DSN does not name.
 	Required int      // Required is the number of standbys for which a commit waits.
 }
@@ -75,8 +75,8 @@ func (r *replica) scan(row pgx.Row) {
 	r.err = row.Scan(&r.standby, &r.receiving, &r.started, &r.witnessed, &r.standbyNames, &r.senders)
 }
 
-// Replication asks all of the DSN's servers at once, until ctx is done. Of several servers, each is asked in a new session, so
-// that there is an answer even while all pooled sessions wait for a standby.
+// Replication asks all of the DSN's servers for their replication state concurrently, until ctx is done. If there are several, it opens a new session to
+// each, so that it gets an answer even while all pooled sessions wait for a standby.
 func (s *Store) Replication(ctx context.Context) Replication {
 	configs := eachServer(s.reserved.Config().ConnConfig)
 	replicas := make([]replica, len(configs))
@@ -141,7 +141,7 @@ func (r replica) stateBeside(primary replica) (state ServerState, problem string
 		return ServerSilent, "it does not answer"
 	case r.err != nil:
 		return ServerStalled, rootCause(r.err)
-	case !r.standby && r.started.Equal(primary.started): // Two addresses may lead to the same server.
+	case !r.standby && r.started.Equal(primary.started): // This is the primary again under another address, and not a second primary.
 		return ServerPrimary, ""
 	case !r.standby:
 		return ServerStalled, "it runs as a second primary"

@@ -27,7 +27,7 @@ type cutter struct {
 	slow  atomic.Int64 // nanoseconds before a new connection is served
 	conns atomic.Int32 // the number of accepted connections
 	addr  *net.TCPAddr
-	// If the field only is set, the proxy breaks only requests that contain these bytes, so that probes are unaffected.
+	// If "only" is set, the proxy breaks only the requests that contain these bytes, so that write probes are unaffected.
 	only []byte
 }
 
@@ -119,7 +119,7 @@ func TestConnectionLossDuringCommitGivesAnUnknownOutcome(t *testing.T) {
 	require.Eventually(t, func() bool { return one[int](t, db, "SELECT count(*) FROM work WHERE note = 'reply lost'") == 1 }, waitBound, pollEvery)
 }
 
-// Raising is idempotent, so it is safe to retry.
+// RaiseFence is idempotent, so it can safely retry after a lost reply.
 func TestRaiseFenceRetriesAfterALostReply(t *testing.T) {
 	db := newDatabase(t)
 	p := newCutter(t, db)

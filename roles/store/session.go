@@ -17,7 +17,7 @@ func (s *Store) Session(ctx context.Context) (*pgx.Conn, error) {
 		return nil, explain(err)
 	}
 	if err := s.admitDirect(ctx, c); err != nil {
-		_ = c.Close(ctx) // The session was never used.
+		_ = c.Close(ctx) // The error is ignored, because the session was never used.
 		return nil, fmt.Errorf("open a session: %w", explain(err))
 	}
 	return c, nil

@@ -28,7 +28,7 @@ const (
 type sockets struct {
 	created      time.Time
 	lastReceived atomic.Int64 // when a byte last arrived, in nanoseconds since created
-	silent       atomic.Bool  // a probe has found the server silent, and nothing has arrived since
+	silent       atomic.Bool  // whether a probe has found the server unresponsive, and nothing has arrived since
 
 	mu       sync.Mutex
 	sessions map[*socket]struct{} // the sockets whose server has been accepted
@@ -116,15 +116,15 @@ func (s *sockets) closeSessions() {
 
 func (s *sockets) closeSessionsLocked() {
 	for c := range s.sessions {
-		_ = c.Conn.Close() // Whoever is using the session gets an error.
+		_ = c.Conn.Close() // The error is ignored. Whoever is using the session gets an error from its next read or write.
 	}
 	clear(s.sessions)
 }
 
-// noteSilence decides after each probe whether the server is silent. ctx is the probe's.
+// noteSilence decides after each write probe whether the server has stopped responding. ctx is the probe's context.
 func (s *Store) noteSilence(ctx context.Context, probeErr error) {
 	silence := s.sockets.silence()
-	// A connection may also fail before the probe's deadline, if the machine does not answer ARP requests.
+	// The probe of an unresponsive server does not always time out. Connecting fails earlier if the machine does not answer ARP requests.
 	unanswered := errors.Is(ctx.Err(), context.DeadlineExceeded) || s.sockets.silent.Load()
 	if probeErr == nil || !unanswered || silence < silentAfter {
 		return

@@ -46,7 +46,7 @@ func TestSilentServerFailsFastAndSessionsMoveToTheNewPrimary(t *testing.T) {
 	var named atomic.Pointer[machine]
 	named.Store(&machine{})
 	s := open(t, newDatabase(t), func(c *Config) {
-		c.Timeout = time.Hour // No call may time out by itself.
+		c.Timeout = time.Hour // Use a very long timeout, so that no call fails by timing out.
 		c.Witness = NewWitness(cluster.NewNodeID(), Witnessed{}, func(context.Context) {})
 		c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			return named.Load().dial(ctx, network, addr)
@@ -66,7 +66,8 @@ func TestSilentServerFailsFastAndSessionsMoveToTheNewPrimary(t *testing.T) {
 	require.True(t, Retryable(err))
 
 	s.sockets.mu.Lock()
-	s.sockets.instance = "the silent primary" // Pretend that the sessions belong to another server, because the test's only server also plays the standby.
+	// Pretend that the open sessions belong to another server. The test has only one server, which also plays the promoted standby.
+	s.sockets.instance = "the silent primary"
 	s.sockets.mu.Unlock()
 	named.Store(&machine{})
 	_, err = listening.WaitForNotification(ctx)

@@ -1,4 +1,4 @@
-// These tests take a fence over from owners that are still writing, paused or partitioned.
+// These tests hand a role to a new owner while its old owner is still writing, paused or partitioned.
 
 package store
 
@@ -46,7 +46,7 @@ func startWriters(ctx context.Context, s *Store, a authority, n int) *writers {
 	return w
 }
 
-// Raising the fence must finish in time while 32 writers use the old epoch, and none of their rows may be written afterwards.
+// RaiseFence must finish in time while 32 writers still use the old epoch, and none of their rows may be written afterwards.
 func TestRaiseFenceStopsActiveStaleWriters(t *testing.T) {
 	const n = 32
 	db := newDatabase(t)
@@ -69,7 +69,8 @@ func TestRaiseFenceStopsActiveStaleWriters(t *testing.T) {
 	require.Positive(t, w.results[Lost])
 }
 
-// A write that was sent before a takeover and waits for it is refused: the fence is read after its lock was granted.
+// A write of the old owner that is waiting for the fence's lock while a new owner takes over must be refused. That works because the fence row is read only
+// after the lock is granted.
 func TestWriteBlockedByATakeoverIsRefused(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
@@ -156,8 +157,8 @@ func TestRaiseFenceTerminatesOnlyItsOwnRolesSessions(t *testing.T) {
 	}
 }
 
-// The committed epoch is behind the database, because Raft's state was lost or a second fleet uses the database. The
-// role must stay unassigned, so the error is permanent instead of FENCED, and the fence does not move.
+// The epoch that Raft has committed is lower than the one in the database, because Raft's state was lost or a second fleet uses the database. The role must
+// stay unassigned, so the error is permanent instead of FENCED, and the fence row does not change.
 func TestRaiseFenceFailsWhenTheDatabaseIsAhead(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
@@ -170,7 +171,7 @@ func TestRaiseFenceFailsWhenTheDatabaseIsAhead(t *testing.T) {
 	require.False(t, cluster.KindOf(err).Retryable())
 	require.EqualValues(t, 50, one[int64](t, db, "SELECT epoch FROM coordination.fence"))
 
-	// If the view changes in the meantime, a new owner explains the higher fence, so the error is the ordinary FENCED.
+	// If the view shows a new owner in the meantime, that explains the higher epoch in the fence row. The error is then the ordinary FENCED.
 	g = h.granted(t, 4)
 	moved := time.AfterFunc(50*time.Millisecond, h.vacate)
 	defer moved.Stop()
@@ -179,7 +180,7 @@ func TestRaiseFenceFailsWhenTheDatabaseIsAhead(t *testing.T) {
 	require.NotErrorIs(t, err, ErrDatabaseAhead)
 }
 
-// A raise that times out returns the server's last error, not the cancellation of its final attempt.
+// If RaiseFence times out, it returns the server's last error, and not the cancellation of its final attempt.
 func TestRaiseFenceTimeoutReturnsTheServersError(t *testing.T) {
 	sample.Long(t)
 	db := newDatabase(t)

@@ -18,9 +18,9 @@ const warmName = "forgeyard_warm"
 
 // These timeouts limit warming, which must not delay the transaction that it is meant to speed up.
 const (
-	warmTime = 2 * time.Second        // No further statement is planned after this time.
-	planTime = time.Second            // This is the timeout for planning one statement.
-	planLock = 100 * time.Millisecond // This is the timeout for a lock, such as one that a migration holds.
+	warmTime = 2 * time.Second        // no further statement is planned after this time
+	planTime = time.Second            // the timeout for planning one statement
+	planLock = 100 * time.Millisecond // the timeout for acquiring a lock, such as one that a migration holds
 )
 
 // warm prepares and plans each statement of Config.Warm without executing it. Otherwise the first transaction of a
@@ -47,7 +47,7 @@ func (s *Store) warm(ctx context.Context, c *pgx.Conn) error {
 			s.cfg.Logger.Debug("a database session is used before all statements were prepared", "planned", i, "of", len(s.cfg.Warm))
 			break
 		}
-		statement, err := c.Prepare(ctx, sql, sql) // pgx reuses a prepared statement whose name is its text.
+		statement, err := c.Prepare(ctx, sql, sql) // Use the SQL text as the statement's name, so that pgx reuses the prepared statement later.
 		if err == nil {
 			_, err = explainStatement(ctx, c, statement)
 		}

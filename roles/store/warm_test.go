@@ -49,7 +49,7 @@ func TestWarmingASessionPreparesItsStatements(t *testing.T) {
 	require.Zero(t, refused%3, "three in each session that was begun: %s", log.String())
 }
 
-// A migration can hold its locks indefinitely. A session whose warming is blocked by them is still usable, with its
+// A migration can hold its locks indefinitely. A new session that cannot prepare its statements because of those locks must still be usable, with its
 // settings unchanged.
 func TestWarmingIsNotBlockedByLockedTables(t *testing.T) {
 	t.Parallel()

@@ -22,7 +22,7 @@ type WitnessValue struct {
 // Witnessed lists the counter values that a database must have reached to be accepted. Nodes exchange it and keep it on
 // disk as JSON.
 type Witnessed struct {
-	Generation fsm.Generation          `json:"generation"`       // Generation is 0 until one is known.
+	Generation fsm.Generation          `json:"generation"`       // Generation is the database's recovery generation, or 0 until it is known.
 	Values     map[string]WitnessValue `json:"values,omitempty"` // Values is keyed by node ID.
 }
 
@@ -52,8 +52,8 @@ func (w *Witness) Known() Witnessed {
 	return Witnessed{Generation: w.known.Generation, Values: maps.Clone(w.known.Values)}
 }
 
-// Merge adds another node's values. A higher generation discards all earlier values, because its recovery has accepted
-// their loss.
+// Merge adds another node's commit counter values. If they belong to a higher generation, all earlier values are discarded, because the recovery that raised
+// the generation has accepted the loss of those commits.
 func (w *Witness) Merge(other Witnessed) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -70,7 +70,7 @@ func (w *Witness) Merge(other Witnessed) {
 	}
 }
 
-// Committed returns a channel that signals when the counter values have advanced past new writes of this node, and so should be saved to disk.
+// Committed returns a channel that signals when the commit counters have advanced after a write of this node. The new values should then be saved to disk.
 func (w *Witness) Committed() <-chan struct{} { return w.changed }
 
 // own returns this node's arguments for coordination.assert_witness.
