@@ -82,7 +82,7 @@ func keepBusy(b *testing.B, count int) (stop func()) {
 	for range count {
 		cmd := exec.CommandContext(ctx, "sh", "-c", "while kill -0 $PPID; do :; done")
 		require.NoError(b, cmd.Start())
-		b.Cleanup(func() { _ = cmd.Wait() }) // Wait only reports that the process was killed.
+		b.Cleanup(func() { _ = cmd.Wait() }) // The error is ignored, because Wait only reports that the process was killed.
 	}
 	return cancel
 }
@@ -115,7 +115,7 @@ func processorTime(pid int) (used time.Duration) {
 	const tick = 10 * time.Millisecond
 	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, path := range paths {
-		text, _ := os.ReadFile(path) // The process may have exited.
+		text, _ := os.ReadFile(path) // The error is ignored, because the process may have exited.
 		// After the name, field 1 is the parent, and 11 to 14 are the user and system time of the process and of its ended children.
 		fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
 		if len(fields) < 15 || path != "/proc/"+strconv.Itoa(pid)+"/stat" && fields[1] != strconv.Itoa(pid) {

@@ -79,7 +79,8 @@ func BenchmarkDeployment(b *testing.B) {
 			}
 		}
 	})
-	// A rollback goes to the predecessor, which every node has staged. The measured time ends when this poller has seen all three nodes ready.
+	// A rollback restores the previous revision, which every node has already compiled. The measured time ends when this poller has seen all three nodes
+	// ready.
 	var windows []time.Duration
 	for range 100 {
 		t := ask[deploy.Target](a, http.MethodPost, "/v1/deploy/rollback", nil)

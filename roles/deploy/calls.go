@@ -1,4 +1,4 @@
-// This file carries the coordinator's calls to participants, over QUIC or, for the local node, within the process.
+// This file carries the deployment coordinator's calls to the participants, which run on every daemon. It uses QUIC, or a direct call for the local node.
 
 package deploy
 

@@ -51,7 +51,8 @@ type Options struct {
 	Loader loader.Loader
 	// Intercept wraps this node's handling of each call, so that a harness can fail or delay it.
 	Intercept func(ctx context.Context, m Method, handle func() error) error
-	// Stored is called on the coordinator after it has stored a phase or a rolling step, and before its calls.
+	// Stored is a test hook. It is called on the coordinator after a deployment's new phase or rolling step has been stored, and before the participants are
+	// called.
 	Stored func(ctx context.Context, p Phase)
 }
 
@@ -168,7 +169,7 @@ func (s *System) AdmitPromotion(ctx context.Context, p guest.Promotion) (revisio
 	return s.modules.AdmitPromotion(ctx, p)
 }
 
-// Call runs a live module of any kind, for a program that embeds Forgeyard. During a deployment the call waits, like any request.
+// Call runs a live policy module of any kind, for a program that embeds Forgeyard. During a deployment the call waits, like any request.
 func (s *System) Call(ctx context.Context, module string, input []byte) ([]byte, error) {
 	return s.modules.Call(ctx, module, input)
 }

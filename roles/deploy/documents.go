@@ -28,7 +28,7 @@ type (
 	Phase           = model.Phase
 )
 
-// The states of a target.
+// These are the states of a target, which is a request to deploy a bundle.
 const (
 	Built     = model.Built
 	Deploying = model.Deploying
@@ -54,7 +54,7 @@ const (
 	PhaseRollback = model.PhaseRollback
 )
 
-// Method names a call from the coordinator to a participant.
+// Method names a call from the deployment coordinator to a participant, the part of each daemon that carries out deployments.
 type Method = participant.Method
 
 // MaxArtifact is the largest bundle, in bytes.

@@ -24,8 +24,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// buildExamples needs a forgeyard built without the race detector, under which compiling a Go module takes most of a minute.
-// The build runs every test vector through the guest package on the real host.
+// buildExamples needs a forgeyard built without the race detector, under which compiling a Go module takes most of a minute. Building the examples also runs
+// each of their test vectors through package guest on the real WebAssembly host.
 func buildExamples(t testing.TB, forgeyard string) (*deploy.Artifact, []byte) {
 	out := filepath.Join(t.TempDir(), "modules.tar")
 	text, err := exec.Command(forgeyard, "deploy", "build", "../../cmd/forgeyard/examples/modules", "--offline", "--out", out).CombinedOutput()

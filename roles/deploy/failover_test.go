@@ -1,5 +1,5 @@
-// These tests make a participant fail in each call, and make the coordinator crash, become partitioned, or lose the
-// reply to a COMMIT or its quorum.
+// These tests inject faults into deployments. A participating daemon fails in each call, and the coordinator crashes, is partitioned, loses its quorum or
+// misses the reply to a COMMIT.
 
 package deploy_test
 
@@ -112,7 +112,7 @@ func TestDeploymentsSurviveDatabaseQuorumAndActorFaults(t *testing.T) {
 		killedParticipantActorKeepsItsRollbackData(t, f)
 		heldRequestContinuesOnTheWinner(t, f)
 		quorumLossEndsInAReceipt(t, f)
-		onlyTheNewestTargetIsClaimedAndNotInMaintenance(t, f) // This must be last, because it leaves maintenance on.
+		onlyTheNewestTargetIsClaimedAndNotInMaintenance(t, f) // This case must run last, because it leaves the cluster in maintenance.
 	})
 }
 
@@ -140,8 +140,7 @@ func requireRecovered(t *testing.T, target deploy.Target, phase deploy.Phase, ep
 
 const lossMark = "lose this reply"
 
-// lossy is a connection to PostgreSQL that breaks after a commit, so that the client
-// misses the reply. It does so when a reply contains lossMark.
+// lossy is a connection to PostgreSQL that breaks after a commit, so that the client misses the reply. It breaks when a reply contains the text lossMark.
 type lossy struct{ net.Conn }
 
 func (c lossy) Read(p []byte) (int, error) {

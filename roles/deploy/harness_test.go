@@ -152,12 +152,12 @@ func (f faults) hit(name string) bool {
 	return err == nil
 }
 
-// once fires an armed fault and disarms it.
+// once reports whether the named fault is turned on, and then turns it off.
 func (f faults) once(name string) bool {
 	return os.Rename(f.path("armed ", name), f.path("hit ", name)) == nil
 }
 
-// always fires a fault until the test disarms it.
+// always reports whether the named fault is turned on, and leaves it on until the test turns it off.
 func (f faults) always(name string) bool {
 	_, err := os.Stat(f.path("armed ", name))
 	return err == nil && os.WriteFile(f.path("hit ", name), nil, 0o600) == nil

@@ -73,7 +73,7 @@ func TestWebhookOfEachForgeStartsARun(t *testing.T) {
 		status, r := s.push(request[0], request[1:]...)
 		require.Regexp(t, want, fmt.Sprint(status, " ", r.Message))
 	}
-	for range 5 { // This exceeds the number of large bodies that may be in memory at once.
+	for range 5 { // Send five large bodies, which is more than may be in memory at once.
 		status, _ := s.push(tooLarge[:1<<20+1], signatureHeader, sign("guess", a))
 		require.Equal(t, http.StatusUnauthorized, status)
 	}

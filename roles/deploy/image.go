@@ -19,7 +19,7 @@ type (
 	RollingStep   = model.RollingStep
 )
 
-// StepDone is the action of the last step of a node.
+// StepDone is the action of the last step that a rolling deployment takes on a node.
 const StepDone = model.Done
 
 // BuildImage writes the bundle file of the daemon binary at path. sourceSHA may be empty.

@@ -20,7 +20,7 @@ type meter struct {
 	phases, callTimes *prometheus.HistogramVec
 	unready           prometheus.Histogram
 	held              prometheus.Counter
-	called            sync.Map // the names of the modules that have series
+	called            sync.Map // the names of the modules that have metric series
 }
 
 func newMeter() *meter {
@@ -57,7 +57,7 @@ func (m *meter) collectors(n *participant.Node) []prometheus.Collector {
 	return []prometheus.Collector{m.targets, moduleSeries{m, n}, m.held, m.phases, m.unready, ready}
 }
 
-// moduleSeries collects the series of the deployed modules, and drops those of all others.
+// moduleSeries collects the metric series of the deployed modules, and drops the series of all other modules.
 type moduleSeries struct {
 	*meter
 	node *participant.Node

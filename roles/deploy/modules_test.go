@@ -56,7 +56,7 @@ func TestPolicyModulesDecideOnRuns(t *testing.T) {
 	_, metrics := s.do(http.MethodGet, "/metrics", nil)
 	require.Contains(t, metrics, `module="admission.b"`)
 
-	// A daemon of a release without policy modules inserts a run like this, which the database must refuse.
+	// A daemon of a Forgeyard version without policy modules would insert a run like this, unchecked. The database must refuse it.
 	require.ErrorContains(t, s.exec(s.db.App, `INSERT INTO forge.runs (id, name, request_digest) VALUES (repeat('0', 26), 'r', sha256(''))`), "FY040")
 
 	for cause, artifact := range map[string][]byte{
@@ -84,7 +84,7 @@ func TestPolicyModulesDecideOnRuns(t *testing.T) {
 	require.NotContains(t, metrics, `module="admission.b"`, "a module that is no longer deployed has no series")
 }
 
-// A run that was admitted just before another revision went live is admitted again, by that revision.
+// If another revision of the policy modules goes live just after a run was checked, the run is checked again by that revision.
 func TestRunIsCheckedAgainWhenANewPolicyRevisionGoesLive(t *testing.T) {
 	s := newStandalone(t, "")
 	s.deploy(answering("admission.a", `{"queue":"old"}`))

@@ -270,8 +270,7 @@ func TestRealDaemonLoadsTheLiveRevisionAtBootOrReportsWhyNot(t *testing.T) {
 	restart(func() { require.NoError(t, os.WriteFile(configFile, settings, 0o600)) })
 	f.settled()
 
-	// A forced rollback does not contact the nodes. One that was paused meanwhile must not report ready on the old
-	// revision.
+	// A forced rollback does not contact the nodes. A node that was paused meanwhile must not report ready on the old revision.
 	require.NoError(t, n.Pause(t.Context()))
 	socket := "unix://" + filepath.Join(owner.DataDir(), "admin.sock")
 	require.Contains(t, runCLI(t, socket, "deploy rollback --force --yes").succeeded(), "forced")

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy"
 )
 
-// forget deletes a target from the database, as if its commits had been lost.
+// forget deletes a deployment request from the database, as if its commits had been lost.
 func (f *fleet) forget(target deploy.Target) {
 	_, err := f.sql.Exec(f.t.Context(), fmt.Sprintf(`
 		SET LOCAL session_replication_role = replica;

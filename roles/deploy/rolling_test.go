@@ -1,7 +1,7 @@
 //go:build e2e
 
-// These tests run rolling deployments with real processes and both providers. An image is this test binary with a
-// trailer that selects its behaviour.
+// These tests run rolling deployments with real processes and both providers. Each daemon binary that they deploy is this test binary, with some bytes
+// appended (a trailer) that select its behaviour.
 
 package deploy_test
 
@@ -114,7 +114,7 @@ func (f rollingFleet) newest() (t deploy.Target) {
 	return t
 }
 
-// images waits for a healthy fleet with no drained node, and returns what each node runs.
+// images waits for a healthy fleet with no drained node, and returns the digest of the binary that each node runs.
 func (f rollingFleet) images() (digests []string) {
 	f.settled()
 	var nodes []deploy.NodeStatus
@@ -190,7 +190,7 @@ func (s *systemd) serve(t *testing.T, n *processes.Node) {
 			restarted = true
 			s.update(func() { s.restarts[n.Name]++ })
 		}
-		publish(n.State()) // The harness uses systemd's names, running and dead.
+		publish(n.State()) // Publish the node's state unchanged, because the harness already uses systemd's names "running" and "dead".
 		s.update(func() {
 			if restarted && !s.hold {
 				restarted = false

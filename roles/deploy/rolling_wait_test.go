@@ -20,7 +20,7 @@ import (
 	processes "github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// holdAt applies an image, and returns once the coordinator has stored the action and is blocked.
+// holdAt starts a rolling deployment of the given file, and returns once the coordinator has stored the action and is blocked.
 func (f rollingFleet) holdAt(action, file string) (owner *processes.Node, target deploy.Target) {
 	owner, _, _ = f.settled()
 	f.faults(owner).arm(f.t, "hold "+action)

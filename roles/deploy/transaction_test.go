@@ -1,4 +1,4 @@
-// This file tests the transaction's main promise: a deployment reaches all daemons or none, and leaves a receipt.
+// This file tests the main guarantee of a deployment: it reaches all daemons or none, and leaves a receipt.
 
 package deploy_test
 

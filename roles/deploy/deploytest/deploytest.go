@@ -26,7 +26,7 @@ func Artifact(version string) []byte {
 	})
 }
 
-// Revision is the revision that the fleet reports once the bundle is live.
+// Revision returns the revision that the fleet reports once the bundle is live.
 func Revision(artifact []byte) string { return string(bundle.DigestOf(artifact)) }
 
 // Pack makes a bundle of modules by name, without test vectors. It panics on a bad name or size.
@@ -81,7 +81,8 @@ func Looping() []byte { return assemble("", opLoop, typeNone, opBranch, 0, opEnd
 // Recursing is a module without a loop whose calls never return in practice: f(d) calls f(d+1) twice while d is below 60.
 func Recursing() []byte {
 	deeper := []byte{opI32Const, 0, opLocalGet, 1, opI32Const, 1, opI32Add, opCall, 1, opDrop}
-	// The size of the input serves as d, so a first call, whose address is not 0, starts at depth 0.
+	// The function's second argument, normally the size of the input, serves as the depth d. The outermost call is recognised by its non-zero address
+	// argument, and starts at depth 0.
 	return assemble("", slices.Concat(
 		[]byte{opLocalGet, 0, opIf, typeNone, opI32Const, 0, opLocalSet, 1, opEnd},
 		[]byte{opLocalGet, 1, opI32Const, 60, opI32Less, opIf, typeNone}, deeper, deeper, []byte{opEnd, opI64Const, 0},

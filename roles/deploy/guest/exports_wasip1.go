@@ -1,10 +1,10 @@
-// This file exports the two WebAssembly functions that the host calls.
+// This file exports the two WebAssembly functions that the daemon calls.
 
 package guest
 
 import "unsafe"
 
-// The buffers are variables so that the garbage collector keeps them while the host uses them.
+// The buffers are variables so that the garbage collector keeps them while the daemon uses them.
 var input, output []byte
 
 //go:wasmexport forgeyard_alloc

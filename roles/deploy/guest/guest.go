@@ -35,7 +35,7 @@ type Promotion struct {
 	Channel  string `json:"channel"`
 	Previous string `json:"previous,omitempty"` // the channel's current version
 	Action   string `json:"action,omitempty"`   // promote, retry or rollback
-	Global   bool   `json:"global,omitempty"`   // the channel is a global one
+	Global   bool   `json:"global,omitempty"`   // whether the channel is a global one
 	Run      string `json:"run,omitempty"`      // id of the run that built the release, if one did
 }
 
@@ -66,7 +66,7 @@ type Run struct {
 // Concurrency lets only one Run of a group run at a time.
 type Concurrency struct {
 	Group  string `json:"group"`
-	Cancel bool   `json:"cancel,omitempty"` // the run cancels the group's earlier ones
+	Cancel bool   `json:"cancel,omitempty"` // whether this run cancels the earlier runs of its group
 }
 
 // Job is one job of a Run.
@@ -137,7 +137,7 @@ func Admission(decide func(Request) Decision) { handler = overJSON(decode[Reques
 // Hook registers respond as the handler of a `hook.*` module.
 func Hook(respond func(Delivery) Response) { handler = overJSON(decodeDelivery, respond) }
 
-// Call runs the registered function on a JSON document, as the host does. It lets `go test` try a module without WebAssembly.
+// Call runs the registered function on a JSON document, as the daemon does. It lets `go test` try a module without WebAssembly.
 func Call(input []byte) []byte {
 	if handler == nil {
 		panic("no function is registered: call guest.Admission or guest.Hook in init")
@@ -145,8 +145,7 @@ func Call(input []byte) []byte {
 	return handler(input)
 }
 
-// overJSON adapts f to JSON input and output. The adapter panics on invalid JSON, which the host reports as a trap with
-// the panic's message.
+// overJSON adapts f to JSON input and output. The adapter panics on invalid JSON, which the daemon reports as a trap with the panic's message.
 func overJSON[In, Out any](read func([]byte) (In, error), f func(In) Out) func([]byte) []byte {
 	return func(input []byte) []byte {
 		in, err := read(input)
@@ -166,8 +165,8 @@ func decode[In any](input []byte) (in In, err error) {
 	return in, err
 }
 
-// decodeDelivery decodes a Delivery without scanning or copying its body, which may be large.
-// The host has validated the body, and puts it last in the JSON.
+// decodeDelivery decodes a Delivery without scanning or copying its body, which may be large. The daemon has validated the body, and puts it last in the
+// JSON.
 func decodeDelivery(input []byte) (d Delivery, err error) {
 	if rest, ok := bytes.CutPrefix(input, []byte(`{"headers":`)); ok && len(input) > 64<<10 {
 		dec := json.NewDecoder(bytes.NewReader(rest))

@@ -1,6 +1,5 @@
-// Package loader is the contract between the deployment transaction and the code that it deploys.
-// The daemon's own Loader runs WebAssembly. A Go program that embeds the daemon can supply another
-// one, and deploy something else with the same transaction.
+// Package loader defines the interface between the deployment transaction and the code that it deploys. The daemon's own Loader runs WebAssembly. A Go
+// program that embeds the daemon can supply another one, and deploy something else with the same transaction.
 package loader
 
 import (
@@ -21,7 +20,7 @@ type Module struct {
 type Loader interface {
 	// ABI names the calling convention. A bundle for another ABI is never loaded.
 	ABI() string
-	// Load does all slow work and has no visible effect. An empty list is the set that a daemon starts with.
+	// Load does all slow work, such as compiling, and has no visible effect. A daemon starts by loading an empty list of modules.
 	Load(ctx context.Context, modules []Module) (Generation, error)
 }
 

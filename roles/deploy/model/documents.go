@@ -18,7 +18,7 @@ type TargetDocument struct {
 	Target
 }
 
-// ListDocument is a page of targets, newest first.
+// ListDocument is a page of deployment requests (targets), newest first.
 type ListDocument struct {
 	Header
 	Targets []Target `json:"deployments"`
@@ -42,7 +42,7 @@ type PlanDocument struct {
 	Header
 	bundle.Identity
 	Live     bundle.Digest `json:"live_revision"`
-	Image    bundle.Digest `json:"image,omitempty"` // set for the rolling strategy only
+	Image    bundle.Digest `json:"image,omitempty"` // the digest of the daemon binary; set only for a rolling deployment
 	Changed  []string      `json:"changed_modules"`
 	Nodes    int           `json:"nodes"`
 	Problems []string      `json:"problems"`
@@ -53,7 +53,7 @@ type RollbackRequest struct {
 	Empty bool `json:"empty,omitempty"` // Empty removes all modules instead of restoring the previous revision.
 }
 
-// ImageDocument names an uploaded image.
+// ImageDocument identifies an uploaded daemon binary.
 type ImageDocument struct {
 	Header
 	Image bundle.Digest `json:"image"`

@@ -11,7 +11,7 @@ type PublicStatus struct {
 	Convergence Convergence     `json:"boot_convergence,omitempty"`
 	SHA         string          `json:"sha,omitempty"`
 	Modules     *int            `json:"modules,omitempty"`
-	CheckedMS   *int64          `json:"target_checked_ms_ago,omitempty"` // the time since this node last read the live target
+	CheckedMS   *int64          `json:"target_checked_ms_ago,omitempty"` // the time since this node last read the live revision from PostgreSQL
 	Receipts    []PublicReceipt `json:"receipts,omitempty"`
 }
 

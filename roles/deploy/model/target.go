@@ -12,7 +12,7 @@ import (
 // State is the state of a target, which is a request to make a bundle live. The SQL migration lists and enforces the valid transitions.
 type State string
 
-// The states of a target. Live is final too: the fleet runs the newest live target.
+// These are the states of a deployment request. Live is a final state too: the fleet runs the newest request that is Live.
 const (
 	Built        State = "built"
 	Deploying    State = "deploying"
@@ -43,17 +43,17 @@ const (
 	PhaseDone     Phase = "done"
 )
 
-// Code says why a target did not go live.
+// Code says why a deployment request did not go live.
 type Code string
 
-// These codes say why a target was refused before its deployment began.
+// These codes say why a request was refused before its deployment began.
 const (
 	CodePrecondition Code = "precondition_failed"
 	CodeStage        Code = "stage_failed"
 	CodeStructural   Code = "structural"
 )
 
-// The codes of a receipt.
+// These codes appear in the receipt of a deployment that did not go live.
 const (
 	CodePrepare         Code = "prepare_failed"
 	CodeCanary          Code = "canary_failed"
@@ -74,8 +74,8 @@ type NodeOutcome string
 // The outcomes of a node.
 const (
 	Committed   NodeOutcome = "committed"
-	Restored    NodeOutcome = "restored"  // it applied the candidate, and verified its rollback
-	Untouched   NodeOutcome = "untouched" // it never applied the candidate
+	Restored    NodeOutcome = "restored"  // the node applied the new revision, and then verified its rollback
+	Untouched   NodeOutcome = "untouched" // the node never applied the new revision
 	Unverified  NodeOutcome = "rollback_unverified"
 	Restarted   NodeOutcome = "restarted" // the daemon restarted during the deployment
 	Unreachable NodeOutcome = "unreachable"
@@ -113,15 +113,15 @@ type Target struct {
 	State            State         `json:"state"`
 	Code             Code          `json:"code,omitempty"`
 	Cause            string        `json:"cause,omitempty"`
-	Image            bundle.Digest `json:"image,omitempty"` // set for the rolling strategy only
+	Image            bundle.Digest `json:"image,omitempty"` // the digest of the daemon binary; set only for a rolling deployment
 	PausedBy         string        `json:"paused_by,omitempty"`
 	Waiting          string        `json:"waiting,omitempty"` // why a rolling deployment is waiting; not stored
 	RollingSteps     []RollingStep `json:"rolling_steps,omitempty"`
-	Deployment       *Deployment   `json:"deployment,omitempty"` // set once the coordinator has claimed the target
+	Deployment       *Deployment   `json:"deployment,omitempty"` // set once the coordinator has started the deployment
 	Receipt          *Receipt      `json:"receipt,omitempty"`    // set once the deployment has finished
 }
 
-// Deployment is the one attempt to deploy a target.
+// Deployment is the attempt to carry out a deployment request (a Target). Each request has at most one.
 type Deployment struct {
 	ID        string        `json:"id"`
 	Prior     bundle.Digest `json:"prior_revision"`
@@ -158,9 +158,10 @@ type Receipt struct {
 	FailureCode      Code                       `json:"failure_code,omitempty"`
 	RollbackVerified *bool                      `json:"rollback_verified,omitempty"`
 	Forced           bool                       `json:"forced"`
-	Epoch            fsm.Epoch                  `json:"epoch,omitempty"` // 0 if a participant expired the deployment
-	StartedAt        time.Time                  `json:"started_at"`
-	CompletedAt      time.Time                  `json:"completed_at"`
+	// the coordinator's epoch; 0 if a node marked the deployment as timed out instead
+	Epoch       fsm.Epoch `json:"epoch,omitempty"`
+	StartedAt   time.Time `json:"started_at"`
+	CompletedAt time.Time `json:"completed_at"`
 }
 
 // Action is what a step of a rolling deployment does to its node.
@@ -181,8 +182,8 @@ const (
 // The outcomes of a node that only a rolling deployment has.
 const (
 	Replaced  NodeOutcome = "replaced"
-	Unchanged NodeOutcome = "unchanged" // it ran the image already
-	Removed   NodeOutcome = "removed"   // it left the cluster while it was being replaced
+	Unchanged NodeOutcome = "unchanged" // the node already ran the new binary
+	Removed   NodeOutcome = "removed"   // the node left the cluster while it was being replaced
 )
 
 // RollingStep is one action on one node, which is stored before it is carried out. Each step carries the whole state of

@@ -12,11 +12,11 @@ import (
 // Provider replaces daemons. Every call may be repeated. Stage and Replace must refuse a
 // request whose (Generation, Epoch) is below one that the provider has seen for the node.
 type Provider interface {
-	// Stage makes the image in File available to the node, and keeps the image that the node runs now.
+	// Stage makes the daemon binary in Request.File available to the node, and keeps a copy of the binary that the node runs now.
 	Stage(context.Context, Request) error
-	// Replace restarts the node on a staged or kept image. It does nothing when the node runs that image.
+	// Replace restarts the node on a binary that Stage has delivered or kept. It does nothing if the node already runs that binary.
 	Replace(context.Context, Request) error
-	// Observe returns the state and the image of the node's process.
+	// Observe returns the state of the node's process, and the digest of its binary.
 	Observe(context.Context, Request) (Observation, error)
 }
 
@@ -30,7 +30,7 @@ type Request struct {
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`
 	Image      string         `json:"image"`          // SHA-256 in hex
-	File       string         `json:"file,omitempty"` // the image's path, set only for Stage and valid until it returns
+	File       string         `json:"file,omitempty"` // the path of the daemon binary; set only for Stage, and valid until Stage returns
 }
 
 // State is the state of a node's process.

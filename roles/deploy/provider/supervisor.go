@@ -85,7 +85,7 @@ func Handler(p Provider) http.Handler {
 			http.Error(w, err.Error(), http.StatusConflict)
 			return
 		}
-		_ = json.NewEncoder(w).Encode(o) // This fails only if the client has disconnected.
+		_ = json.NewEncoder(w).Encode(o) // The error is ignored, because the write fails only if the client has disconnected.
 	})
 	return mux
 }

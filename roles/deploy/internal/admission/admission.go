@@ -46,8 +46,8 @@ type Modules struct {
 
 type pinKey struct{}
 
-// pinned runs f with the modules that are live now (the live generation). If PostgreSQL then refuses f's write because another revision has
-// gone live, f runs again with that revision's modules. A nested call uses the same modules as the outer call.
+// pinned runs f with the policy modules that are live now. If PostgreSQL then refuses f's write because another revision has gone live, f runs again with
+// that revision's modules. A nested call uses the same modules as the outer call.
 func (m Modules) pinned(ctx context.Context, prefix string, f func(context.Context, *participant.Generation) error) error {
 	if g, ok := ctx.Value(pinKey{}).(*participant.Generation); ok {
 		return f(ctx, g)
@@ -100,7 +100,7 @@ func call[Out any](ctx context.Context, m Modules, g *participant.Generation, mo
 	return out, nil
 }
 
-// request is guest.Request with the runner's own type, whose JSON is that of guest.Run.
+// request is the same as guest.Request, but holds the run as a runner.RunSpec, which has the same JSON encoding as guest.Run.
 type request struct {
 	Caller    string           `json:"caller"`
 	Run       *runner.RunSpec  `json:"run,omitempty"`
@@ -135,7 +135,7 @@ func (m Modules) admit(ctx context.Context, g *participant.Generation, r request
 	return nil
 }
 
-// change applies a decision to a run, without modifying the run's original slices.
+// change applies an admission module's requested changes to a run, without modifying the run's original slices.
 func change(run *runner.RunSpec, d guest.Decision) error {
 	if d.Queue == "" && len(d.Jobs) == 0 {
 		return nil

@@ -110,8 +110,7 @@ func (h Hooks) payload(r *http.Request) ([]byte, error) {
 	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // Ignore the error, because an invalid media type matches no case below.
 	switch means := access.CallerOf(r.Context()).Means; {
 	case kind == jsonType, means == access.BySocket && kind != formType:
-	// Accept a form only with a signature or a token, to prevent CSRF. Another site can
-	// make a browser send a form, but cannot add either of those.
+	// Accept a form only with a signature or a token, to prevent CSRF. Another website can make a browser send a form, but cannot add either of those.
 	case kind != formType, means != access.BySignature && means != access.ByToken && means != access.BySocket:
 		return nil, errContentType
 	case !json.Valid(payload): // curl -d sends JSON with the content type of a form.
@@ -129,7 +128,7 @@ func (h Hooks) payload(r *http.Request) ([]byte, error) {
 	return payload, nil
 }
 
-// moduleInput is the JSON of a guest.Delivery. The body comes last and unchanged, so a guest need not parse it twice.
+// moduleInput returns the JSON of a guest.Delivery. The body comes last and unchanged, so that the hook module need not parse it twice.
 func moduleInput(header http.Header, payload []byte) ([]byte, error) {
 	headers, err := json.Marshal(publicHeaders(header))
 	if len(payload) == 0 {
@@ -138,8 +137,8 @@ func moduleInput(header http.Header, payload []byte) ([]byte, error) {
 	return slices.Concat([]byte(`{"headers":`), headers, []byte(`,"body":`), payload, []byte("}")), err
 }
 
-// deliveryKey returns the idempotency key that makes a redelivery return the first run. A signed request without a
-// delivery ID is identified by its payload. So is one from Gitea, whose Replay sends the same payload under a new ID.
+// deliveryKey returns the idempotency key that makes a redelivery return the first run. A signed request without a delivery ID is identified by its payload.
+// Requests from Gitea are too, because Gitea's Replay button sends the same payload under a new ID.
 func deliveryKey(r *http.Request, module string, payload []byte) string {
 	id := []byte(cmp.Or(r.Header.Get("X-GitHub-Delivery"), r.Header.Get("X-Gitea-Delivery"), r.Header.Get(runner.IdempotencyHeader)))
 	switch event := r.Header.Get("X-Gitea-Event"); {

@@ -62,7 +62,7 @@ func (h Hooks) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	access.WriteJSON(w, status, result)
 }
 
-// response is guest.Response with the runner's own type.
+// response is the same as guest.Response, but holds the run as a runner.RunSpec.
 type response struct {
 	Status  int             `json:"status"`
 	Message string          `json:"message"`

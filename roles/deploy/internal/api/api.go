@@ -40,7 +40,7 @@ type Config struct {
 	CanRoll func(context.Context, []model.NodeStatus) []string
 	// Waiting returns the reason why a rolling deployment is waiting.
 	Waiting func(context.Context, model.Target) string
-	Changed func() // called after a target was stored or aborted
+	Changed func() // called after a deployment request was stored or aborted
 	Now     func() time.Time
 }
 
@@ -260,6 +260,6 @@ func (a *API) docs(w http.ResponseWriter, r *http.Request) {
 		access.WriteError(w, access.ErrNotFound.Because("the live docs catalog has no page %.80q", path).Hinted("GET /v1/docs/ lists them"))
 	default:
 		w.Header().Set("Content-Type", "text/markdown; charset=utf-8")
-		_, _ = w.Write([]byte(page)) // This fails only if the client has disconnected.
+		_, _ = w.Write([]byte(page)) // The error is ignored, because the write fails only if the client has disconnected.
 	}
 }

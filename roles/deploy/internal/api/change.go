@@ -41,8 +41,7 @@ const maxCaller = 128
 
 func caller(ctx context.Context) string { return store.Text(access.CallerOf(ctx).String(), maxCaller) }
 
-// unavailable returns an error if the fleet is not configured for deployments. It calls nodes only if the role is
-// vacant.
+// unavailable returns an error if the fleet is not configured for deployments. It calls the function "nodes" only if no daemon owns the coordinator role.
 func (a *API) unavailable(nodes func() []model.NodeStatus) *access.Fault {
 	mayCoordinate := func(n model.NodeStatus) bool { return n.Report == nil || n.Report.Coordinates }
 	switch {
@@ -171,8 +170,8 @@ func (a *API) promote(w http.ResponseWriter, r *http.Request, request record.Req
 	switch {
 	case err != nil:
 		return d, err
-	// Do not compare the revisions of a repeated rollback request, because the revision to
-	// roll back to changes once the first request has gone live.
+	// A repeated request must match the first one. For a rollback, do not compare the revisions, because the revision to roll back to changes once the first
+	// request has gone live.
 	case t.Rollback != request.Rollback || t.Forced != request.Forced || !t.Rollback && t.Identity != request.Identity:
 		return d, errKeyReused
 	case created:

@@ -42,7 +42,7 @@ func (a *API) uploadImage(_ http.ResponseWriter, r *http.Request) (d model.Image
 	return model.ImageDocument{Header: header("Image"), Image: bundle.Digest(blob.Digest.String()), Size: blob.Size}, nil
 }
 
-// checkImage refuses an image that the caller may not deploy, or that the store lacks.
+// checkImage refuses a daemon binary that the caller may not deploy, or that is missing from the artifact store.
 func (a *API) checkImage(ctx context.Context, image bundle.Digest) error {
 	if err := mayReplaceDaemons(ctx); err != nil {
 		return err

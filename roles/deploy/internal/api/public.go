@@ -32,7 +32,7 @@ type publicCache struct {
 	targets []model.Target
 }
 
-// recent returns the newest targets, or the last known ones while PostgreSQL is unavailable.
+// recent returns the newest deployment requests. While PostgreSQL is unavailable, it returns the last ones that it read.
 func (a *API) recent(ctx context.Context) []model.Target {
 	c := &a.public
 	select {

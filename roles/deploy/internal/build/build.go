@@ -28,7 +28,8 @@ const ProjectFile = "modules.ron"
 type Options struct {
 	Dir       string
 	SourceSHA string // SourceSHA defaults to Dir's commit or, outside Git, to a hash of the result.
-	// Live is the manifest of the live revision, with which the new bundle is compared to choose a strategy. It defaults to no modules.
+	// Live is the manifest of the live revision. The new bundle is compared with it to decide whether running daemons can load the bundle. It defaults to no
+	// modules.
 	Live    bundle.Manifest
 	Loader  loader.Loader // Loader runs the test vectors. It defaults to WebAssembly.
 	Environ []string      // Environ is the environment of go and git. It defaults to this process's.

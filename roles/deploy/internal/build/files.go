@@ -22,7 +22,8 @@ import (
 
 const byteOrderMark = "\xef\xbb\xbf"
 
-// addPrivate turns the Markdown files under priv/docs into the docs catalog, and lists every other file under priv in the manifest.
+// addPrivate adds the files of the folder "priv" to a bundle. The Markdown files under priv/docs become the docs catalog, and every other file is listed in
+// the manifest.
 func addPrivate(dir string, m *bundle.Manifest, code map[string][]byte) error {
 	if _, err := os.Stat(filepath.Join(dir, "priv")); errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -24,8 +24,8 @@ type Artifact struct {
 	Code     map[string][]byte // by module name
 }
 
-// Identity describes a bundle. A deployment request stores it, and every node compares it with the bundle that
-// it has fetched. The zero Identity stands for no modules, which needs no bundle.
+// Identity describes a bundle. A deployment request stores it, and every node compares it with the bundle that it has fetched. The zero Identity means that
+// no modules are deployed, for which there is no bundle.
 type Identity struct {
 	Revision   Digest `json:"revision"` // the digest of the whole bundle
 	Manifest   Digest `json:"manifest_sha256"`

@@ -1,4 +1,4 @@
-// These tests cover deterministic bundles, tampering, limits, and the classifier.
+// These tests cover reproducible bundles, tampering, size limits, and the choice of a deployment strategy.
 
 package bundle
 
@@ -128,7 +128,8 @@ func TestBundleIsClassifiedByItsChanges(t *testing.T) {
 		"another daemon image": {ABI: testABI, Private: live.Private, Image: "sha256:1"},
 		`targets ABI "test/2"`: {ABI: "test/2", Private: live.Private},
 	} {
-		candidate.Classification.Class = Direct // Claim a wrong class in the manifest. The classifier must not trust what the builder wrote.
+		// Put the wrong deployment strategy into the manifest. It must be computed again, and not taken from what the builder wrote.
+		candidate.Classification.Class = Direct
 		require.ErrorContains(t, CheckDirect(live, candidate, testABI), reason)
 	}
 	newer := Manifest{ABI: testABI, Toolchain: "newer", Private: live.Private, Modules: []Module{{Name: DocsCatalog}}, Classification: Classification{Class: Direct}}

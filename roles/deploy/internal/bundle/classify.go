@@ -14,17 +14,17 @@ type Class string
 
 // The classes.
 const (
-	Direct     Class = "direct_candidate" // running daemons can load it
-	Structural Class = "structural"       // the daemons must be replaced
+	Direct     Class = "direct_candidate" // running daemons can load the bundle without a restart
+	Structural Class = "structural"       // the bundle can only be deployed by replacing the daemons
 )
 
-// Classification is a class with its reasons.
+// Classification is the deployment strategy that a bundle needs, with the reasons for it.
 type Classification struct {
 	Class   Class    `json:"class"`
 	Reasons []string `json:"reasons,omitempty"`
 }
 
-// Classify returns the strategy that takes daemons with the given ABI from the live manifest to the candidate.
+// Classify returns the deployment strategy that daemons with the given ABI need in order to go from the live manifest to the new one (the candidate).
 func Classify(live, candidate Manifest, abi string) Classification {
 	var reasons []string
 	if candidate.Image != "" && candidate.Image != live.Image {

@@ -1,4 +1,4 @@
-// This file handles image bundles, whose manifest names a daemon binary, and the file that holds both.
+// This file handles bundles that deploy a daemon binary (an image), and the tar file that holds such a bundle's manifest together with the binary.
 
 package bundle
 
@@ -36,7 +36,7 @@ func Hash(r io.Reader) (Digest, int64, error) {
 	return DigestFromSum([sha256.Size]byte(h.Sum(nil))), size, err
 }
 
-// WriteImageFile writes a tar of a manifest and its image.
+// WriteImageFile writes a tar file that holds a manifest and the daemon binary that it describes.
 func WriteImageFile(out io.Writer, m Manifest, image io.Reader, size int64) error {
 	w, manifest := tar.NewWriter(out), m.Canonical()
 	if err := w.WriteHeader(&tar.Header{Name: manifestEntry, Mode: 0o644, Size: int64(len(manifest)), Format: tar.FormatUSTAR}); err != nil {
@@ -52,8 +52,8 @@ func WriteImageFile(out io.Writer, m Manifest, image io.Reader, size int64) erro
 	return errors.Join(err, w.Close())
 }
 
-// ReadImageFile checks what WriteImageFile wrote, and returns the bundle and the image's place in the file.
-// Both are nil when the file does not begin with the manifest of an image.
+// ReadImageFile verifies a file that WriteImageFile wrote. It returns the bundle, and a reader of the daemon binary within the file. Both are nil if the
+// file does not begin with the manifest of a daemon binary.
 func ReadImageFile(file io.ReaderAt) (artifact []byte, image *io.SectionReader, err error) {
 	in := io.NewSectionReader(file, 0, 2*MaxImage)
 	r := tar.NewReader(in)

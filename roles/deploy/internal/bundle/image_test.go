@@ -1,4 +1,4 @@
-// This file tests reading an image file.
+// This file tests reading the tar file that holds a daemon binary and its manifest.
 
 package bundle
 

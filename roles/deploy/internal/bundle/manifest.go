@@ -76,7 +76,7 @@ type Manifest struct {
 	Modules        []Module       `json:"modules,omitempty"` // sorted by name
 }
 
-// File is a file under priv/. The bundle holds only its digest, because a running daemon cannot install it.
+// File is a file under the folder priv/. The bundle holds only its digest, because a running daemon cannot install it.
 type File struct {
 	Path   string `json:"path"`
 	SHA256 Digest `json:"sha256"`
@@ -92,7 +92,7 @@ type Module struct {
 	Vectors    []Vector `json:"vectors,omitempty"`
 }
 
-// Vector is a test that every node runs before it accepts a module. Input and Output are JSON texts.
+// Vector is a test vector: an input and the expected output, both as JSON. Every node runs a module's vectors before it accepts the module.
 type Vector struct {
 	Name   string `json:"name"`
 	Input  string `json:"input"`
@@ -186,7 +186,7 @@ func (m Manifest) buildID() string {
 	return DigestOf(m.Canonical()).Hex()[:32]
 }
 
-// Changed lists the modules that next adds, changes or removes.
+// Changed lists the modules that were added, changed or removed between the manifests "base" and "next".
 func Changed(base, next Manifest) []string {
 	before := map[string]string{}
 	for _, m := range base.Modules {

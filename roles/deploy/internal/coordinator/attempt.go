@@ -1,5 +1,5 @@
-// This file runs the phases of a deployment that the coordinator has claimed. It commits the
-// deployment or rolls it back, and recovers it after a change of coordinator.
+// This file runs the phases of a deployment that the coordinator has started. It commits the deployment or rolls it back, and recovers it after a change of
+// coordinator.
 
 package coordinator
 
@@ -24,7 +24,7 @@ type attempt struct {
 	guard      cluster.RoleGuard
 	target     model.Target
 	deployment model.Deployment
-	tokens     map[fsm.NodeID][]byte // The participants' tokens are never stored.
+	tokens     map[fsm.NodeID][]byte // each node's token for this deployment; the tokens are kept only in memory
 	canary     model.Canary
 }
 
@@ -46,8 +46,8 @@ func (a *attempt) request(to model.Member) participant.Request {
 	}
 }
 
-// run drives a claimed deployment to completion. After an error the deployment stays open, and the next step or epoch
-// recovers it.
+// run drives a deployment that has been started to completion. After an error the deployment stays unfinished, and the loop's next iteration or the next
+// coordinator recovers it.
 func (a *attempt) run(ctx context.Context) (err error) {
 	ctx, end := loop.Span(ctx, "deploy.transaction", a.guard, a.target.ID)
 	defer func() { end(err) }()
@@ -86,9 +86,9 @@ func (a *attempt) run(ctx context.Context) (err error) {
 	return a.decide(ctx)
 }
 
-// enter stores the next phase, and then rechecks the membership.
+// enter stores the deployment's next phase, and then checks that the cluster's members have not changed.
 func (a *attempt) enter(ctx context.Context, p model.Phase) (*failure, error) {
-	if p != model.PhasePrepare { // Store the phase, except for PhasePrepare, which was stored when the deployment was claimed.
+	if p != model.PhasePrepare { // PhasePrepare need not be stored here, because it was stored when the deployment was started.
 		standing, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, p)
 		if err != nil {
 			return nil, err
@@ -172,8 +172,8 @@ func (a *attempt) decide(ctx context.Context) error {
 	case store.Classify(err) == store.NotApplied:
 		return a.rollback(ctx, failure{model.CodeDecision, err.Error()})
 	case err != nil:
-		// The commit may have succeeded, so nothing may be rolled back. The store has revoked the guard. The
-		// next coordinator raises the fence, and then reads the definite outcome.
+		// The commit may have succeeded, so nothing may be rolled back. The store has already revoked this coordinator's guard. The next coordinator locks
+		// this one out of the database, and then reads the definite outcome.
 		return err
 	case standing.State != model.Live:
 		return a.rollback(ctx, *cmp.Or(interrupted(standing), &failure{model.CodeDecision, "PostgreSQL did not accept the decision"}))
@@ -197,7 +197,8 @@ func (a *attempt) finalize(ctx context.Context) error {
 	return err
 }
 
-// rollback restores every expected node, since a call that timed out may have been applied, and writes the receipt.
+// rollback restores the previous revision on every node of the deployment, and writes the receipt. It includes nodes whose calls timed out, because those
+// calls may have taken effect.
 func (a *attempt) rollback(ctx context.Context, f failure) error {
 	fleet, began := a.cfg.Fleet, time.Now()
 	if _, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, model.PhaseRollback); err != nil {
@@ -219,8 +220,7 @@ func (a *attempt) rollback(ctx context.Context, f failure) error {
 	return nil
 }
 
-// verdict computes the outcome of a rollback. It is Reverted only if some node had applied the candidate, and every
-// node has verified its rollback.
+// verdict computes the outcome of a rollback. It is Reverted only if some node had applied the new revision, and every node has verified its rollback.
 func verdict(rollbacks []answer) record.Verdict {
 	v := record.Verdict{Outcome: model.Failed, RollbackVerified: true, Nodes: map[fsm.NodeID]model.NodeOutcome{}}
 	applied := false

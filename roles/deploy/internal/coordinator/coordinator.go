@@ -1,5 +1,5 @@
-// Package coordinator implements the DeploymentCoordinator role. It drives one deployment at a time through the
-// participants, and closes the deployments that an earlier epoch left open.
+// Package coordinator implements the DeploymentCoordinator role. It drives one deployment at a time through the participants, and finishes the deployments
+// that an earlier coordinator left unfinished.
 package coordinator
 
 import (
@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	scanEvery   = time.Second // the polling interval; each scan also checks the fence
+	scanEvery   = time.Second // the polling interval; each poll also checks that this coordinator's epoch is still current
 	settlePause = 100 * time.Millisecond
 )
 
@@ -43,7 +43,7 @@ type Config struct {
 	// Roll runs the next step of a rolling deployment of a daemon binary, and returns when the next step is due.
 	Roll func(context.Context, cluster.RoleGuard, model.Target) (time.Duration, error)
 
-	Changed func()                             // called after a target's state was committed
+	Changed func()                             // called after the new state of a deployment request was committed
 	Stored  func(context.Context, model.Phase) // called after a phase was stored, before the participants are called
 	Took    func(phase string, d time.Duration)
 	Ended   func(model.State)
@@ -70,14 +70,14 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 		Loops: []actors.Loop{
 			loop.Config{
 				Name: "deploy", Step: c.step, Wake: c.wake, Retry: scanEvery, Writable: store.Writable, Logger: c.cfg.Logger,
-				Patience: 15 * time.Minute, // One iteration of the loop can be a whole deployment.
+				Patience: 15 * time.Minute, // Allow a long time before the loop counts as stalled, because one iteration can be a whole deployment.
 			}.Loop(),
 		},
 	}
 }
 
-// reconcile only summarizes the open work. Recovery may wait for dead nodes, so the loop performs it instead, before it
-// claims a new target.
+// reconcile only summarizes the unfinished deployments. Recovering them may wait for dead nodes, so the main loop does that instead, before it starts a new
+// deployment.
 func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	w, err := c.cfg.DB.Scan(ctx, g)
 	switch {
@@ -124,8 +124,8 @@ func (c *Coordinator) step(ctx context.Context, g cluster.RoleGuard) (time.Durat
 	return c.cfg.Roll(ctx, g, w.Images[0])
 }
 
-// continueRolling advances the rolling deployment. It refuses other targets instead of queueing them, because a rolling
-// deployment may be paused for days.
+// continueRolling advances the rolling deployment. It refuses other deployment requests instead of queueing them, because a rolling deployment may be paused
+// for days.
 func (c *Coordinator) continueRolling(ctx context.Context, g cluster.RoleGuard, w record.Work) (time.Duration, error) {
 	waiting := w.Images
 	if w.Next != nil {
@@ -149,7 +149,7 @@ func (c *Coordinator) scope() scope.Holder {
 	return scope.Holder{Scope: fsm.DeploymentGlobalSwitch, Operations: c.cfg.Scopes, View: c.cfg.Fleet.View, Timeout: c.cfg.Fleet.Timeout}
 }
 
-// refusal is the reason for rejecting a target before it is claimed.
+// refusal is the reason for rejecting a deployment request before its deployment has started.
 type refusal struct {
 	state model.State
 	code  model.Code
@@ -160,7 +160,7 @@ func precondition(causes ...string) *refusal {
 	return &refusal{model.Refused, model.CodePrecondition, strings.Join(causes, "; ")}
 }
 
-// deploy runs one deployment. The nodes compile the bundle before the deployment is claimed, so that the fleet stays ready meanwhile.
+// deploy runs one deployment. The nodes compile the bundle before the deployment officially starts, so that the fleet stays ready meanwhile.
 func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t model.Target) error {
 	live, err := c.cfg.DB.Live(ctx)
 	if err != nil {
@@ -233,7 +233,8 @@ func (c *Coordinator) stage(ctx context.Context, g cluster.RoleGuard, t model.Ta
 	d.Nodes = nil
 	for _, n := range nodes {
 		if n.Node == g.Owner() {
-			d.Nodes = slices.Insert(d.Nodes, 0, n.Member) // The first node is the canary.
+			// Put the coordinator's own node first. The first node is the canary, which gets the new revision before the others.
+			d.Nodes = slices.Insert(d.Nodes, 0, n.Member)
 		} else {
 			d.Nodes = append(d.Nodes, n.Member)
 		}

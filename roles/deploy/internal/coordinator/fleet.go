@@ -26,7 +26,7 @@ type Fleet struct {
 	Call         func(context.Context, fsm.NodeID, participant.Method, participant.Request) (participant.Reply, error)
 	View         func() cluster.View
 	ExpectedSize int           // ExpectedSize defaults to the size of the committed membership.
-	Timeout      time.Duration // Timeout limits one phase.
+	Timeout      time.Duration // Timeout limits one phase of a deployment.
 }
 
 // Members is the committed membership, sorted by node id.
@@ -160,7 +160,7 @@ func (f Fleet) inspect(ctx context.Context, timeout time.Duration, members []mod
 	return nodes
 }
 
-// Preconditions lists every reason why the nodes cannot go from the live revision to the candidate.
+// Preconditions lists every reason why the nodes cannot go from the live revision to the new one (the candidate).
 func (f Fleet) Preconditions(nodes []model.NodeStatus, live bundle.Digest, candidate bundle.Manifest) []string {
 	var p problems
 	if f.ExpectedSize > 0 && len(nodes) != f.ExpectedSize {

@@ -1,4 +1,4 @@
-// This file implements convergence, which reads the live revision from PostgreSQL and loads it, at boot and
+// This file keeps a node on the live revision of the policy modules (convergence). It reads that revision from PostgreSQL and loads it, at boot and
 // continuously afterwards.
 
 package participant
@@ -129,7 +129,8 @@ func (n *Node) adopt(a record.Authority, version uint64) bool {
 	return true
 }
 
-// closeOverdue closes this node's transactions and an expired deployment, if no coordinator has done so.
+// closeOverdue finishes this node's part in deployments that are already over, and marks an expired deployment as failed. It is needed when no coordinator
+// has done so.
 func (n *Node) closeOverdue(ctx context.Context, a record.Authority, readIn fsm.Generation) error {
 	if a.Expired {
 		ended, err := n.cfg.DB.Expire(ctx, a.Deploying)
@@ -161,7 +162,7 @@ func (n *Node) catchUp(ctx context.Context, run executor) error {
 	if errors.Is(err, errUndecided) {
 		return nil
 	}
-	if ctx.Err() == nil { // A load that is still running when Boot times out has not failed.
+	if ctx.Err() == nil { // Record a failure only if ctx is not done. A load that is still running when Boot times out has not failed.
 		n.update(func() { n.failure = err })
 	}
 	return err

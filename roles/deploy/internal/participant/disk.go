@@ -73,8 +73,7 @@ func (n *Node) download(ctx context.Context, digest artifact.Digest) ([]byte, er
 // damagedName is the name under which the last damaged cache entry is kept, for an operator to inspect.
 const damagedName = "damaged"
 
-// prune removes the cached bundles that are neither listed in the argument keep nor staged for a
-// deployment. It does nothing while a load may be writing to the cache.
+// prune removes the cached bundles that are neither listed in "keep" nor staged for a deployment. It does nothing while a load may be writing to the cache.
 func (n *Node) prune(keep ...bundle.Digest) (done bool, err error) {
 	entries, err := os.ReadDir(n.cacheDir())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -100,16 +99,16 @@ func (n *Node) prune(keep ...bundle.Digest) (done bool, err error) {
 // removeLeftovers deletes the temporary files of a process that was killed while it wrote them.
 func (n *Node) removeLeftovers() {
 	for _, dir := range []string{n.cacheDir(), filepath.Dir(n.fencePath())} {
-		entries, _ := os.ReadDir(dir) // The directory may not exist yet.
+		entries, _ := os.ReadDir(dir) // The error is ignored, because the directory may not exist yet.
 		for _, e := range entries {
 			if atomicfile.IsTemporary(e.Name()) {
-				_ = os.Remove(filepath.Join(dir, e.Name())) // If this fails, the next start tries again.
+				_ = os.Remove(filepath.Join(dir, e.Name())) // The error is ignored, because the next start tries again.
 			}
 		}
 	}
 }
 
-// fence is the state that a node needs when it restarts after a crash. It holds no code and no token.
+// fence is the deployment state that a node keeps on disk, because it needs it after a crash. It holds no code and no token.
 type fence struct {
 	Revision     bundle.Digest       `json:"revision"`
 	Transactions []fencedTransaction `json:"transactions,omitempty"`
@@ -145,8 +144,8 @@ func (n *Node) writeFence() error {
 	return writeDurably(n.fencePath(), text)
 }
 
-// readFence reports whether the previous process ran modules or was in a deployment. If so, or if the
-// file is unreadable, this process must not assume that no modules are live.
+// readFence reads the deployment state that the previous process left on disk, and reports whether that process ran modules or was in a deployment. If so,
+// or if the file is unreadable, this process must not assume that no modules are live.
 func (n *Node) readFence() (deployed bool) {
 	text, err := os.ReadFile(n.fencePath())
 	if errors.Is(err, fs.ErrNotExist) {

@@ -50,14 +50,14 @@ func (n *Node) Report() model.Report {
 	return r
 }
 
-// Checked is when the node last read the live target; zero before the first time.
+// Checked returns when the node last read the live revision from PostgreSQL, or zero if it never has.
 func (n *Node) Checked() time.Time {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.checked
 }
 
-// convergence returns the node's convergence state. The caller must hold mu.
+// convergence reports how far the node is with loading the live revision. The caller must hold mu.
 func (n *Node) convergence() model.Convergence {
 	switch settled := len(n.open) > 0 || n.matchesLive(); {
 	case n.checked.IsZero() && n.deployed:
@@ -105,8 +105,8 @@ func (n *Node) serving() *Generation {
 	return n.current
 }
 
-// Acquire returns the live modules for a request that needs those whose names have the given prefix. The caller must
-// release them. During a deployment, Acquire waits and then returns whichever revision is live.
+// Acquire returns the live modules for a request. The prefix selects, by name, the modules that the request needs. The caller must release them. During a
+// deployment, Acquire waits and then returns whichever revision is live.
 func (n *Node) Acquire(ctx context.Context, prefix string) (g *Generation, held bool, err error) {
 	n.refreshUntilIncluded(ctx)
 	var limit <-chan time.Time

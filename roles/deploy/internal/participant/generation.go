@@ -48,7 +48,7 @@ func (g *Generation) retain() *Generation {
 
 func (g *Generation) verify(ctx context.Context) error { return g.Manifest.Verify(ctx, g.code) }
 
-// replace stores a reference to g in field, and releases the previous one.
+// replace stores a counted reference to g in *field, and releases the reference that was there.
 func replace(field **Generation, g *Generation) {
 	old := *field
 	*field = g.retain()
@@ -63,7 +63,7 @@ type staging struct {
 	err        error
 }
 
-// stageCandidate checks that a candidate may be deployed on this node, and keeps it compiled.
+// stageCandidate checks that a new bundle may be deployed on this node, compiles it, and keeps it compiled.
 func (n *Node) stageCandidate(ctx context.Context, want bundle.Identity) error {
 	g, err := n.stage(ctx, want)
 	if err != nil {
@@ -156,7 +156,7 @@ func (n *Node) startStaging(want bundle.Identity) *staging {
 	return s
 }
 
-// unstage removes g from the staged generations and releases it. The caller must hold mu.
+// unstage removes g from the bundles that are compiled but not active, and releases it. The caller must hold mu.
 func (n *Node) unstage(g *Generation) {
 	if i := slices.IndexFunc(n.staged, func(s *staging) bool { return s.generation == g }); i >= 0 {
 		n.staged = slices.Delete(n.staged, i, i+1)

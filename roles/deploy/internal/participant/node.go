@@ -1,6 +1,5 @@
-// Package participant implements a daemon's part in deployments. It holds the loaded modules, answers the coordinator's
-// calls, converges to the live target, and delays the requests that need a module during a deployment. A single actor
-// makes all changes to what is loaded.
+// Package participant implements a daemon's part in deployments. It holds the loaded modules, answers the coordinator's calls, keeps the live revision
+// loaded, and delays the requests that need a module during a deployment. A single actor makes all changes to what is loaded.
 package participant
 
 import (
@@ -42,11 +41,11 @@ type Config struct {
 	Coordinates bool
 	Converge    bool // Converge makes the node load the live revision by itself. If it is false, a node on another revision stays unready.
 
-	Timeout            time.Duration // Timeout limits one phase.
+	Timeout            time.Duration // Timeout limits one phase of a deployment.
 	TokenTTL           time.Duration
 	RetryMin, RetryMax time.Duration // These limit the backoff between attempts to load the live revision.
 
-	Changed func()              // Changed is called after this node has expired a deployment in PostgreSQL.
+	Changed func()              // Changed is called after this node has marked a timed-out deployment as failed in PostgreSQL.
 	Fenced  func(time.Duration) // Fenced is called after each deployment with the time for which it kept the node unready.
 	Logger  *slog.Logger
 	Now     func() time.Time
@@ -56,9 +55,9 @@ type Config struct {
 type Node struct {
 	cfg     Config
 	mailbox chan func()
-	wake    *loop.Wake // wakes the convergence actor
+	wake    *loop.Wake // wakes the actor that keeps this node on the live revision
 
-	ctx    context.Context // used for staging, which outlives the call that began it
+	ctx    context.Context // the context for loading bundles, which can outlive the call that began it
 	cancel context.CancelFunc
 	work   tasks.Children
 
@@ -67,7 +66,7 @@ type Node struct {
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced on every change that requests may wait for
-	version uint64        // counts those changes; a database read that spans one is discarded
+	version uint64        // counts those changes; the result of a database read is discarded if the count changed during the read
 
 	current     *Generation
 	predecessor *Generation
@@ -79,8 +78,8 @@ type Node struct {
 	live      model.Target // the live revision, according to PostgreSQL or the last Finalize call
 	deploying string       // the deployment that PostgreSQL showed in flight
 	checked   time.Time    // the time of the last read of PostgreSQL; zero before the first
-	deployed  bool         // the data directory shows an earlier deployment
-	failure   error        // the error of the last attempt to converge
+	deployed  bool         // whether the data directory records an earlier deployment
+	failure   error        // the error of the last attempt to load the live revision
 }
 
 // New returns a participant without modules. Call Boot before it serves requests.
@@ -118,7 +117,7 @@ func (n *Node) Close() {
 // Wake makes the node reread the live revision from PostgreSQL soon.
 func (n *Node) Wake() { n.wake.Notify() }
 
-// Run is the participant actor. It applies, rolls back and installs one thing at a time.
+// Run is the participant's actor. It executes the queued changes to the loaded modules, such as applying a revision or rolling it back, one at a time.
 func (n *Node) Run(ctx context.Context) error {
 	for {
 		select {

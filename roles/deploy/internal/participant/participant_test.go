@@ -1,4 +1,4 @@
-// These tests cover a single participant's authorization of callers, its tokens, and expiry in each state.
+// These tests cover how one daemon takes part in a deployment: which callers and tokens it accepts, and what it does when its token expires in each state.
 
 package participant
 

@@ -46,8 +46,8 @@ type Request struct {
 	Generation fsm.Generation
 	Epoch      fsm.Epoch
 	Binding    Binding
-	// Token is what Prepare returned. Rollback and Finalize work without it, because a
-	// coordinator that took over, or lost the reply to Prepare, has none.
+	// Token is what Prepare returned. Rollback and Finalize work without it, because a coordinator has no token if it has taken over from another one, or
+	// has lost the reply to Prepare.
 	Token []byte
 }
 

@@ -32,7 +32,7 @@ const (
 
 type transaction struct {
 	binding          Binding
-	generation       fsm.Generation    // the cluster's generation at the time of Prepare
+	generation       fsm.Generation    // the cluster's recovery generation at the time of Prepare
 	token            [sha256.Size]byte // the token's hash
 	state            model.TransactionState
 	candidate, prior *Generation
@@ -92,7 +92,8 @@ func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err 
 		err = n.verify(ctx, t)
 	case m == Commit && t.state == model.Verified:
 		n.setState(t, model.TransactionCommitted)
-	case m == Apply && t.state == model.Verifying, m == Commit && t.state == model.TransactionCommitted: // a repeated call
+	// The call is a repeat, so there is nothing to do.
+	case m == Apply && t.state == model.Verifying, m == Commit && t.state == model.TransactionCommitted:
 	default:
 		err = ErrRefused.Because("%s is not allowed while deployment %s is %s", m, id, t.state)
 	}
@@ -254,8 +255,7 @@ func (n *Node) finalize(t *transaction) {
 	})
 }
 
-// settle finishes a transaction. It calls onSettled in the same critical section, so that no request sees one change
-// without the other.
+// settle finishes this node's part in a deployment. It calls onSettled in the same critical section, so that no request sees one change without the other.
 func (n *Node) settle(t *transaction, outcome model.NodeOutcome, onSettled func()) {
 	id := t.binding.Deployment
 	n.update(func() {
@@ -290,9 +290,9 @@ func (n *Node) outcomeOf(deployment string) (model.NodeOutcome, bool) {
 
 var errUndecided = errors.New("a deployment is open")
 
-// resolve finishes the node's transactions whose deployment PostgreSQL has decided or lost, or that expired before
-// their commit. The argument states holds the deployments' states in PostgreSQL, and readIn is the cluster's recovery
-// generation before they were read. Both are zero if PostgreSQL is unavailable.
+// resolve finishes this node's part in each deployment that has a final state in PostgreSQL, is missing there, or expired before its commit. The parameter
+// "states" holds the deployments' states in PostgreSQL, and readIn is the cluster's recovery generation before they were read. Both are zero if PostgreSQL
+// is unavailable.
 func (n *Node) resolve(ctx context.Context, states map[string]model.State, readIn fsm.Generation) {
 	for _, t := range n.transactions() {
 		state, known := states[t.binding.Deployment]

@@ -1,4 +1,4 @@
-// This file has the coordinator's statements. Each method is one transaction under the role's fence.
+// This file has the deployment coordinator's SQL statements. Each method is one transaction, which succeeds only while the coordinator's epoch is current.
 
 package record
 
@@ -14,13 +14,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// maxCause limits the length of a target's failure message, in bytes.
+// maxCause limits the length of a deployment's failure message, in bytes.
 const maxCause = 4096
 
 // Work lists the targets (requests to deploy a bundle) that the coordinator must handle.
 type Work struct {
-	Open []model.Target // targets that were claimed and are not finished
-	Next *model.Target  // the newest target that is waiting to be deployed
+	Open []model.Target // the requests whose deployment has started but not finished
+	Next *model.Target  // the newest request that is waiting to be deployed
 
 	Rolling *model.Target  // the rolling deployment of a daemon binary that is in progress
 	Images  []model.Target // the daemon binaries that are waiting to be deployed, oldest first
@@ -51,14 +51,14 @@ func (db DB) Scan(ctx context.Context, g cluster.RoleGuard) (w Work, err error) 
 	return w, err
 }
 
-// supersedeSQL marks a waiting target (a request to deploy a bundle) as superseded if a newer one exists.
-// That includes a target whose insert committed only after the newer one was claimed.
+// supersedeSQL marks a waiting target (a request to deploy a bundle) as superseded if a newer one exists. That includes a request whose insert committed
+// only after the newer one's deployment had started.
 const supersedeSQL = `
 UPDATE forge.deploy_targets SET state = 'superseded', cause = 'a newer target was promoted'
  WHERE state = 'built' AND kind = 'modules'
    AND seq < (SELECT max(seq) FROM forge.deploy_targets WHERE kind = 'modules' AND (abort_requested_by IS NULL OR state <> 'refused'))`
 
-// Refuse moves an unclaimed target to a final state.
+// Refuse moves a deployment request that has not been started to a final state.
 func (db DB) Refuse(ctx context.Context, g cluster.RoleGuard, target string, state model.State, code model.Code, cause string) error {
 	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`UPDATE forge.deploy_targets SET state = $2, code = $3, cause = $4 WHERE id = $1 AND state = 'built'`,
@@ -76,8 +76,8 @@ SELECT $2, id, $3, $4, $5, 'prepare', CASE WHEN $7 THEN '[]' ELSE jsonb_build_ar
 
 const concludeSQL = `SELECT forge.deploy_conclude($1, $2, $3, $4, $5, $6, $7)`
 
-// Claim starts a target's deployment: it sets the state to deploying and stores the deployment, provided that the target is still
-// the newest and still waiting. A forced target goes live, with its receipt, in the same transaction.
+// Claim starts the deployment of a request (a target). It sets the request's state to deploying and stores the deployment, provided that the request is
+// still the newest and still waiting. A forced request goes live, with its receipt, in the same transaction.
 func (db DB) Claim(ctx context.Context, g cluster.RoleGuard, t model.Target, d model.Deployment, tokenTTL time.Duration) (claimed bool, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(supersedeSQL)
@@ -122,8 +122,8 @@ type Verdict struct {
 	RollbackVerified bool
 }
 
-// Conclude writes the outcome and the receipt, and returns the resulting status. That differs from v if a participant
-// has expired the deployment, or if an abort was requested before it could go live.
+// Conclude writes a deployment's outcome and receipt, and returns the resulting status. That status differs from the outcome in v if a node has marked the
+// deployment as timed out, or if an abort was requested before it could go live.
 func (db DB) Conclude(ctx context.Context, g cluster.RoleGuard, deployment string, v Verdict) (s Standing, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(concludeSQL, deployment, v.Outcome, v.Code, store.Text(v.Cause, maxCause), v.Nodes, v.Canary, v.RollbackVerified)

@@ -1,5 +1,5 @@
-// Package record stores targets, deployments and receipts in PostgreSQL. The methods that take a guard are the
-// coordinator's, and any daemon may call the others.
+// Package record stores targets (requests to deploy a bundle), deployments and receipts in PostgreSQL. The methods that take a guard are the coordinator's,
+// and any daemon may call the others.
 package record
 
 import (
@@ -45,32 +45,33 @@ func first(targets []model.Target, err error) (*model.Target, error) {
 	return &targets[0], nil
 }
 
-// List returns the targets whose sequence number is lower than the argument before, newest first. If that is 0, it starts at the newest.
+// List returns the deployment requests whose sequence number is lower than "before", newest first. If "before" is 0, it starts at the newest.
 func (db DB) List(ctx context.Context, before int64, limit int) ([]model.Target, error) {
 	return db.targets(ctx, `WHERE $1::bigint = 0 OR t.seq < $1 ORDER BY t.seq DESC LIMIT $2`, before, limit)
 }
 
-// Find returns at most two targets whose id, or whose deployment's id, begins with prefix.
+// Find returns at most two deployment requests whose id, or whose deployment's id, begins with prefix.
 func (db DB) Find(ctx context.Context, prefix string) ([]model.Target, error) {
 	return db.targets(ctx, `WHERE starts_with(t.id, $1) OR d.id = $1 LIMIT 2`, prefix)
 }
 
-// Live returns the target that the fleet should run, or nil if it has never deployed.
+// Live returns the deployment request whose bundle the fleet should run, or nil if nothing was ever deployed.
 func (db DB) Live(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE `+isLiveSQL+` ORDER BY t.seq DESC LIMIT 1`))
 }
 
-// Pending returns the target in flight, or else the newest one that waits, or nil if there is neither.
+// Pending returns the deployment request that is in progress, or else the newest one that is waiting, or nil if there is neither.
 func (db DB) Pending(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state IN ('built', 'deploying', 'rolling') ORDER BY t.state = 'built', t.seq DESC LIMIT 1`))
 }
 
-// Predecessor returns the most recent earlier live target whose revision differs from live's, or nil if there is none.
+// Predecessor returns the deployment request to which a rollback would return. That is the most recent one that went live before the given one and has a
+// different revision. It returns nil if there is none.
 func (db DB) Predecessor(ctx context.Context, live model.Target) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE `+isLiveSQL+` AND t.seq < $1 AND t.revision <> $2 ORDER BY t.seq DESC LIMIT 1`, live.Seq, live.Revision))
 }
 
-// Manifest returns a target's manifest, or the zero Manifest if t is nil or the empty module set.
+// Manifest returns the manifest of a deployment request's bundle. It returns the zero Manifest if t is nil or deploys no modules.
 func (db DB) Manifest(ctx context.Context, t *model.Target) (bundle.Manifest, error) {
 	if t == nil || t.Revision == "" {
 		return bundle.Manifest{}, nil
@@ -86,7 +87,7 @@ func (db DB) Manifest(ctx context.Context, t *model.Target) (bundle.Manifest, er
 type Authority struct {
 	Live      model.Target           // zero when the fleet has never deployed
 	Deploying string                 // id of the deployment in flight, if any
-	Expired   bool                   // its tokens have expired by the database's clock
+	Expired   bool                   // whether the tokens of the deployment in flight have expired, by the database's clock
 	States    map[string]model.State // the state of each deployment that the caller asked about
 }
 
@@ -98,7 +99,7 @@ SELECT coalesce((SELECT ` + bareTargetSQL + newestLiveSQL + `), '{}'), coalesce(
        SELECT d.id, d.expires_at <= coordination.clock() AS expired
          FROM forge.deploy_targets t JOIN forge.deployments d ON d.target_id = t.id WHERE t.state = 'deploying') f ON true`
 
-// Authority reads the live target, the deployment in flight, and the state of the named deployments.
+// Authority reads the live revision, the deployment in flight, and the states of the given deployments.
 func (db DB) Authority(ctx context.Context, deployments []string) (a Authority, err error) {
 	err = db.Store.QueryRow(ctx, authoritySQL, deployments).Scan(&a.Live, &a.Deploying, &a.Expired, &a.States)
 	return a, err
@@ -110,7 +111,7 @@ func (db DB) Expire(ctx context.Context, deployment string) (ended bool, err err
 	return ended, err
 }
 
-// Request is a new target.
+// Request is a new request to deploy a bundle.
 type Request struct {
 	Identity         bundle.Identity
 	Manifest         bundle.Manifest
@@ -124,8 +125,8 @@ INSERT INTO forge.deploy_targets (id, revision, manifest_sha256, repository, sou
 VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, nullif($12, ''), nullif($13, ''), CASE $13 WHEN '' THEN 'modules' ELSE 'image' END)
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 
-// Promote stores a request to deploy a bundle, as a target in the state built. If the caller has
-// used the idempotency key before, it returns the earlier target instead.
+// Promote stores a request to deploy a bundle, in the state "built". If the caller has used the idempotency key before, it returns the earlier request
+// instead.
 func (db DB) Promote(ctx context.Context, r Request) (t *model.Target, created bool, err error) {
 	id, i := ulid.Make().String(), r.Identity
 	var image bundle.Digest
@@ -148,8 +149,8 @@ func (db DB) Promote(ctx context.Context, r Request) (t *model.Target, created b
 	return t, t.ID == id, nil
 }
 
-// Abort cancels an unclaimed target, or asks the coordinator to roll a claimed one back. It returns false if the target
-// is already in a final state.
+// Abort cancels a deployment request that has not been started, or asks the coordinator to roll back one that has. It returns false if the request is
+// already in a final state.
 func (db DB) Abort(ctx context.Context, target, by string) (accepted bool, err error) {
 	err = db.Store.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(`UPDATE forge.deploy_targets SET abort_requested_by = coalesce(abort_requested_by, $2)

@@ -17,7 +17,7 @@ func (db DB) LiveImage(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state = 'live' AND t.kind = 'image' ORDER BY t.seq DESC LIMIT 1`))
 }
 
-// Pause pauses a rolling deployment before its next node, or resumes it if the operator's name, by, is empty.
+// Pause pauses a rolling deployment before its next node, and records "by" as the operator who asked. If "by" is empty, it resumes the deployment instead.
 // It returns false if the deployment has finished or is not that of a daemon binary.
 func (db DB) Pause(ctx context.Context, target, by string) (accepted bool, err error) {
 	tag, err := db.Store.Exec(ctx, `UPDATE forge.deploy_targets SET paused_by = nullif($2, '')
@@ -48,8 +48,8 @@ func (db DB) AddStep(ctx context.Context, g cluster.RoleGuard, t model.Target, s
 	})
 }
 
-// ConcludeRolling writes the outcome and the receipt. If v is live but an abort has been requested, the target stays
-// rolling.
+// ConcludeRolling writes the outcome and the receipt of a rolling deployment. If v says that it went live but an abort has been requested, the deployment
+// stays in the state "rolling".
 func (db DB) ConcludeRolling(ctx context.Context, g cluster.RoleGuard, deployment string, v Verdict) (s Standing, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(concludeSQL, deployment, v.Outcome, v.Code, store.Text(v.Cause, maxCause), v.Nodes, v.Canary, v.RollbackVerified)

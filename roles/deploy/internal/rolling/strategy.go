@@ -1,5 +1,5 @@
-// Package rolling replaces the daemons with another binary (an image), one node at a time. It runs in the
-// DeploymentCoordinator's loop. Every step is stored first and can be repeated, so a new epoch resumes it.
+// Package rolling replaces the daemons with another binary (an image), one node at a time. It runs in the DeploymentCoordinator's loop. Every step is stored
+// first and can be repeated, so a new coordinator can resume it.
 package rolling
 
 import (
@@ -25,9 +25,10 @@ import (
 )
 
 const (
-	pollEvery    = 100 * time.Millisecond // the polling interval of a waiting step
-	pausedPoll   = time.Second
-	checkTimeout = 6 * time.Second // the timeout of a plan's calls to the provider; it is below the client's default timeout of 10 s
+	pollEvery  = 100 * time.Millisecond // the polling interval of a waiting step
+	pausedPoll = time.Second
+	// the timeout for calling the provider while planning a deployment; it is below the client's default timeout of 10 s
+	checkTimeout = 6 * time.Second
 )
 
 // Operator is the part of admin.Operator that a rolling deployment uses.
@@ -107,7 +108,7 @@ func (l *Strategy) Check(ctx context.Context, nodes []model.NodeStatus) []string
 	return append(problems, slices.DeleteFunc(answers, func(s string) bool { return s == "" })...)
 }
 
-// Advance runs the next step of a built or rolling target, and returns the delay before the next call.
+// Advance runs the next step of a rolling deployment that is waiting or in progress, and returns the delay before the next call.
 func (l *Strategy) Advance(ctx context.Context, g cluster.RoleGuard, t model.Target) (time.Duration, error) {
 	if t.State == model.Built {
 		return l.claim(ctx, g, t)
@@ -222,7 +223,7 @@ func (l *Strategy) ended(t model.Target, state model.State, cause string) {
 	l.cfg.Logger.Info("target ended", "target", t.ID, "image", t.Image.Short(), "state", state, "cause", cause)
 }
 
-// stepTimer times the newest step. It restarts with each epoch, so that an outage does not use up a step's time.
+// stepTimer times the newest step. It restarts when the coordinator role gets a new epoch, so that an outage does not use up a step's time.
 type stepTimer struct {
 	target   string
 	steps    int
@@ -230,7 +231,7 @@ type stepTimer struct {
 	began    time.Time
 	observed time.Time // when a waiting step last asked the provider
 	failures int       // the provider's failures in this step
-	waited   bool      // this step has logged why it waits
+	waited   bool      // whether this step has already logged why it is waiting
 }
 
 func (l *Strategy) elapsed(g cluster.RoleGuard, t model.Target) time.Duration {

@@ -189,8 +189,8 @@ func (l *Strategy) checkManaged(ctx context.Context, r provider.Request, running
 	return err
 }
 
-// stage hands the new image to the provider, and returns the image that the node runs now. The provider must observe
-// that same image, or else it manages the wrong process.
+// stage hands the new daemon binary to the provider, and returns the digest of the binary that the node runs now. The provider must see that same binary, or
+// else it manages the wrong process.
 func (t turn) stage(ctx context.Context) (previous bundle.Digest, err error) {
 	n := t.cfg.Fleet.InspectOne(ctx, t.step.Node, inspectTimeout)
 	if err := checkServing(n); err != nil {
@@ -235,8 +235,8 @@ func (t turn) fetch(ctx context.Context, path string) error {
 	return errors.Join(err, f.Close())
 }
 
-// replace restarts the node on the new image. It first checks the node's state with the provider, because an earlier
-// epoch may have begun or finished this step.
+// replace restarts the node on the new binary. It first checks the node's state with the provider, because an earlier coordinator may have begun or finished
+// this step.
 func (t turn) replace(ctx context.Context) error {
 	request := t.request(t.target.Image)
 	seen, err := t.cfg.Provider.Observe(ctx, request)
@@ -279,7 +279,7 @@ func (t turn) restore(ctx context.Context) error {
 	return wrapProviderError(t.cfg.Provider.Replace(ctx, request))
 }
 
-// verify returns nil once the node is a member that runs exactly the image, has caught up and would be ready if undrained.
+// verify returns nil once the node is a member that runs exactly the given binary, has caught up and would be ready if undrained.
 func (t turn) verify(ctx context.Context, image bundle.Digest) error {
 	index := t.cfg.Fleet.View().Index
 	n := t.cfg.Fleet.InspectOne(ctx, t.step.Node, inspectTimeout)

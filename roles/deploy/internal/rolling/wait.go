@@ -49,8 +49,7 @@ func (l *Strategy) wait(reason error) time.Duration {
 	return pausedPoll
 }
 
-// Waiting returns the reason why a target is waiting, according to this daemon, or "" if it is not. It is safe for
-// concurrent use.
+// Waiting returns the reason why a rolling deployment is waiting, according to this daemon, or "" if it is not. It is safe for concurrent use.
 func (l *Strategy) Waiting(ctx context.Context, t model.Target) string {
 	if t.State != model.Rolling {
 		return ""

@@ -36,8 +36,8 @@ func (h *Host) cacheEntry(key moduleKey) cacheEntry {
 func (e cacheEntry) codeDir() string    { return filepath.Join(string(e), "code") }
 func (e cacheEntry) digestFile() string { return filepath.Join(string(e), "digest") }
 
-// compile loads the entry, or else compiles the module and stores it. A failure of the cache
-// is returned in the result problem, and only makes the call slower.
+// compile loads a module's compiled code from the cache entry, or else compiles the module and stores it there. A failure of the cache only makes the call
+// slower, and is returned separately as "problem".
 func (e cacheEntry) compile(ctx context.Context, key moduleKey, code []byte) (p *program, problem, err error) {
 	if sha256.Sum256(code) != key.Digest {
 		return nil, nil, errors.New("the loaded code does not match its sha256")
@@ -51,8 +51,8 @@ func (e cacheEntry) compile(ctx context.Context, key moduleKey, code []byte) (p 
 			return p, errors.Join(problem, unstored), nil
 		}
 	}
-	// wazero reports a full disk as a failure to compile, so only an attempt without the cache shows that the module is
-	// at fault.
+	// Compile again without the cache. wazero reports a full disk as a compile error, so only a failure without the cache shows that the module itself is at
+	// fault.
 	if p, err = compile(ctx, code, key.Memory, nil); err != nil {
 		return nil, nil, err
 	}
@@ -92,7 +92,7 @@ func (e cacheEntry) load(ctx context.Context, key moduleKey, code []byte) (*prog
 	return p, nil
 }
 
-// store compiles into an empty entry. It returns the program and an error when only the digest could not be recorded.
+// store compiles a module into an empty cache entry. If only the entry's digest could not be recorded, it returns both the program and an error.
 func (e cacheEntry) store(ctx context.Context, key moduleKey, code []byte) (*program, error) {
 	if err := os.RemoveAll(string(e)); err != nil {
 		return nil, err
@@ -138,7 +138,7 @@ func (e cacheEntry) digest(key moduleKey) (string, error) {
 
 // pruneCache keeps the entries of loaded modules, and the spareEntries others that were used last.
 func (h *Host) pruneCache() {
-	entries, _ := os.ReadDir(h.cfg.CacheDir) // The cache directory may not exist.
+	entries, _ := os.ReadDir(h.cfg.CacheDir) // The error is ignored, because the cache directory may not exist.
 	loaded := map[string]bool{}
 	h.mu.Lock()
 	for key := range h.shared {

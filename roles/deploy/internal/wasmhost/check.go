@@ -136,7 +136,7 @@ func checkFunctions(r *reader) error {
 	return nil
 }
 
-// reader reads LEB128 numbers. After the first error it sets the field short and returns zeros.
+// reader reads LEB128 numbers. After the first error it sets the field "short" and returns zeros.
 type reader struct {
 	rest  []byte
 	short bool

@@ -31,8 +31,8 @@ type Config struct {
 	Logger   *slog.Logger
 }
 
-// Host loads modules. Generations share a module that did not change between them.
-// It has workers only while a module is loaded, so it needs no Close.
+// Host loads modules. If a module is the same in two loaded bundles, they share its compiled code. A Host has worker processes only while a module is
+// loaded, so it needs no Close.
 type Host struct {
 	cfg       Config
 	perModule int           // limits concurrent calls of one module, so that a faulty one cannot occupy all workers
@@ -53,7 +53,7 @@ type moduleKey struct {
 type module struct {
 	key     moduleKey
 	code    []byte        // the code as it is passed to the compiler
-	users   int           // the number of generations that use the module; guarded by the Host's mutex
+	users   int           // the number of loaded bundles that use the module; guarded by the Host's mutex
 	proven  atomic.Bool   // set once the module has compiled and started successfully
 	calls   chan struct{} // a semaphore that limits concurrent calls
 	loading chan struct{} // held by the one worker that reads or writes the module's cache entry
@@ -121,7 +121,7 @@ func (h *Host) release(m *module) {
 	}
 }
 
-// namedModule is a module as one generation lists it.
+// namedModule is a compiled module with the name that one bundle gives it.
 type namedModule struct {
 	*module
 	name     string

@@ -14,7 +14,7 @@ const (
 	compileDeadline = 5 * time.Minute
 	// startDeadline is the minimum timeout for initializing an instance.
 	startDeadline = 2 * time.Second
-	// spareIdle is how long an idle worker is kept while another one serves the calls.
+	// spareIdle is how long an idle worker process is kept if another one is enough to serve the calls.
 	spareIdle = time.Minute
 )
 
@@ -82,7 +82,8 @@ func (h *Host) prepare(ctx context.Context, w *worker, m namedModule) error {
 	return nil
 }
 
-// takeIdle prefers a worker that holds the module, and then the one that was used last. It returns nil when none is idle.
+// takeIdle takes an idle worker process from the pool, or returns nil if there is none. It prefers one that has the module loaded, and then the one that was
+// used last.
 func (h *Host) takeIdle(key moduleKey) *worker {
 	h.mu.Lock()
 	defer h.mu.Unlock()

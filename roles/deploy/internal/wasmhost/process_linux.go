@@ -20,7 +20,7 @@ func startSelf(cmd *exec.Cmd) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	// Errors are ignored, because a sandbox may forbid both settings and neither is essential. Setting the process
+	// Errors are ignored, because a sandbox may forbid changing the worker's priority and its OOM score, and neither is essential. Setting the process
 	// group's priority covers all its threads.
 	if raw, err := unix.Getpriority(unix.PRIO_PROCESS, 0); err == nil {
 		_ = unix.Setpriority(unix.PRIO_PGRP, cmd.Process.Pid, 20-raw+niceness) // the system call returns 20 minus the nice value

@@ -30,7 +30,7 @@ const (
 )
 
 func stat(path string) []string {
-	text, _ := os.ReadFile(path) // The process may have exited.
+	text, _ := os.ReadFile(path) // The error is ignored, because the process may have exited.
 	return strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
 }
 

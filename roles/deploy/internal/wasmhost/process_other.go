@@ -18,9 +18,9 @@ func startSelf(cmd *exec.Cmd) (err error) {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	_ = syscall.Setpriority(syscall.PRIO_PROCESS, cmd.Process.Pid, niceness) // The lower priority is not essential.
+	_ = syscall.Setpriority(syscall.PRIO_PROCESS, cmd.Process.Pid, niceness) // The error is ignored, because the lower priority is not essential.
 	return nil
 }
 
-// processorTime is unknown here, so a deadline counts elapsed time.
+// processorTime reports that a process's CPU time is unknown on this system, so deadlines count elapsed time instead.
 func processorTime(int) (used time.Duration, known bool) { return 0, false }

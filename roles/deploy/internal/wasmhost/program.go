@@ -80,8 +80,8 @@ func (p *program) start(ctx context.Context) error {
 
 func (p *program) call(ctx context.Context, input []byte) ([]byte, error) {
 	output, err := p.exchange(ctx, input)
-	// Discard the instance after a trap, which leaves its memory in an unknown state. Memory never shrinks, so also discard one
-	// that has used a quarter of the memory that it may grow by, so that a later call does not run out.
+	// Discard the instance after a trap, which leaves its memory in an unknown state. WebAssembly memory never shrinks, so also discard an instance that has
+	// used up a quarter of its room to grow. Otherwise a later call could run out of memory.
 	if err != nil || p.instance.IsClosed() || int64(p.instance.Memory().Size())-p.startSize > (p.limit-p.startSize)/4 {
 		_ = p.instance.Close(ctx) // This cannot fail, because the instance has no open files.
 		p.instance, p.alloc, p.handle = nil, nil, nil

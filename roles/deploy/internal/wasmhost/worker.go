@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// niceness lowers a worker's priority below the daemon's. A higher value starves compiling on a busy machine.
+	// niceness lowers a worker's priority below the daemon's. With a higher value, compiling would get too little CPU time on a busy machine.
 	niceness = 5
 	// cancelGrace lets a short call finish after it was cancelled, which is cheaper than starting a new worker.
 	cancelGrace = 100 * time.Millisecond
@@ -116,7 +116,7 @@ type pipes struct {
 	pid               int
 
 	deadline time.Duration
-	before   time.Duration // processor time when the request began
+	before   time.Duration // the worker's CPU time when the request began
 	granted  time.Duration // how long the request has been allowed to wait so far, excluding pauses of the daemon
 }
 
