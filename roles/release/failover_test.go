@@ -36,7 +36,7 @@ import (
 
 const role = fsm.ReleaseCoordinator
 
-// trap blocks the first call that reaches a given step. The blocked call ignores its context, as it would in a paused process.
+// trap blocks the first call to a publisher that reaches a given step. The blocked call ignores its context, as it would in a paused process.
 type trap struct {
 	step    string
 	reached atomic.Bool
@@ -44,7 +44,7 @@ type trap struct {
 	outcome chan error // receives the call's result once it has resumed
 }
 
-// trapped is a real directory publisher and an inspectable webhook receiver, with a trap around each call.
+// trapped wraps a real directory publisher and a webhook receiver that can be queried. A test can block each of their calls with a trap.
 type trapped struct {
 	model.Publisher
 	trap atomic.Pointer[trap]
@@ -201,7 +201,7 @@ func (f *fleet) settled() (owner *bubble.Node, epoch fsm.Epoch, others []*bubble
 
 func TestNewCoordinatorFinishesAPromotionInterruptedAtAnyStep(t *testing.T) {
 	sample.Long(t)
-	// The first step runs on a channel that has no pointer yet.
+	// The first step is tested on a channel to which nothing has been published yet.
 	steps := []string{"before swap", "before file", "after file", "before read", "after read", "before swap", "after swap", "before webhook", "after webhook"}
 	for _, fault := range sample.Of("killed", "cut off", "paused") {
 		t.Run(fault, func(t *testing.T) {
@@ -281,7 +281,7 @@ func (c lossy) Read(p []byte) (int, error) {
 
 func TestPromotionFinishesAfterALostCommitReply(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		// Lose the reply to the commit that claims the promotion, and to the one that records its result.
+		// Lose the reply to the commit that starts the promotion, and to the one that records its result.
 		for _, state := range []model.State{model.Promoting, model.Published} {
 			_, epoch, others := f.settled()
 			_, err := f.sql.Exec(t.Context(), `
@@ -350,8 +350,8 @@ func TestPublisherTimeoutLeavesThePublicationUnknown(t *testing.T) {
 	})
 }
 
-// The new coordinator writes its epoch into the channel's pointer even though it publishes nothing. An
-// old coordinator that resumes therefore cannot publish the failed promotion.
+// The new coordinator writes its epoch into the publisher's pointer file for the channel, even though it publishes nothing. An old coordinator that resumes
+// therefore cannot publish the failed promotion.
 func TestFailedPromotionIsNotPublishedLate(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, _, others := f.settled()

@@ -86,7 +86,8 @@ func (cfg ModuleConfig) fleetReports(host module.Host, n notify.Notifier, networ
 			services = append(services, fleet.OutageService(r))
 		}
 	}
-	if cfg.Doctor != nil && (len(services) > 0 || len(n.Receivers) > 1) { // A failing receiver is reported to all the others.
+	// With several receivers, a failing one is reported to all the others, which also needs the health checks.
+	if cfg.Doctor != nil && (len(services) > 0 || len(n.Receivers) > 1) {
 		loops = []actors.Loop{fleet.Loop()}
 	}
 	if cfg.Heartbeat.IsZero() {

@@ -1,4 +1,5 @@
-// A standalone daemon with a directory, a bucket and a webhook in its configuration, and the command line that calls it.
+// This file contains the test fixture: a standalone daemon with a directory, a bucket and a webhook in its configuration, and the command line that calls
+// it.
 
 package release_test
 
@@ -79,7 +80,7 @@ func newStandalone(t *testing.T, moreConfig string) *standalone {
 func (s *standalone) receive(w http.ResponseWriter, r *http.Request) {
 	var body struct{ Data model.Pointer }
 	status := int(s.hookStatus.Load())
-	text, _ := io.ReadAll(r.Body) // A truncated body is not valid JSON.
+	text, _ := io.ReadAll(r.Body) // The read error is ignored, because a truncated body is not valid JSON anyway.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.bodies[string(text)] = true

@@ -32,7 +32,7 @@ func TestFailedWebhookIsRetriedUntilItSucceedsOrIsGivenUp(t *testing.T) {
 	s.create("1", "2", "3", "4", "5")
 	s.ok("channel set app/stable --publish notify")
 
-	s.hookStatus.Store(http.StatusNotFound) // A proxy responds like this while the receiver is redeployed.
+	s.hookStatus.Store(http.StatusNotFound) // Respond with 404, as a reverse proxy does while the receiver is being redeployed.
 	p := s.promotion("promote app 1 --to stable --wait")
 	s.notification(p, func(x model.Publication) bool { return x.Attempts > 1 })
 	s.hookStatus.Store(http.StatusOK)

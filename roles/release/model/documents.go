@@ -68,7 +68,7 @@ type Channel struct {
 	Global     bool     `json:"global"`
 	After      string   `json:"after,omitempty"`     // the gate: the environment in which a version must first be live and healthy
 	Version    string   `json:"version,omitempty"`   // the current release
-	Seq        int64    `json:"seq"`                 // number of published promotions
+	Seq        int64    `json:"seq"`                 // the number of promotions that have been published to the channel
 	InFlight   string   `json:"in_flight,omitempty"` // id of the promotion that has not finished
 }
 
@@ -151,7 +151,7 @@ type Publication struct {
 	Publisher string   `json:"publisher"`
 	Delivery  Delivery `json:"delivery"`
 	State     State    `json:"state"`
-	Open      bool     `json:"open"` // whether the coordinator is still working on it
+	Open      bool     `json:"open"` // whether the coordinator is still working on this publication
 	Attempts  int      `json:"attempts"`
 	Detail    string   `json:"detail,omitempty"` // the publisher's last answer
 
@@ -213,7 +213,7 @@ type Deletion struct {
 	Project string   `json:"project"`
 	DryRun  bool     `json:"dry_run"`
 	Deleted []string `json:"deleted"`        // versions, oldest first
-	Needed  []Need   `json:"needed"`         // what was not deleted because a channel needs it
+	Needed  []Need   `json:"needed"`         // the releases that were not deleted because a channel needs them
 	Next    string   `json:"next,omitempty"` // the cursor for the next batch; absent after the last one
 }
 
@@ -236,7 +236,8 @@ type PromoteRequest struct {
 	Version string `json:"version"`
 	// Expect is the version that the channel must have now; "" means that it must have none.
 	Expect *string `json:"expect,omitempty"`
-	// Overwrite permits replacing a publisher's pointer that names a promotion which the database does not know. It is that promotion's id.
+	// Overwrite is the id of a promotion that the database does not know, but that a publisher's channel pointer refers to. Giving it permits replacing that
+	// pointer.
 	Overwrite string `json:"overwrite,omitempty"`
 }
 

@@ -1,4 +1,4 @@
-// Rules for the names that become paths and object keys at a publisher.
+// This file validates the names that become paths and object keys at a publisher.
 
 package model
 
@@ -26,7 +26,7 @@ var (
 	versionPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+-]{0,127}$`)
 )
 
-// CheckName checks the name of a project, channel or publisher. The argument what names the kind in the error.
+// CheckName checks the name of a project, channel or publisher. The parameter "what" says which of these it is, for the error message.
 func CheckName(what, name string) error {
 	if !namePattern.MatchString(name) {
 		return ErrName.Because("%.80q is not a valid %s name", name, what).

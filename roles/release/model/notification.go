@@ -18,15 +18,17 @@ const (
 	MaintenanceBegan    News = "maintenance.began"    // the subject is the environment
 	MaintenanceEnded    News = "maintenance.ended"
 	ApprovalWanted      News = "approval.wanted"
-	// GateHeld means that a promotion waits at its gate for a disconnected host to report that the post-deployment watch period has ended.
+	// GateHeld means that a promotion is waiting at its gate, because a disconnected host has not yet reported that the version passed its post-deployment
+	// watch period.
 	GateHeld            News = "gate.held"
-	TaskFailed          News = "task.failed" // includes lost and missed tasks
+	TaskFailed          News = "task.failed" // also sent for tasks that were lost or missed their schedule
 	TaskMended          News = "task.mended"
 	CertificateFailed   News = "certificate.failed"
 	CertificateMended   News = "certificate.mended"
 	CertificateExpiring News = "certificate.expiring" // applies to certificates supplied with tls: own
 	CertificateReplaced News = "certificate.replaced"
-	// After the post-deployment watch period, the service keeps crashing, is unhealthy, serves another version, or fails most requests.
+	// ServiceFailing means that, after the post-deployment watch period, a service keeps crashing, is unhealthy, serves another version, or fails most
+	// requests.
 	ServiceFailing News = "service.failing"
 	ServiceMended  News = "service.mended"
 	HostLost       News = "host.lost" // the subject is the environment
@@ -63,7 +65,7 @@ type Notification struct {
 	Disk         string   `json:"disk,omitempty"`         // the path of a folder on the disk
 	Environments []string `json:"environments,omitempty"` // the live environments that depend on the disk
 
-	// These are absent if no build has made the version.
+	// These fields are absent if the version was not created by a build.
 	Repository string `json:"repository,omitempty"`
 	Ref        string `json:"ref,omitempty"`
 	Commit     string `json:"commit,omitempty"`

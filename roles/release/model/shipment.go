@@ -12,7 +12,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Commit is the source of a release, as its creator has stated it.
+// Commit is the Git commit from which a release was made, as stated by whoever created the release.
 type Commit struct {
 	ID     string `json:"id"` // 40 or 64 hexadecimal digits in lower case
 	Title  string `json:"title,omitempty"`
@@ -42,7 +42,7 @@ func (c *Commit) Check() error {
 // Image describes the OCI layout of a release. A daemon has verified it against the stored bytes.
 type Image struct {
 	Folder string          `json:"folder"`
-	ID     artifact.Digest `json:"id"` // depends neither on the format of the manifests nor on the compression of the layers
+	ID     artifact.Digest `json:"id"` // the image's ID, which depends neither on the format of the manifests nor on the compression of the layers
 	Layers []Layer         `json:"layers"`
 }
 
@@ -68,8 +68,7 @@ type ShipmentPlan struct {
 	RolledBack *RolledBackVersion `json:"rolled_back,omitempty"` // set if the environment has rolled the given commit back
 	Current    []CommittedVersion `json:"current,omitempty"`     // the versions that are live or pending, if they have a commit
 
-	// Images lists the images of the environment's stored rollouts. The one that first went live most recently comes
-	// first.
+	// Images lists the container images of the environment's stored rollouts. They are sorted by the time at which each first went live, newest first.
 	Images []DeployedImage `json:"images,omitempty"`
 
 	// ImageHealth reports whether every daemon is new enough to accept the settings health.command and health.front_page.
@@ -92,8 +91,8 @@ type LiveService struct {
 // DeployedImage is an image that has been live in an environment.
 type DeployedImage struct {
 	ID      string    `json:"id"`             // the ID of an uploaded image, or the name of one in a registry
-	Version string    `json:"version"`        // the last version that had it
-	Since   time.Time `json:"since"`          // when its first release was created
+	Version string    `json:"version"`        // the last version that used this image
+	Since   time.Time `json:"since"`          // when the first release with this image was created
 	Live    bool      `json:"live,omitempty"` // whether it is live, or was until the environment was stopped
 }
 

@@ -46,7 +46,7 @@ type Config struct {
 	// CheckPublisher returns why a publisher can never serve a channel, or nil. It may be nil.
 	CheckPublisher func(ctx context.Context, name string) error
 
-	uploads *recentUploads // uploads is set by Routes.
+	uploads *recentUploads // the cache of recent uploads; Routes sets it
 }
 
 type api struct{ Config }
@@ -183,7 +183,7 @@ func meta(kind string) model.Meta { return model.Meta{APIVersion: "forgeyard.dev
 
 func caller(r *http.Request) string { return access.CallerOf(r.Context()).String() }
 
-// page holds the parameters "limit" and "after" of a list request. Lists are ordered by ordinal, newest first.
+// page holds the parameters "limit" and "after" of a list request. Lists are ordered by sequence number (the ordinal), newest first.
 type page struct {
 	limit int
 	after int64 // 0 starts at the newest row
@@ -202,7 +202,7 @@ func pageOf(r *http.Request) (p page, err error) {
 	return p, nil
 }
 
-// numbered is a row of a list with its ordinal.
+// numbered is a row of a list with its sequence number.
 type numbered[T any] struct {
 	ordinal int64
 	item    T

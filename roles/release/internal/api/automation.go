@@ -1,4 +1,4 @@
-// Releases and promotions that another subsystem creates on behalf of the context's caller.
+// This file lets another subsystem of the daemon create releases and promotions, on behalf of the caller in the context.
 
 package api
 
@@ -36,10 +36,9 @@ func (x Automation) Create(ctx context.Context, project, version, run string, ou
 	return err
 }
 
-// Prepare runs the admission check on a promotion. It returns the promotion's id, and the function queue, which adds the
-// statements that store it to the caller's transaction. Those statements store nothing if the channel has advanced meanwhile.
-// They first cancel the channel's current promotion if it waits at a gate, or if it is Pending and listed in the argument
-// replaces. The result queue is nil while any other promotion is in flight.
+// Prepare runs the admission check on a promotion. It returns the promotion's id and a function, "queue", that adds the statements which store the promotion
+// to the caller's transaction. Those statements store nothing if the channel has advanced meanwhile. They first cancel the channel's current promotion if it
+// waits at a gate, or if it is Pending and listed in "replaces". While any other promotion is in flight, "queue" is nil.
 func (x Automation) Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error) {
 	c, err := x.api.channel(ctx, channelName{project, channel})
 	if err != nil {

@@ -19,7 +19,7 @@ const bufferedBelow = 1 << 20
 // putFile stores what r yields, and returns it as a regular file without a name.
 type putFile = func(r io.Reader) (model.File, error)
 
-// storeAll calls the function produce, and returns once every file that it has submitted is stored.
+// storeAll calls the callback "produce", and returns once every file that the callback has submitted is stored.
 func (a api) storeAll(ctx context.Context, produce func(putFile) error) error {
 	background := parallel.NewGroup(ctx, parallel.Requests)
 	begun := map[artifact.Digest]bool{}

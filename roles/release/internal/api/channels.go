@@ -65,7 +65,7 @@ func (a api) channel(ctx context.Context, n channelName) (model.Channel, error) 
 	return found[0], nil
 }
 
-// setChannel creates a channel or changes the given settings. They cannot change under a promotion in flight.
+// setChannel creates a channel or changes the given settings. The settings cannot change while a promotion is in progress.
 func (a api) setChannel(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	var in model.ChannelRequest
 	n, err := channelOf(r)

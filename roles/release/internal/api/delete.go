@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// delete deletes a release. Deleting it again succeeds as long as its row exists.
+// delete deletes a release. Deleting it again also succeeds, for as long as the database still has the deleted release's row.
 func (a api) delete(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	var in model.DeleteRequest
 	project, version := r.PathValue("project"), r.PathValue("version")
@@ -54,8 +54,8 @@ func (a api) delete(w http.ResponseWriter, r *http.Request) (int, any, error) {
 // pruneBatch is how many releases one transaction of a prune looks at.
 const pruneBatch = 500
 
-// pruneSQL takes the oldest first, so that two prunes lock their rows in one order. Ordering by the project too, with BETWEEN
-// in place of an equality, makes the planner use the project's index and not search the releases of all projects.
+// pruneSQL takes the oldest releases first, so that two prunes lock their rows in one order. Ordering by the project too, with BETWEEN in place of an
+// equality, makes the planner use the project's index and not search the releases of all projects.
 const pruneSQL = `
 SELECT version, coalesce(CASE WHEN $5 THEN forge.release_needed(project, version, true) ELSE forge.delete_release(project, version, true, $6) END, ''), ordinal
   FROM (SELECT project, version, ordinal FROM forge.releases
@@ -90,7 +90,7 @@ func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	}
 	var found []model.Need
 	var next string
-	// If versions are named, read no more rows than there are names, so that the search ends once it has them all.
+	// If the request lists versions, read no more rows than it lists, so that the search stops once it has found them all.
 	limit := min(pruneBatch, cmp.Or(len(in.Versions), pruneBatch))
 	for {
 		var batch []row

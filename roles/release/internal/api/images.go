@@ -1,4 +1,4 @@
-// This file stores an image as an OCI layout, if a job has pushed it or if a service's image has come as an archive.
+// This file stores a container image in a release as an OCI layout. The image was either pushed by a job, or uploaded as an archive for a service.
 
 package api
 
@@ -79,8 +79,8 @@ func mayDescribeService(f model.File) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(f.Name)) && f.Size <= ron.MaxSize
 }
 
-// expandImages replaces each archive that a service's file names as its image by a folder of the same name. Any other
-// archive stays as it is, since a release may exist to publish it.
+// expandImages unpacks each archive that a service file refers to as its container image, into a folder of the same name. Any other archive stays as it is,
+// since a release may exist to publish it.
 func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File, error) {
 	documents := slices.DeleteFunc(slices.Clone(files), func(f model.File) bool { return !mayDescribeService(f) })
 	images := make([]string, len(documents))
@@ -103,7 +103,7 @@ func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File
 			files = slices.Replace(files, i, i+1, layout...)
 		case !errors.Is(err, imagefile.ErrNoImage):
 			return nil, err
-		// Only the default service file must name a container image. In other files, "image" may mean a picture or a disk image.
+		// Report an invalid image only for the default service file. In other files, "image" may mean a picture or a disk image.
 		case f.Name == service.DefaultServiceFile:
 			return nil, model.ErrFiles.Because("%s names %s as its image, but %v", f.Name, name, err).Hinted("make it with: podman save -o %s IMAGE", name)
 		}
@@ -111,7 +111,7 @@ func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File
 	return files, model.CheckFiles(files)
 }
 
-// imageOf returns the field image of a service's file, or "" for any other file.
+// imageOf returns the value of the field "image" of a service file, or "" for any other file.
 func (a api) imageOf(ctx context.Context, f model.File) (string, error) {
 	text, err := a.readFile(ctx, f)
 	if err != nil {
@@ -125,10 +125,9 @@ func (a api) imageOf(ctx context.Context, f model.File) (string, error) {
 	return path.Clean(fields.Image), nil
 }
 
-// describesService distinguishes the file of a service with an image from other programs' documents, which may have a
-// field image too.
+// describesService reports whether a document is a service file with an image. Other programs' documents may have a field named "image" too.
 func describesService(text []byte) bool {
-	// Skip documents that do not mention an image. A site may have many large ones, which are not worth parsing.
+	// Skip documents that do not mention an image. A release of a website may have many large ones, which are not worth parsing.
 	if !bytes.Contains(text, []byte("image")) {
 		return false
 	}

@@ -66,7 +66,8 @@ func (a api) retry(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 		expected := p.Previous
 		switch {
 		case p.State == model.Published && slices.ContainsFunc(p.Publications, func(x model.Publication) bool { return !x.Open && x.State != model.Published }):
-			expected = p.Version // The promotion was published, but a webhook refused it or its delivery was given up.
+			// The promotion was published, but a webhook refused it or its delivery was given up. So expect the channel to have this version already.
+			expected = p.Version
 		case p.State != model.Failed:
 			return "", model.ErrState.Because("promotion %s is %s; only a failed one can be retried", p.ID, p.State).
 				Hinted("see: forgeyard release show %s", p.ID)
@@ -78,9 +79,8 @@ func (a api) retry(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	}})
 }
 
-// rollbackSQL selects the release to roll back to. If a failed promotion has moved a publisher's pointer
-// away from the current release, or may have, that is the current release. Otherwise it is the latest
-// release in the channel's history that is neither current nor deleted.
+// rollbackSQL selects the release to roll back to. If a failed promotion has, or may have, switched a publisher away from the channel's current release, the
+// rollback returns to that current release. Otherwise it is the latest release in the channel's history that is neither current nor deleted.
 const rollbackSQL = `
 SELECT coalesce(CASE WHEN EXISTS (
          SELECT FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id
@@ -218,8 +218,7 @@ func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 	return id, err
 }
 
-// admit runs the admission check on a promotion of the channel as it was read. It returns the promotion's id and its
-// INSERT.
+// admit runs the admission check on a promotion, based on the channel's state c. It returns the promotion's id, and a function that queues its INSERT.
 func (a api) admit(ctx context.Context, o origin, in intent, c model.Channel, version string) (id string, insert func(b *pgx.Batch, stored *int64), err error) {
 	release, err := a.release(ctx, c.Project, version)
 	if err != nil {

@@ -48,7 +48,8 @@ func (a api) waiting(p model.Promotion, global bool) string {
 		return ""
 	case p.Gate != "":
 		return p.Gate
-	case p.State == model.Pending && len(p.ApprovedBy) >= p.ApprovalsNeeded: // It has enough approvals, so the state of its gate must have just changed.
+	// The promotion is Pending although it has enough approvals, so the state of its gate must have just changed.
+	case p.State == model.Pending && len(p.ApprovedBy) >= p.ApprovalsNeeded:
 		return "the ReleaseCoordinator"
 	case p.State == model.Pending:
 		return fmt.Sprintf("approval (%d of %d)", len(p.ApprovedBy), p.ApprovalsNeeded)

@@ -23,7 +23,7 @@ import (
 
 // recentFiles indexes the files of a project's 20 newest releases. The zero value is empty.
 type recentFiles struct {
-	holders map[artifact.Digest]int64 // the ordinal of the newest release that has each file
+	holders map[artifact.Digest]int64 // for each file, the sequence number of the newest release that contains it
 	layers  []model.Layer             // newest first
 }
 
@@ -64,9 +64,9 @@ func (r recentFiles) holdersOf(files []model.File) (ordinals []int64) {
 // layersAtOnce limits the layers that are verified at the same time, because each needs a decompressor.
 const layersAtOnce = 8
 
-// protect returns the blob of each file, and makes sure that garbage collection does not delete it before the new
-// release refers to it. It writes an old upload again to renew it, unless a recent release contains the file. In
-// that case the caller must lock that release while it inserts the new one.
+// protect returns the blob of each file, and makes sure that garbage collection does not delete it before the new release refers to it. It rewrites an old
+// upload to restart its grace period, unless a recent release contains the file. In that case the caller must lock that release while it inserts the new
+// one.
 func (a api) protect(ctx context.Context, files []model.File, recent recentFiles) (map[artifact.Digest]artifact.Blob, error) {
 	if len(files) == 0 {
 		return nil, nil

@@ -1,4 +1,4 @@
-// Rejection of a promotion by an approver.
+// This file lets an approver reject a promotion.
 
 package api
 

@@ -29,7 +29,7 @@ func (a api) create(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	return a.store(r.Context(), in)
 }
 
-// store creates the release, or returns the one that has the same files.
+// store creates the release. If the version already exists with the same files, it returns that release.
 func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error) {
 	target := "release/" + in.Project + "/" + in.Version
 	access.Describe(ctx, target, "")
@@ -91,7 +91,8 @@ func (a api) insertRelease(ctx context.Context, in model.CreateRequest, recent r
 	var runs []string
 	var held bool
 	err = a.write(ctx, func(b *pgx.Batch) {
-		// Lock the run. It protects its images' layers from garbage collection, so it must not be deleted before the release refers to them.
+		// Lock the run so that it cannot be deleted. Until the release refers to the layers of the run's images, only the run protects them from garbage
+		// collection.
 		query.Rows(b, &runs, pgx.RowTo[string], `SELECT id FROM forge.runs WHERE id = $1 FOR KEY SHARE`, in.Run)
 		b.Queue(insertReleaseSQL, in.Project, in.Version, files, in.Run, access.CallerOf(ctx).String(), in.Commit, image, recent.holdersOf(in.Files)).
 			QueryRow(func(row pgx.Row) error { return row.Scan(&held, &created) })

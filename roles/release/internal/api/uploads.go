@@ -1,5 +1,4 @@
-// Uploads of release files. The daemon caches facts about their content, so that creating the release need not download
-// them again.
+// This file handles uploads of release files. The daemon caches facts about their content, so that creating the release need not download them again.
 
 package api
 
@@ -98,7 +97,7 @@ func (a api) putLayer(ctx context.Context, layer io.Reader, want artifact.Want) 
 		_, _ = io.Copy(io.Discard, copied) // Keep reading even if decompression has failed, so that the upload continues.
 	})
 	blob, err = a.Files.Put(ctx, io.TeeReader(layer, copying), want)
-	_ = copying.Close() // It never fails.
+	_ = copying.Close() // Closing the pipe never fails.
 	hashing.Wait()
 	return blob, diffID, err
 }

@@ -1,4 +1,4 @@
-// Calls to publishers, isolated so that they cannot block or crash the role.
+// This file calls publishers in such a way that they cannot block or crash the coordinator role.
 
 package coordinator
 

@@ -1,4 +1,4 @@
-// Package coordinator is the ReleaseCoordinator role: it claims approved promotions, publishes them and delivers their
+// Package coordinator is the ReleaseCoordinator role: it takes approved promotions, publishes them and delivers their
 // webhooks. roles/release/DESIGN.md describes the flow and the fences.
 //
 // This file has the role, its reconciliation and the loop that hands work to workers.
@@ -71,8 +71,8 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	}
 }
 
-// reconcile marks the publications that the previous coordinator left in progress as Unknown. The workers fence each publisher and inspect
-// its state before they act. Doing that here would let one dead publisher keep the role from becoming active.
+// reconcile marks the publications that the previous coordinator left in progress as Unknown. Before they act, the workers lock the previous coordinator out
+// of each publisher and inspect its state. Doing that here would let one dead publisher keep the role from becoming active.
 func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	var approved, promoting, unknown int
 	err := c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
@@ -116,8 +116,7 @@ type workers struct {
 	promotions map[string]string // the promotion of each busy worker, by key
 }
 
-// start runs work unless the key is busy or in backoff. It interrupts the worker of a promotion that has been
-// abandoned.
+// start runs a worker for the key, unless one is running or the key is in backoff. It interrupts the running worker if its promotion has been abandoned.
 func (w *workers) start(ctx context.Context, key string, t task, work loop.Work) {
 	if w.promotions[key] == t.ID && t.AbandonedBy != "" {
 		w.pool.Interrupt(key)
@@ -161,8 +160,8 @@ func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *work
 		}
 	}
 	if scope, _ := exclusive.StateOf(view.View, fsm.ReleaseChannelPromotion); scope != exclusive.Free {
-		// Release the cluster-wide lock. This worker key is free only if no global promotion is in
-		// progress, so the lock's holder has left no write with an unknown outcome.
+		// Release the cluster-wide promotion lock. That is safe: the worker for global channels is idle only if no global promotion is in progress, so no
+		// write with an unknown outcome remains.
 		w.start(ctx, globalKey, task{}, func(ctx, _ context.Context) error { return c.freeScope(ctx, g) })
 	}
 	return nil
@@ -212,7 +211,7 @@ func (c *Coordinator) scan(ctx context.Context, g cluster.RoleGuard) (found []ta
 	held, err := c.applyGates(ctx, g, gated)
 	for i, t := range found {
 		if held[t.ID] && t.State == model.Approved {
-			found[i].State = model.Pending // Treat the promotion as Pending, so that no worker claims it.
+			found[i].State = model.Pending // Treat the promotion as Pending, so that no worker starts it.
 		}
 	}
 	return found, removals, err

@@ -29,8 +29,7 @@ SELECT p.id, p.state, (SELECT count(*) FROM forge.approvals a WHERE a.promotion_
   FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)
  WHERE p.state IN ('Pending', 'Approved') AND c.after IS NOT NULL AND $1 IN ('', p.id)`
 
-// applyGates updates the promotions whose gates have opened or closed. The result held
-// lists the approved promotions that must not be claimed yet.
+// applyGates updates the promotions whose gates have opened or closed. The result named "held" lists the approved promotions that must not be started yet.
 func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated []gatedPromotion) (held map[string]bool, err error) {
 	held, opened, shut := map[string]bool{}, []string(nil), map[string]string{}
 	for _, p := range gated {
@@ -39,7 +38,7 @@ func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated
 			held[p.ID], shut[p.ID] = true, v.Why
 		case v.State == outcome.Open && p.State == model.Pending && p.Approvals:
 			opened = append(opened, p.ID)
-		// Hold back approved promotions too, because daemons before 0.5.0 approve without waiting for disconnected hosts to report.
+		// Hold back the promotion even if it is already approved. Daemons before 0.5.0 approve one without waiting for disconnected hosts to report.
 		case v.State == outcome.Waiting:
 			held[p.ID] = true
 		}

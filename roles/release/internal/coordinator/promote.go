@@ -1,5 +1,5 @@
-// This file carries one promotion from its claim to its result. It resolves writes with an
-// unknown outcome, stores the files and updates the publishers' pointers.
+// This file carries out one promotion from start to finish. It resolves earlier writes with an unknown outcome, stores the files, and switches each
+// publisher to the new release.
 
 package coordinator
 
@@ -23,8 +23,7 @@ import (
 // maxBackoff is the longest pause between two attempts of a promotion.
 const maxBackoff = 30 * time.Second
 
-// promote works on a promotion until it is published or has failed. The argument scope is
-// the cluster-wide lock, and is nil unless the channel is global.
+// promote works on a promotion until it is published or has failed. The parameter "scope" is the cluster-wide lock, and is nil unless the channel is global.
 func (c *Coordinator) promote(ctx, calls context.Context, g cluster.RoleGuard, t task, scope *exclusive.Operation) (err error) {
 	if t.State == model.Approved && access.Promotion.BlockedBy(c.cfg.Cluster.View().Maintenance) {
 		return nil // Maintenance began while this worker waited for the cluster-wide lock.
@@ -88,11 +87,11 @@ type attempt struct {
 	p     *promotion
 }
 
-// step is one stage of a promotion at one publisher. It reports whether that publisher's pointer now names the promotion.
+// step is one stage of a promotion at one publisher. It reports whether that publisher's channel pointer now refers to this promotion.
 type step func(*publication, model.Publisher) (moved bool, err error)
 
-// run takes every publisher through each step before the next step begins. So no pointer moves until all
-// publishers have all files, and most refusals come while nothing is visible.
+// run takes every publisher through each step before the next step begins. No publisher is therefore switched to the new release until all of them have all
+// files, and most refusals come before anything is visible to users.
 func (a attempt) run() error {
 	for i, s := range []step{a.resolve, a.storeFiles, a.movePointer} {
 		complete := true
@@ -114,8 +113,8 @@ func (a attempt) run() error {
 	return nil
 }
 
-// take runs a step and records its outcome. The result ok is false if the publisher
-// failed, whereas err is a failure of the coordinator itself.
+// take runs one step of a promotion at one publisher, and records its outcome. The result "ok" is false if the publisher failed, whereas "err" is a failure
+// of the coordinator itself.
 func (a attempt) take(s step, x *publication) (ok bool, err error) {
 	if err := a.authorised(); err != nil {
 		return false, err
@@ -158,7 +157,7 @@ func (c *Coordinator) promoteGlobally(ctx, calls context.Context, g cluster.Role
 	return scope.Complete(ctx)
 }
 
-// freeScope releases the cluster-wide promotion lock if its promotion has finished or was never claimed.
+// freeScope releases the cluster-wide promotion lock if its promotion has finished or was never started.
 func (c *Coordinator) freeScope(ctx context.Context, g cluster.RoleGuard) error {
 	_ = backoff.Sleep(ctx, poll) // Wait, because this node's view may not show yet that the previous worker has released the lock.
 	if state, _ := exclusive.StateOf(c.cfg.Cluster.View().View, fsm.ReleaseChannelPromotion); state == exclusive.Free {
@@ -182,7 +181,7 @@ func (c *Coordinator) takeScope(ctx context.Context, g cluster.RoleGuard) (scope
 			return nil, fmt.Errorf("acquire the cluster-wide lock for global channels: %w", err)
 		}
 	}
-	// There is nothing to inspect here. An abandoned operation's promotion is still Promoting, so it
-	// gets the worker first, and its first step inspects the publishers.
+	// The inspection has nothing to do here. If the lock was abandoned, its promotion is still in the state Promoting. That promotion is therefore processed
+	// first, and its first step inspects the publishers.
 	return scope, scope.Inspect(ctx, func(context.Context) error { return nil })
 }

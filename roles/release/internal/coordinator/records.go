@@ -1,4 +1,5 @@
-// This file contains the coordinator's fenced transactions: claim, progress of a publication, and the decision.
+// This file contains the coordinator's transactions, which start a promotion, record its progress at each publisher, and store its result. They succeed only
+// while the coordinator's epoch is current.
 
 package coordinator
 
@@ -17,7 +18,7 @@ import (
 // maxDetail is the maximum size in bytes of a publisher's stored response.
 const maxDetail = 1000
 
-// promotion is a worker's copy of the promotion that it has claimed.
+// promotion is a worker's copy of the promotion that it is carrying out.
 type promotion struct {
 	pointer      model.Pointer // the pointer that every publisher must have at the end
 	state        model.State
@@ -32,14 +33,14 @@ type publication struct {
 	Attempts int
 	Detail   string
 
-	inDoubt bool          // a write of the pointer may have happened, or may still happen
-	pause   time.Duration // the delay before a webhook's next attempt, which record stores
+	inDoubt bool          // whether a write of the channel's pointer at this publisher may have happened, or may still happen
+	pause   time.Duration // the delay before a webhook's next attempt; the method "record" stores it
 }
 
 const lockChannelSQL = `SELECT FROM forge.channels WHERE project = $1 AND name = $2 FOR NO KEY UPDATE`
 
-// claimSQL claims a promotion if the channel still has the expected release. A trigger checks the
-// approvals. $2 lists the webhooks, and $3 their delivery guarantees.
+// claimSQL starts a promotion if the channel still has the expected release. A trigger checks the approvals. $2 lists the webhooks, and $3 their delivery
+// guarantees.
 const claimSQL = `
 WITH claimed AS (
   UPDATE forge.promotions p SET state = 'Promoting', seq = c.seq + 1 FROM forge.channels c
@@ -81,7 +82,7 @@ func (c *Coordinator) claim(ctx context.Context, g cluster.RoleGuard, t task) (*
 	return p, nil
 }
 
-// pointerOf returns a channel pointer that names no release, and carries this coordinator's generation and epoch.
+// pointerOf returns a channel pointer that refers to no release, and carries this coordinator's generation and epoch.
 func (c *Coordinator) pointerOf(g cluster.RoleGuard, project, channel string) model.Pointer {
 	return model.Pointer{Project: project, Channel: channel, Cluster: c.cfg.Cluster.Self().Cluster.String(), Generation: g.Generation(), Epoch: g.Epoch()}
 }
@@ -136,7 +137,7 @@ audited AS (
     FROM decided d)
 SELECT coalesce((SELECT extract(epoch FROM finished_at - requested_at)::float8 FROM decided), 0)`
 
-// closeSQL closes the open publications of a failed promotion. $2 names the publishers whose pointer may have moved.
+// closeSQL marks the unfinished publications of a failed promotion as finished. $2 lists the publishers that may have been switched to the new release.
 const closeSQL = `
 UPDATE forge.publications SET open = false,
        state = CASE WHEN publisher = ANY ($2) THEN 'Unknown' ELSE 'Pending' END,
@@ -199,7 +200,8 @@ func (p *promotion) names(match func(*publication) bool) []string {
 	return names
 }
 
-// unresolved reports whether the publication x is at a publisher with a pointer, and has neither succeeded nor been refused yet.
+// unresolved reports whether the publication x has neither succeeded nor been refused yet, and goes to a publisher that stores a channel pointer (that is,
+// not to a webhook).
 func unresolved(x *publication) bool {
 	return x.Delivery == model.ByPointer && x.State != model.Published && x.State != model.Failed
 }

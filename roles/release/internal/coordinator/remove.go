@@ -1,5 +1,5 @@
-// This file removes the files of deleted releases from publishers. A deleted version is never published again, so a removal by a
-// replaced coordinator is harmless and needs no fence at the publisher.
+// This file removes the files of deleted releases from publishers. A deleted version is never published again, so it is harmless if a replaced coordinator
+// still removes its files, and the publisher need not check epochs.
 
 package coordinator
 
@@ -20,7 +20,8 @@ import (
 type removal struct{ Project, Version, Publisher string }
 
 const (
-	// removalsSQL selects the first open removal of each publisher. It skips through the index, because a prune can leave many.
+	// removalsSQL selects the first pending removal of each publisher. It jumps from publisher to publisher in the index instead of reading all rows,
+	// because a prune can leave many.
 	removalsSQL = `
 WITH RECURSIVE head AS (
   (SELECT project, version, publisher FROM forge.removals WHERE open ORDER BY publisher, project, version LIMIT 1)
@@ -29,11 +30,11 @@ WITH RECURSIVE head AS (
     SELECT project, version, publisher FROM forge.removals WHERE open AND publisher > h.publisher ORDER BY publisher, project, version LIMIT 1) n)
 SELECT * FROM head`
 	ofRemoval = ` WHERE project = $1 AND version = $2 AND publisher = $3`
-	// filesSQL also lists the project's channels, any of which may have had a pointer at the publisher.
+	// filesSQL selects a deleted release's files. It also lists the project's channels, because any of them may have had a pointer at the publisher.
 	filesSQL = `SELECT files, ARRAY(SELECT name FROM forge.channels WHERE project = $1) FROM forge.releases WHERE project = $1 AND version = $2`
 )
 
-// remove makes one attempt, and waits before it returns if another is needed.
+// remove makes one attempt to remove a deleted release's files from a publisher. If another attempt is needed, it waits before it returns.
 func (c *Coordinator) remove(ctx context.Context, g cluster.RoleGuard, r removal) error {
 	var files []model.File
 	var channels []string

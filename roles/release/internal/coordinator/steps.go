@@ -1,5 +1,5 @@
-// This file contains the three steps of a promotion at one publisher. It also fences the
-// publisher, by writing the coordinator's epoch into the channel's pointer.
+// This file contains the three steps of a promotion at one publisher. It also locks earlier coordinators out of the publisher, by writing this coordinator's
+// epoch into the channel's pointer.
 
 package coordinator
 
@@ -38,7 +38,7 @@ func (a attempt) resolve(x *publication, publisher model.Publisher) (moved bool,
 	}
 	found, revision, err := a.readPointer(publisher)
 	if errors.Is(err, errForeign) {
-		x.inDoubt = false // No coordinator may replace a foreign pointer, so no earlier write can still take effect.
+		x.inDoubt = false // The pointer belongs to someone else and no coordinator may replace it, so no earlier write of ours can still take effect.
 	}
 	if err != nil {
 		return false, err
@@ -113,7 +113,7 @@ func (c *Coordinator) opener(f model.File) model.Opener {
 	}
 }
 
-// movePointer makes the pointer name the promotion.
+// movePointer updates the channel's pointer at the publisher, so that it refers to this promotion.
 func (a attempt) movePointer(x *publication, publisher model.Publisher) (moved bool, err error) {
 	found, revision, err := a.readPointer(publisher)
 	if err != nil {
@@ -133,7 +133,7 @@ func (a attempt) swap(publisher model.Publisher, p model.Pointer, old model.Revi
 	return do(a.calls, callTimeout, func(ctx context.Context) error { return publisher.SwapPointer(ctx, p, old) })
 }
 
-// errForeign marks the refusal of a pointer that this promotion may not replace.
+// errForeign marks the error for a channel pointer that this promotion may not replace.
 var errForeign = errors.New("the pointer is not replaced")
 
 // readPointer reads the channel's pointer, and refuses one that this coordinator may not replace.
@@ -151,7 +151,8 @@ func (a attempt) readPointer(publisher model.Publisher) (model.Pointer, model.Re
 	if err != nil || got.revision == "" {
 		return found, "", err
 	}
-	// Usually this coordinator has been replaced, and the database will refuse to record this error.
+	// The pointer has a later generation or epoch than ours. Usually that means that this coordinator has been replaced, and the database will then refuse
+	// to record this error.
 	if found.Cluster == ours.Cluster && cmp.Or(cmp.Compare(found.Generation, ours.Generation), cmp.Compare(found.Epoch, ours.Epoch)) > 0 {
 		return found, "", model.Refusef("%w: it was written in generation %d, epoch %d, after this coordinator's generation %d, epoch %d",
 			errForeign, found.Generation, found.Epoch, ours.Generation, ours.Epoch)

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// upload is like do, for a method that reads a file. It times out only if no read happens for idleTimeout.
+// upload calls a publisher's method that reads a file, like the function "do". It times out only if the method reads nothing for idleTimeout.
 func upload(ctx context.Context, idleTimeout time.Duration, open model.Opener, method func(context.Context, model.Opener) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -1,4 +1,4 @@
-// Archives of both formats, and damaged ones.
+// This file tests reading image archives in the Docker and OCI formats, including damaged ones.
 
 package imagefile
 

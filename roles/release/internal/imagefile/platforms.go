@@ -112,7 +112,7 @@ func (r *layoutReader) visit(name string) error {
 		return err
 	}
 	for _, d := range doc.Manifests {
-		if d.Platform != nil && d.Platform.Architecture == "unknown" { // This entry is an attestation.
+		if d.Platform != nil && d.Platform.Architecture == "unknown" { // Skip this entry, which is an attestation and not an image.
 			continue
 		}
 		err := r.visit(container.BlobPath(d.Digest))
@@ -191,7 +191,7 @@ func (all Platforms) ExposedPorts() (ports []int) {
 	return slices.Compact(ports)
 }
 
-// Layout stores new manifests with the function put, and returns all files of the image's layout.
+// Layout stores new manifests with the callback "put", and returns all files of the image's layout.
 func (all Platforms) Layout(put Put) (files []model.File, err error) {
 	blob := func(f model.File, mediaType string) v1.Descriptor {
 		f.Name, f.Mode = container.BlobPath(f.Digest.String()), model.Regular
@@ -209,7 +209,8 @@ func (all Platforms) Layout(put Put) (files []model.File, err error) {
 	}
 	version := specs.Versioned{SchemaVersion: 2}
 	index := func(manifests ...v1.Descriptor) []byte {
-		text, _ := json.Marshal(v1.Index{Versioned: version, MediaType: v1.MediaTypeImageIndex, Manifests: manifests}) // This cannot fail.
+		// Encoding this index cannot fail.
+		text, _ := json.Marshal(v1.Index{Versioned: version, MediaType: v1.MediaTypeImageIndex, Manifests: manifests})
 		return text
 	}
 	var manifests []v1.Descriptor

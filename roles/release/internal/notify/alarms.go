@@ -51,12 +51,12 @@ func reminderDue(f health.Finding, toldAt, now time.Time) bool {
 type change struct {
 	alarmKey
 	told     health.Severity // the reported severity, or "" for a new finding
-	affected int             // the count that was last reported
+	affected int             // the number of affected subjects that was last reported
 	ended    bool
 }
 
-// isWorse reports whether a finding is more severe than when it was reported, or has spread. An alarm that an earlier
-// release has stored has no count to compare.
+// isWorse reports whether a finding is more severe than when it was reported, or has spread. An alarm that an older version of Forgeyard has stored has no
+// count of affected subjects to compare.
 func isWorse(f, told health.Finding) bool {
 	return f.Severity.Rank() > told.Severity.Rank() || told.Affected > 0 && f.Affected > told.Affected
 }

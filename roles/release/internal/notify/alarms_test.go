@@ -35,7 +35,7 @@ func TestFindingIsReportedWhenItPersistsWorsensOrEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		step         time.Duration
 		expires      time.Time
-		states, want string // in want, ! is an alarm and + is its resolution
+		states, want string // in "want", ! stands for an alarm and + for its resolution
 	}{
 		"short faults":         {half, time.Time{}, "FF.FF.FF.", "---------"},
 		"a fault and its end":  {half, time.Time{}, "FFFF....", "--!---+-"},

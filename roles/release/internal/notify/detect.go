@@ -19,8 +19,8 @@ SELECT r.id, r.environment, r.project, r.version, forge.version_facts(e.name, r.
   JOIN forge.environments e ON e.name = substr(c.subject, length('environment/') + 1) AND NOT e.deleted
   JOIN forge.rollouts r ON r.id = e.live AND r.ordinal > c.position AND r.action = 'deploy'`
 
-// recoveredSQL records that an environment has recovered. It skips the environment's
-// condition row if a rollout has locked it, to avoid a deadlock.
+// recoveredSQL records that an environment has recovered. It skips the environment's row in forge.conditions if a rollout has locked it, to avoid a
+// deadlock.
 const recoveredSQL = `
 SELECT forge.report_condition('environment/' || r.environment, r.ordinal, false, forge.commit_facts(forge.release_build(r.project, r.version)) || $2::jsonb)
   FROM forge.rollouts r
@@ -67,7 +67,7 @@ type waitingPromotion struct {
 	ID, Project, Channel, Version string
 	Action, RequestedBy           string
 	Gate                          *outcome.Gate
-	WantsApproval                 bool // it needs approval, and that has not been announced yet
+	WantsApproval                 bool // whether the promotion needs approval, and that has not been announced yet
 	GateAnnounced                 bool
 }
 

@@ -49,7 +49,7 @@ func (f Fleet) Loop() actors.Loop {
 type examinations struct {
 	Fleet
 	pending    pending
-	generation fsm.Generation // the last generation that announceRestore has stored
+	generation fsm.Generation // the last recovery generation for which announceRestore has run
 }
 
 func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
@@ -78,8 +78,8 @@ func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Dura
 	return examineEvery, nil
 }
 
-// These statements use the condition row named "generation". Its column position holds the
-// last recovery generation in which the fleet has sent notifications.
+// These statements use the row named "generation" in forge.conditions. Its column "position" holds the last recovery generation in which the fleet has sent
+// notifications.
 const (
 	restoredSQL   = `INSERT INTO forge.notifications (id, message) SELECT $2, $3 FROM forge.conditions WHERE subject = 'generation' AND position < $1`
 	generationSQL = `INSERT INTO forge.conditions VALUES ('generation', '', $1) ON CONFLICT (subject) DO UPDATE SET position = $1`

@@ -72,8 +72,8 @@ func silencedTooLong(v fsm.View, now time.Time) bool {
 	return v.Maintenance == fsm.FullMaintenance && now.Sub(time.UnixMilli(int64(note.Since))).Abs() > time.Hour
 }
 
-// beats reports whether the fleet is working and this daemon should send the heartbeat. The role's owner is preferred
-// to the leader, because a role moves away from a daemon that cannot write.
+// beats reports whether the fleet is working and this daemon should send the heartbeat. The owner of the ReleaseCoordinator role is preferred to the Raft
+// leader, because a role moves away from a daemon that cannot write to PostgreSQL.
 func beats(host module.Host) bool {
 	v := host.Coordination.View()
 	writable, _ := host.Store.Writable()

@@ -73,7 +73,8 @@ func headline(n model.Notification) string {
 	return known
 }
 
-// chatText is the same for Slack, Mattermost and Discord, so it uses only code spans and a bare link.
+// chatText returns the text of a notification for a chat. The same text goes to Slack, Mattermost and Discord, so its only markup is code spans and a bare
+// link.
 func chatText(n model.Notification) string {
 	lines := []string{headline(n)}
 	if n.Commit != "" && n.Author+n.Title == "" { // A release that a CI job has shipped may have only the commit's hash, without an author or title.

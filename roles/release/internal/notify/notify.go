@@ -1,5 +1,4 @@
-// Package notify sends notifications: at least once, in order for each receiver, and under the ReleaseCoordinator's
-// fence.
+// Package notify sends notifications: at least once, in order for each receiver, and only from the current owner of the ReleaseCoordinator role.
 package notify
 
 import (

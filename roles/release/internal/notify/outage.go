@@ -1,5 +1,5 @@
-// This file reports an outage directly. Without a quorum or PostgreSQL no notification can be stored, so a daemon sends this one
-// fact itself. That needs no fence, because it changes nothing in the fleet.
+// This file reports an outage directly. Without a quorum or PostgreSQL no notification can be stored, so a daemon sends this one fact itself. It need not
+// own a role to do so, because sending the message changes nothing in the fleet.
 
 package notify
 
@@ -73,7 +73,7 @@ type outageSender struct {
 	Fleet
 	outage
 	receiver Receiver
-	file     string // the file that keeps the field told across restarts, which are common during an outage
+	file     string // the file in which the last reported outage is kept across restarts, which are common during an outage
 
 	id       string // the id of the message that is being retried
 	failures int

@@ -1,4 +1,4 @@
-// A configured receiver: its filters, and a single delivery attempt.
+// This file implements a configured receiver of notifications: its filters, and a single delivery attempt.
 
 package notify
 
@@ -73,17 +73,20 @@ func isPlainDiscord(u *url.URL) bool {
 func (r Receiver) wants(n model.Notification) bool {
 	matches := func(patterns []string, name string) bool {
 		return name != "" && slices.ContainsFunc(patterns, func(pattern string) bool {
-			ok, _ := path.Match(pattern, name) // The pattern was validated with the configuration.
+			ok, _ := path.Match(pattern, name) // The error is ignored, because the pattern was validated when the configuration was loaded.
 			return ok || pattern == "*"
 		})
 	}
-	if n.Code == CodeUndelivered { // Send this to every receiver, because the failing one may be the only one that subscribes to messages about the fleet.
+	// Send a message about failed deliveries to every receiver, because the failing one may be the only one that subscribes to messages about the fleet.
+	if n.Code == CodeUndelivered {
 		return true
 	}
 	if strings.HasPrefix(string(n.Kind), "fleet.") {
 		return r.WantsFleet()
 	}
-	if n.Disk != "" { // A message about a disk also replaces the fleet's own warnings about a daemon or an artifact store on that disk.
+	// A message about a disk also goes to the receivers of fleet messages, because it replaces the fleet's own warnings about a daemon or an artifact store
+	// on that disk.
+	if n.Disk != "" {
 		return r.WantsFleet() || slices.ContainsFunc(n.Environments, func(name string) bool { return matches(r.Projects, path.Dir(name)) })
 	}
 	unfiltered := len(r.Repositories)+len(r.Projects) == 0 && !r.Fleet

@@ -1,4 +1,4 @@
-// This file corrects retries that were scheduled while the database's clock was ahead. Each would block all later messages to its receiver.
+// This file corrects retries that were scheduled while the database's clock was ahead. Each such retry would block all later messages to its receiver.
 
 package notify
 
@@ -10,11 +10,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 )
 
-// retryClock is the database's clock at the loop's last step.
+// retryClock holds the time that the database's clock showed at the delivery loop's last iteration.
 type retryClock struct{ last *time.Time }
 
-// At the loop's first step there is no earlier clock reading. Then only the
-// notification's own timestamp can show that the clock has gone back.
+// correctRetriesSQL makes the retries due if the database's clock has gone back. In the loop's first iteration there is no earlier clock reading, so only a
+// notification's own timestamp can show that.
 const correctRetriesSQL = `
 WITH corrected AS (
   UPDATE forge.notification_deliveries d SET retry_at = NULL

@@ -17,7 +17,7 @@ import (
 // CodeUndelivered is the code that is reported when deliveries to a receiver have been failing for minutes.
 const CodeUndelivered = "FY-NOTIFY-010"
 
-// testedSQL records the time of a receiver's last successful test message, in the column position of a condition row.
+// testedSQL records the time of a receiver's last successful test message, in the column "position" of a row in forge.conditions.
 const testedSQL = `
 INSERT INTO forge.conditions VALUES ('receiver/' || $1, '', extract(epoch FROM coordination.clock()) * 1000)
 ON CONFLICT (subject) DO UPDATE SET position = excluded.position`
@@ -35,8 +35,8 @@ SELECT r.name, last.detail FROM unnest($1::text[]) r (name), LATERAL (
       WHERE c.subject = 'receiver/' || r.name AND tested BETWEEN last.at AND coordination.clock() + interval '1 s'
         AND (last.state = 'Failed' OR tested > coordination.clock() - interval '80 min'))`
 
-// noteTested clears the finding about each receiver that has accepted a test message. A test also works without
-// PostgreSQL.
+// noteTested clears the finding about each receiver that has accepted a test message. A failure to record that is not fatal, because a test must also work
+// without PostgreSQL.
 func (n Notifier) noteTested(ctx context.Context, results []model.NotificationDelivery) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// maxPointer is the size limit of a channel's pointer file, in bytes. It exceeds the
-// size of a pointer with the most and the longest file names.
+// maxPointer is the size limit of a channel's pointer file, in bytes. It is large enough for a release with the maximum number of files, all with the
+// longest names.
 const maxPointer = 8 << 20
 
 func encodePointer(p model.Pointer) []byte {

@@ -190,7 +190,7 @@ func postdate(staged, current string) {
 	}
 }
 
-// removeEarlier removes the staged pointers of writes before the nth.
+// removeEarlier removes the temporary pointer files that belong to writes with a lower number than n.
 func removeEarlier(staging string, n int) error {
 	entries, err := os.ReadDir(staging)
 	for _, e := range entries {
@@ -214,7 +214,8 @@ func (d *Directory) stage(dir, pattern string, body io.Reader, mode fs.FileMode)
 		return "", err
 	}
 	if info, err := f.Stat(); err == nil {
-		removeOlder(dir, info.ModTime().Add(-staleAfter)) // The age is measured by the file server's clock.
+		// Remove stale staged files. Their age is measured against this new file's timestamp, which comes from the file server's clock.
+		removeOlder(dir, info.ModTime().Add(-staleAfter))
 	}
 	_, err = io.Copy(f, body)
 	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {

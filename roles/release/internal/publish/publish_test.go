@@ -1,4 +1,5 @@
-// This file tests the publishers: the contract of both pointer stores, the directory's paused writer, the probe and signatures.
+// This file tests the publishers: the contract that the directory and S3 publishers share, a paused writer in a directory, the probe of S3's conditional
+// writes, and webhook signatures.
 
 package publish
 

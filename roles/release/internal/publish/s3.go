@@ -43,7 +43,7 @@ type S3 struct {
 	bucket string
 	prefix string
 
-	probing  chan struct{} // The channel probing is a lock, which is held while a probe runs.
+	probing  chan struct{} // a lock that is held while the server's conditional writes are being probed
 	probed   atomic.Bool
 	unquoted atomic.Bool // the server needs If-Match without quotes
 }

@@ -1,4 +1,4 @@
-// Conditional writes to S3, and the probe that finds out how a server treats them.
+// This file implements conditional writes to S3, and the probe that finds out how a server treats them.
 
 package publish
 
@@ -15,8 +15,8 @@ import (
 // condition makes a write succeed only if the object is at the given revision. An empty revision requires that the object does not exist.
 type condition struct {
 	revision model.Revision
-	// The option unquoted sends the ETag without quotes. Ceph needs that, because it compares
-	// If-Match with the ETag without removing the quotes that HTTP requires.
+	// If unquoted is true, the ETag is sent without quotes. Ceph needs that, because it compares If-Match with the ETag without removing the quotes that
+	// HTTP requires.
 	unquoted bool
 }
 
@@ -66,7 +66,7 @@ func (s *S3) probe(ctx context.Context) error {
 	if s.probed.Load() {
 		return nil
 	}
-	select { // Concurrent probes would disturb each other.
+	select { // Take the lock, because concurrent probes would disturb each other.
 	case s.probing <- struct{}{}:
 		defer func() { <-s.probing }()
 	case <-ctx.Done():

@@ -24,7 +24,7 @@ import (
 
 const (
 	maxAnswer     = 200 // the number of bytes of a receiver's response that are reported
-	shortestToken = 5   // shorter parts of a URL are not treated as secrets
+	shortestToken = 5   // parts of a URL that are shorter than this are not treated as secrets
 	overloadPause = 5 * time.Second
 	maxPause      = 24 * time.Hour // the longest Retry-After that is honoured
 )
@@ -185,7 +185,7 @@ func (w Sender) send(ctx context.Context, method, target, id string, body []byte
 		return answer{}, err
 	}
 	defer resp.Body.Close()
-	start, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer)) // Only the status determines the result.
+	start, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer)) // A read error is ignored, because only the HTTP status determines the result.
 	text := strings.Join(strings.Fields(string(start)), " ")
 	// Remove the URL's tokens from the response's text, because error pages often quote the path, and redirects the whole URL.
 	for _, part := range strings.FieldsFunc(req.URL.RequestURI(), func(r rune) bool { return strings.ContainsRune("/?&=", r) }) {
