@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// backlog stores n queued jobs in runs of 1,000, spread over queues and label sets. The database generates the rows
-// itself, so millions take only seconds.
+// backlog stores n queued jobs, 1,000 for each run, spread over queues and label sets. The database generates the rows itself, so millions take only
+// seconds.
 func (p *plane) backlog(n, queues, kinds int) {
 	p.Helper()
 	p.exec(`INSERT INTO forge.runs (id, name, request_digest, queue)
@@ -113,8 +113,8 @@ func heapMiB() float64 {
 	return float64(m.HeapAlloc) / (1 << 20)
 }
 
-// BenchmarkFirstTransaction measures the time from raising the fence to the first leases. It alternates between
-// sessions that have prepared the statements and sessions that have not.
+// BenchmarkFirstTransaction measures the time from recording a new scheduler's epoch in the database to its first job leases. It alternates between sessions
+// that have prepared the statements and sessions that have not.
 func BenchmarkFirstTransaction(b *testing.B) {
 	const rounds, batch = 15, 32
 	p := newPlane(b, Config{})

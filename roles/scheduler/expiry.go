@@ -1,5 +1,5 @@
-// This file advances the lease clock and expires leases. Only time in which a scheduler was active counts towards a
-// lease's expiry.
+// This file expires job leases, and extends them after a time without a scheduler. Only time in which a scheduler was active counts towards a lease's
+// expiry.
 
 package scheduler
 
@@ -51,7 +51,7 @@ UPDATE forge.agents a SET last_seen = least(a.last_seen, moment.now),
        doubted_at = CASE WHEN a.doubted_at > moment.now THEN moment.now ELSE a.doubted_at END
   FROM moment, ahead WHERE a.id = ahead.id`
 
-// clock is the result of advanceSQL.
+// clock is the result of advanceSQL, which extends the leases after a time without a scheduler.
 type clock struct {
 	lost time.Duration // the time without a scheduler, which was added to every active lease
 	back time.Duration // how far PostgreSQL's clock went back
@@ -61,8 +61,8 @@ type clock struct {
 // 0 instead, because no scheduler is active between two epochs.
 func (s *Scheduler) outage() time.Duration { return 3 * s.cfg.Tick }
 
-// queueClock adds advanceSQL, which extends the leases after a time without a scheduler, to the batch. That statement
-// must be the first statement of its transaction that locks rows.
+// queueClock adds advanceSQL to the batch. That statement extends the leases after a time without a scheduler. It must be the first one in its transaction
+// that locks rows.
 func (s *Scheduler) queueClock(b *pgx.Batch, longer time.Duration, c *clock) {
 	b.Queue(advanceSQL, longer, s.cfg.LeaseTTL).QueryRow(func(row pgx.Row) error { return row.Scan(&c.lost, &c.back) })
 }

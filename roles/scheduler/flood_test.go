@@ -61,7 +61,7 @@ func TestQueueStatisticsSumTheQueuesThatAreTooManyToList(t *testing.T) {
 	}
 }
 
-// The count of jobs ahead covers all kinds in the queue, follows the queue's order, and says when it may be incomplete.
+// The count of jobs ahead in the queue includes jobs with any labels, follows the queue's order, and says when it may be incomplete.
 func TestWaitExplanationCountsTheJobsAheadInTheQueue(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.agent("a", 4, "other")

@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// gatedSQL is true if any job or run is held back by a concurrency group, a result to reuse or a condition on failure.
-// A fleet that uses none of these runs only this check.
+// gatedSQL is true if any job or run is waiting for its concurrency group, for the reuse of an earlier result, or for another job to fail. If a fleet uses
+// none of these features, this check is the only statement of this file that runs.
 const gatedSQL = `(EXISTS (SELECT FROM forge.gated_runs) OR EXISTS (SELECT FROM forge.jobs WHERE state = 'blocked' AND unmet = 0 AND condition = 'failure'))`
 
 // leaveGateSQL removes finished runs from gated_runs, the table of runs that are in a concurrency group or reuse
@@ -22,7 +22,7 @@ const gatedSQL = `(EXISTS (SELECT FROM forge.gated_runs) OR EXISTS (SELECT FROM 
 const leaveGateSQL = `
 DELETE FROM forge.gated_runs g WHERE (SELECT j.id FROM forge.jobs j WHERE j.run_id = g.run_id AND j.finished_at IS NULL LIMIT 1) IS NULL`
 
-// supersededSQL lists the runs that are cancelled by a later run of their concurrency group.
+// supersededSQL lists the runs that must be cancelled because a later run of their concurrency group replaces them.
 const supersededSQL = `
 WITH superseded AS MATERIALIZED (
   SELECT g.run_id, n.run_id AS newer FROM forge.gated_runs g
@@ -89,9 +89,9 @@ WITH cause AS MATERIALIZED (
   RETURNING j.id, j.state, j.allow_failure)` + updateDependentsSQL + `
 SELECT count(*) FROM ended`
 
-// afterFailureSQL handles the jobs that run only after a failure, once all of their dependencies have finished. Such a
-// job is queued if a direct or indirect dependency has failed without allow_failure. Otherwise its column unmet is set
-// to -1, which means that it can never run, and housekeeping marks it as skipped.
+// afterFailureSQL handles the jobs that run only after a failure, once all of their dependencies have finished. Such a job is queued if a direct or indirect
+// dependency has failed without allow_failure. Otherwise its column unmet is set to -1, which means that it can never run, and the scheduler's periodic
+// cleanup marks it as skipped.
 const afterFailureSQL = `
 WITH due AS MATERIALIZED (
   SELECT id, run_id, needs FROM forge.jobs WHERE state = 'blocked' AND unmet = 0 AND condition = 'failure' AND cancel_requested_at IS NULL
@@ -106,8 +106,8 @@ UPDATE forge.jobs j SET state = CASE WHEN judged.runs THEN 'queued' ELSE j.state
        queued_at = coordination.clock()
   FROM judged WHERE j.id = judged.id`
 
-// openGates processes the jobs that are held back by a concurrency group, a result to reuse or a condition on failure.
-// It uses one transaction, and reports whether a job has changed.
+// openGates processes the jobs that are waiting for their concurrency group, for the reuse of an earlier result, or for another job to fail. It uses one
+// transaction, and reports whether any job has changed.
 func (s *Scheduler) openGates(ctx context.Context, g cluster.RoleGuard) (changed bool, err error) {
 	var superseded, moved, reused int64
 	err = s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {

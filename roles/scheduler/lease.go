@@ -1,5 +1,5 @@
-// This file creates leases. Each round trip to the database writes the planned batch, and reads the input for the next
-// plan.
+// This file creates job leases, in batches. Each round trip to the database writes the planned batch of leases, and reads the jobs and agents for planning
+// the next one.
 
 package scheduler
 
@@ -54,18 +54,18 @@ const planOnceSQL = `SELECT set_config('plan_cache_mode', 'force_generic_plan', 
 type epochState struct {
 	generation, epoch uint64
 
-	mu     sync.Mutex // held for the duration of a batch
+	mu     sync.Mutex // held while a batch of leases is being created
 	known  bool       // whether the round-robin order of the queues has been loaded from the database
 	turns  turns
 	warmth warmth
 	wants  map[string][]want // for each recently read job, by id, the caches and repository copies that it can reuse on an agent
-	picks  []pick            // the plan for the next batch
+	picks  []pick            // the assignments of jobs to agents that are planned for the next batch of leases
 	from   windowCursor      // the position in the queues from which the next read of jobs starts
 	lastID uint64            // the number of lease ids that were generated in this epoch
 }
 
-// stateOf returns the state for the guard's epoch, and creates it if the epoch is new. An earlier epoch gets a
-// temporary state, because the database refuses its guard anyway.
+// stateOf returns the state for the guard's epoch, and creates it if the epoch is new. A guard with an older epoch gets a throwaway state, because the
+// database refuses its writes anyway.
 func (s *Scheduler) stateOf(g cluster.RoleGuard) *epochState {
 	generation, epoch := uint64(g.Generation()), uint64(g.Epoch())
 	s.mu.Lock()
@@ -100,7 +100,7 @@ func (s *Scheduler) LeaseBatch(ctx context.Context, g cluster.RoleGuard) (int, e
 			return 0, fmt.Errorf("read the queue: %w", err)
 		}
 	}
-	for range 2 { // If a stale plan creates no lease, try once more with the fresh one.
+	for range 2 { // If the planned assignments were outdated and created no lease, try once more with the new plan.
 		if len(l.picks) == 0 {
 			return 0, nil
 		}
@@ -121,7 +121,7 @@ func (s *Scheduler) LeaseBatch(ctx context.Context, g cluster.RoleGuard) (int, e
 // next queued jobs and free agents. It then plans the next batch, and returns the number of leases that it created.
 func (s *Scheduler) roundTrip(ctx context.Context, g cluster.RoleGuard, l *epochState) (int, error) {
 	picks := l.picks
-	l.picks = nil // A plan is used only once, even if the transaction fails.
+	l.picks = nil // Discard the planned assignments now, so that they are used only once even if the transaction fails.
 	var made []int
 	var w window
 	var next windowCursor
@@ -153,7 +153,7 @@ func (s *Scheduler) roundTrip(ctx context.Context, g cluster.RoleGuard, l *epoch
 	return len(made), nil
 }
 
-// planNext plans the next batch. The caller must hold l.mu.
+// planNext plans which jobs to lease to which agents in the next batch. The caller must hold l.mu.
 func (l *epochState) planNext(w window, next windowCursor, limit int) {
 	w.warmth, l.wants = l.warmth, map[string][]want{}
 	for _, j := range w.jobs {
@@ -193,7 +193,7 @@ func (l *epochState) ids(n int) [][16]byte {
 	return ids
 }
 
-// lease is the step of the lease loop. It runs one batch, and asks to run again immediately if more work is planned.
+// lease is one iteration of the loop that leases jobs to agents. It creates one batch of leases, and asks to run again immediately if more are planned.
 func (s *Scheduler) lease(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	if s.cfg.Hold() != "" {
 		return s.cfg.Tick, nil
@@ -212,19 +212,18 @@ func (s *Scheduler) lease(ctx context.Context, g cluster.RoleGuard) (time.Durati
 	defer l.mu.Unlock()
 	switch {
 	case len(l.picks) > 0 && n == 0:
-		return s.cfg.Tick / 10, nil // No planned lease was created because the rows are locked, so back off.
+		return s.cfg.Tick / 10, nil // None of the planned leases was created, because their rows are locked. Back off briefly.
 	case l.pending():
 		return 0, nil
 	}
 	return s.idlePoll(), nil
 }
 
-// pending reports whether there is a plan, or a part of the queue that this pass has not read. The caller must hold
-// l.mu.
+// pending reports whether leases are already planned, or part of the job queue has not been read yet in this pass. The caller must hold l.mu.
 func (l *epochState) pending() bool {
 	return len(l.picks) > 0 || !l.from.start()
 }
 
-// idlePoll returns the lease loop's polling interval, which matters only if a wake-up is lost. It can be long, because
-// housekeeping checks for work on every tick and wakes the loop.
+// idlePoll returns the polling interval of the loop that leases jobs, which matters only if a wake-up is lost. It can be long, because the scheduler's
+// periodic cleanup checks for queued jobs on every tick and wakes that loop.
 func (s *Scheduler) idlePoll() time.Duration { return 30 * s.cfg.Tick }

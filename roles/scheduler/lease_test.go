@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// A batch leases jobs in queue order, within the agents' capacity and labels, and nothing else creates a lease.
+// LeaseBatch leases jobs in queue order, within the agents' capacity and labels. Nothing else creates a lease.
 func TestLeaseBatchRespectsQueueOrderCapacityAndLabels(t *testing.T) {
 	p := newPlane(t, Config{BatchSize: 4})
 	g := p.lead()
@@ -72,7 +72,7 @@ func TestLeaseBatchRespectsQueueOrderCapacityAndLabels(t *testing.T) {
 func TestLeaseRecordsItsAgentEpochAndTimes(t *testing.T) {
 	p := newPlane(t, Config{LeaseTTL: 42 * time.Second})
 	p.lead()
-	g := p.lead() // Start a second epoch, so that the lease does not have the first.
+	g := p.lead() // Start a second epoch, so that the test can tell the lease's epoch from the first one.
 	p.agent("a", 1)
 	run := p.submit(1, nil)
 	require.Equal(t, 1, p.batch(g))
@@ -100,7 +100,7 @@ func TestLeaseExpiryUsesDBTime(t *testing.T) {
 			p := newPlane(t, Config{Tick: time.Hour})
 			require.NoError(t, p.database.ShiftClock(t.Context(), shift))
 			g := p.lead()
-			_, err := p.Recover(t.Context(), g) // Recover now, so that the scheduler's last tick is recorded with the shifted clock.
+			_, err := p.Recover(t.Context(), g) // Call Recover now, so that the scheduler's last tick is recorded with the shifted clock.
 			require.NoError(t, err)
 			p.agent("a", 1)
 			p.submit(1, nil)
@@ -137,7 +137,8 @@ func TestReplacedSchedulerCannotWriteToTheDatabase(t *testing.T) {
 		"upkeep":  func(p *plane, g cluster.RoleGuard) error { _, err := p.maintain(p.Context(), g); return err },
 		"prune":   func(p *plane, g cluster.RoleGuard) error { _, err := p.prune(p.Context(), g); return err },
 		"recover": func(p *plane, g cluster.RoleGuard) error { _, err := p.Recover(p.Context(), g); return err },
-		"write": func(p *plane, g cluster.RoleGuard) error { // The batch is planned before the takeover and written after it.
+		// In this case the leases are planned before another scheduler takes over, and written afterwards.
+		"write": func(p *plane, g cluster.RoleGuard) error {
 			_, err := p.write(g, []pick{{job: one[string](p, `SELECT id FROM forge.jobs WHERE state = 'queued'`), agent: "a"}})
 			return err
 		},
@@ -158,7 +159,7 @@ func TestReplacedSchedulerCannotWriteToTheDatabase(t *testing.T) {
 			require.ErrorIs(t, act(p, g), cluster.ErrFenced, "a revoked guard is refused without the database")
 			require.ErrorIs(t, act(p, cluster.RoleGuard{}), cluster.ErrFenced, "and so is no guard at all")
 
-			// The service renews the epoch by itself, and the new one is above the other node's.
+			// cluster.Service renews the role's epoch by itself, and the new epoch is higher than the other node's.
 			require.Eventually(t, func() bool {
 				p.endTrees(g.Epoch() + 1)
 				return p.backend.View().Role(fsm.SchedulerLeader).Epoch > g.Epoch()
@@ -181,8 +182,7 @@ func (p *plane) picture() string {
  'tick', (SELECT jsonb_build_array(at, epoch) FROM forge.tick))::text`)
 }
 
-// The next epoch leaves an existing lease alone. It keeps its original epoch, and its heartbeats and completion are
-// accepted.
+// A new scheduler leaves an existing lease alone. The lease keeps its original epoch, and its heartbeats and completion are accepted.
 func TestLeaseSurvivesFailover(t *testing.T) {
 	p := newPlane(t, Config{})
 	maker := p.lead()
@@ -206,7 +206,7 @@ func TestLeaseSurvivesFailover(t *testing.T) {
 	require.Equal(t, 1, doc.Jobs[0].Attempt)
 }
 
-// unfenced is a Store without fencing, so that only PostgreSQL's own constraints apply.
+// unfenced is a Store that does not check the scheduler's epoch, so that only PostgreSQL's own constraints apply.
 type unfenced struct{ p *plane }
 
 func (unfenced) RaiseFence(context.Context, cluster.RoleGuard) error { return nil }
@@ -217,11 +217,12 @@ func (u unfenced) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 }
 
 func (u unfenced) Fenced(ctx context.Context, _ cluster.RoleGuard, fill func(*pgx.Batch)) error {
-	return u.p.store.LeaseWork().Batch(ctx, fill) // These sessions have the same planner settings as the fenced ones.
+	// Use the pool for lease traffic, whose sessions have the same query planner settings as those for fenced writes.
+	return u.p.store.LeaseWork().Batch(ctx, fill)
 }
 
-// Eight schedulers without fences lease from the same queue at once. No job may get two active leases, which the unique
-// index alone guarantees.
+// Eight schedulers whose epochs are not checked lease from the same queue at once. No job may get two active leases, which the unique index alone
+// guarantees.
 func TestConcurrentSchedulersCannotLeaseAJobTwiceEvenWithoutEpochChecks(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.removeFence()

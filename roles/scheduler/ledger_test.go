@@ -1,4 +1,4 @@
-// This file tests the state that an epoch keeps between batches, and that stale state is harmless.
+// This file tests the state that the scheduler keeps in memory between batches of leases, and that outdated state is harmless.
 
 package scheduler
 
@@ -32,8 +32,7 @@ func (c counting) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pg
 	return c.store.Fenced(ctx, g, fill)
 }
 
-// Each batch costs one fenced round trip, including the first batch of an epoch. Only after an idle period is an extra
-// read needed.
+// Each batch of leases costs one round trip to the database, including a new scheduler's first batch. An extra read is needed only after an idle period.
 func TestLeaseBatchTakesOneDatabaseRoundTrip(t *testing.T) {
 	p := newPlane(t, Config{})
 	trips := 0
@@ -159,7 +158,7 @@ func (t turns) ages() map[string]uint64 {
 	return ages
 }
 
-// Kinds of job that no agent can run must not block the others, even if there are more of them than one read of the queues covers.
+// Jobs that no agent can run must not block other jobs, even if they have more combinations of queue and labels than the scheduler reads at once.
 func TestUnplaceableJobsDoNotBlockOthers(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.agent("a", 10, "zzz")
@@ -177,7 +176,7 @@ func TestUnplaceableJobsDoNotBlockOthers(t *testing.T) {
 	require.Equal(t, []string{"{}"}, all[string](p, `SELECT labels::text FROM forge.jobs WHERE state = 'leased'`))
 }
 
-// Every batch checks whether leasing is suspended.
+// The scheduler checks before every batch of leases whether maintenance has suspended leasing.
 func TestMaintenanceStopsLeasing(t *testing.T) {
 	hold := "maintenance: NoScheduling"
 	p := newPlane(t, Config{BatchSize: 1, Hold: func() string { return hold }})

@@ -26,10 +26,10 @@ type agent struct {
 	id      string
 	labels  []string
 	free    int
-	doubted bool // its last lease expired unaccepted, so it is chosen last
+	doubted bool // whether the agent's last lease expired without being accepted; such an agent is chosen last
 }
 
-// window is the input of a plan: the first jobs of each queue, and the free agents.
+// window is the input for planning a batch of leases: the first jobs of each queue, and the free agents.
 type window struct {
 	jobs   []job
 	agents []agent
@@ -90,7 +90,7 @@ type class struct {
 // option is a group of agents that the jobs of a class can run on.
 type option struct {
 	kind    *kind
-	surplus int // how many labels these agents have that other queued jobs need and this class does not; lower is better
+	surplus int // the number of these agents' labels that other queued jobs need but these jobs do not; lower is better
 }
 
 func lines(jobs []job, p *pool) []*line {
@@ -166,7 +166,7 @@ type pool struct {
 	kinds   []*kind
 	wanted  map[string]bool // the labels that at least one queued job requires
 	warmth  warmth
-	claimed map[holding]bool // the caches on agents that this plan has already assigned to a job
+	claimed map[holding]bool // the agents' caches that are already reserved for a job in this batch of leases
 }
 
 // kind is a group of agents with the same labels. Its heap holds those that have free slots, with the most free one

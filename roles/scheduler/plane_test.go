@@ -131,7 +131,7 @@ func (p *plane) report(g cluster.RoleGuard, ev cluster.TreeEvent, want cluster.G
 	require.Eventually(p, func() bool { return g.State() == want }, soon, time.Millisecond)
 }
 
-// overtake raises the fence above every epoch of this cluster without telling the guard, as another node would.
+// overtake simulates another node taking over the scheduler role. It writes a higher epoch to the database's fence row, without telling the guard.
 func (p *plane) overtake(g cluster.RoleGuard) {
 	p.Helper()
 	p.exec(`SELECT coordination.raise_fence(1::smallint, $1, $2, 'another node', 'another process')`, int64(g.Generation()), int64(g.Epoch())+1)
@@ -191,7 +191,7 @@ func (p *plane) submit(n int, change func(i int, j *runner.JobSpec)) string {
 	return id
 }
 
-// job stores one job of a run, and returns its id. The job is blocked if it has needs.
+// job stores one job of a run, and returns its id. The job is blocked if it depends on other jobs.
 func (p *plane) job(run, name, queue string, needs ...string) string {
 	p.Helper()
 	p.exec(`INSERT INTO forge.runs (id, name, request_digest, queue) VALUES ($1, 'run', decode(repeat('00', 32), 'hex'), $2) ON CONFLICT DO NOTHING`, run, queue)
@@ -213,7 +213,7 @@ func (p *plane) states() []string {
 	return all[string](p, `SELECT name || ' ' || state FROM forge.jobs ORDER BY id`)
 }
 
-// batch runs one lease batch, which must succeed, and returns the number of leases.
+// batch creates one batch of leases, which must succeed, and returns their number.
 func (p *plane) batch(g cluster.RoleGuard) int {
 	p.Helper()
 	n, err := p.LeaseBatch(p.Context(), g)

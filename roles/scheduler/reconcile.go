@@ -15,7 +15,7 @@ import (
 // These clauses select how voidSQL and restampSQL treat a dispatch that another transaction has locked.
 const (
 	waitForLocks = ``             // reconciliation waits, because it must update every dispatch of an older epoch
-	skipLocked   = ` SKIP LOCKED` // housekeeping already holds locks on agents, so it skips the row and retries later
+	skipLocked   = ` SKIP LOCKED` // the periodic cleanup already holds locks on agents, so it skips a locked row and retries later
 )
 
 // restampSQL sets the current epoch on undelivered dispatches (requests to send a lease to its agent), because an agent
@@ -141,8 +141,7 @@ func (s *Scheduler) queueRecovery(b *pgx.Batch, r *recovery) {
 	s.queueWindow(b, windowCursor{}, &r.window, &r.next)
 }
 
-// Statements returns the SQL that an epoch runs up to its first lease, so that sessions can prepare it in advance. See
-// store.Config.Warm.
+// Statements returns the SQL that a new scheduler runs up to its first lease, so that database sessions can prepare it in advance. See store.Config.Warm.
 func Statements() (sql []string) {
 	s, b := New(Config{}), &pgx.Batch{}
 	s.queueRecovery(b, &recovery{})

@@ -15,8 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Every statement of the first transaction and the first batch can be prepared in advance, with the current schema and
-// by the scheduler's database user.
+// Every statement that a new scheduler runs up to its first leases can be prepared in advance, with the current schema and by the scheduler's database user.
 func TestSchedulerStartupStatementsCanBePreparedInAdvance(t *testing.T) {
 	p := newPlane(t, Config{})
 	c, err := pgx.Connect(t.Context(), p.database.App)
@@ -55,8 +54,7 @@ func TestRecoverCountsJobsLeasesDispatchesAndAgents(t *testing.T) {
 	require.Contains(t, found.String(), "3 jobs queued, 2 leases active")
 }
 
-// A new epoch adds exactly the time since the last tick to every active lease. It does so once, and never adds a
-// negative amount.
+// A new scheduler adds exactly the time since the last tick to every active lease. It does so once, and never adds a negative amount.
 func TestLeasesAreExtendedByExactlyTheTimeWithoutAScheduler(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()
@@ -96,7 +94,8 @@ func TestLeasesAreExtendedByExactlyTheTimeWithoutAScheduler(t *testing.T) {
 		g = next
 	}
 
-	// Within an epoch, only a gap of more than three ticks is an outage, and it is added before any lease is expired.
+	// While a scheduler is running, only a gap of more than three ticks counts as an outage. The leases are extended by that gap before any of them is
+	// expired.
 	at("1 h 10 s")
 	_, err := p.maintain(t.Context(), g)
 	require.NoError(t, err)
@@ -127,7 +126,8 @@ func TestLeasesExpireOnTimeAfterTheClockGoesBack(t *testing.T) {
 	p.agent("lives", 1)
 	p.submit(3, nil)
 	require.Equal(t, 2, p.batch(g))
-	p.exec(`SET session_replication_role = replica`) // Write what completions and agents would write.
+	// Turn off the triggers, in order to write directly the rows that agents and job completions would write.
+	p.exec(`SET session_replication_role = replica`)
 	p.exec(`UPDATE forge.jobs SET state = 'backoff', not_before = coordination.clock() + interval '30 s' WHERE state = 'queued'`)
 	lives := one[string](p, `SELECT id::text FROM forge.leases WHERE agent_id = 'lives' AND state = 'active'`)
 	for second := range 61 {
@@ -199,7 +199,7 @@ func TestCancelledJobIsNotRequeuedWhenItsLeaseExpires(t *testing.T) {
 // When a lease expires, its job returns to its old place in the queue for the next attempt. It fails when the last
 // attempt expires.
 func TestExpiredLeaseRequeuesItsJobUntilTheAttemptLimit(t *testing.T) {
-	p := newPlane(t, Config{Tick: time.Hour}) // With this tick, a slow test machine is never taken for an outage.
+	p := newPlane(t, Config{Tick: time.Hour}) // Use a long tick, so that a slow test machine is never mistaken for an outage.
 	g := p.lead()
 	p.agent("a", 1)
 	run := p.submit(2, func(i int, j *runner.JobSpec) { j.AttemptLimit = 2 })
@@ -232,8 +232,8 @@ func TestExpiredLeaseRequeuesItsJobUntilTheAttemptLimit(t *testing.T) {
 	require.ErrorContains(t, err, "jobs_attempt_limit")
 }
 
-// A new scheduler leaves delivered dispatches alone, sets its own epoch on the undelivered ones
-// before its first lease, and cancels those whose lease is no longer active.
+// A dispatch is a request to send a lease to its agent. A new scheduler leaves delivered ones alone, sets its own epoch on the undelivered ones before its
+// first lease, and cancels those whose lease is no longer active.
 func TestNewLeaderUpdatesOrCancelsUndeliveredLeaseMessages(t *testing.T) {
 	p := newPlane(t, Config{})
 	old := p.lead()
@@ -256,7 +256,7 @@ func TestNewLeaderUpdatesOrCancelsUndeliveredLeaseMessages(t *testing.T) {
 	require.Equal(t, "open "+epoch(next), order(1), "whoever sent it under the old epoch reads it again")
 	require.Equal(t, "void "+epoch(old), order(2))
 
-	// A daemon reopens a delivered dispatch, and housekeeping must set the current epoch on it.
+	// A daemon marks a delivered dispatch as undelivered again. The scheduler's periodic cleanup must set the current epoch on it.
 	p.exec(`UPDATE forge.dispatch SET state = 'open' WHERE lease_id = $1::text::uuid`, leases[0])
 	_, err = p.maintain(t.Context(), next)
 	require.NoError(t, err)

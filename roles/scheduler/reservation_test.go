@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// A slot can be reserved and freed only under the current fence. A reservation counts against the agent's capacity
-// immediately, whichever node leads.
+// Only the scheduler with the current epoch can reserve or free an agent's slot. A reservation counts against the agent's capacity immediately, whichever
+// node runs the scheduler.
 func TestOnlyTheCurrentSchedulerCanReserveOrFreeAgentSlots(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	old := p.lead()

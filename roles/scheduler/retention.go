@@ -85,9 +85,9 @@ type removed struct {
 // and lease ids increase over time, so the oldest rows are at the start of their indexes.
 const scanBatches = 20
 
-// oldestSQL returns a subquery that selects a table's first rows by the column key, which must be the first column of
-// the argument order. It stops after a hundred rows that are too recent to delete, because otherwise each pass would
-// read more as the table grows. The argument last must be greater than every key.
+// oldestSQL returns a subquery that selects a table's oldest rows. The parameter "key" is the column to select by, and must be the first column in "order".
+// The parameter "last" must be greater than every key. The subquery stops after a hundred rows that are too recent to delete, because otherwise each pass
+// would read more as the table grows.
 func oldestSQL(table, key, order, columns, at, last string) string {
 	return fmt.Sprintf(`(SELECT %[4]s FROM forge.%[1]s WHERE %[2]s <= coalesce((
       SELECT %[2]s FROM (SELECT %[2]s, %[5]s FROM forge.%[1]s ORDER BY %[3]s LIMIT $3::bigint) head
@@ -130,8 +130,8 @@ DELETE FROM forge.outbox o USING (
    WHERE old) old
  WHERE o.xid = old.xid AND o.seq = old.seq`
 
-// oldFactsSQL deletes old records of cluster events. It measures their age from the newest seen_at and not from the
-// current time, so the records of the most recently seen Raft state are always kept.
+// oldFactsSQL deletes old records of cluster events. It measures their age from the newest value of the column seen_at, and not from the current time, so
+// the records of the most recently seen Raft state are always kept.
 const oldFactsSQL = `
 DELETE FROM coordination.events e USING (
   SELECT id FROM coordination.events WHERE seen_at < (SELECT max(seen_at) FROM coordination.events) - $1::interval ORDER BY seen_at LIMIT $2::bigint) old
@@ -168,8 +168,7 @@ WITH page AS MATERIALIZED (
      AND NOT EXISTS (SELECT FROM forge.jobs x WHERE x.run_id = j.run_id AND x.finished_at IS NULL))
 SELECT CASE WHEN count(*) = $2::bigint AND bool_or(old) THEN max(id::text COLLATE "C") ELSE '' END FROM page`
 
-// prune is the step of the retention loop. It deletes one batch from each table, and runs again after Pause if a batch
-// was full.
+// prune is one iteration of the retention loop. It deletes one batch of old rows from each table, and runs again after Pause if a batch was full.
 func (s *Scheduler) prune(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	r := s.cfg.Retention
 	var runs []string
@@ -251,8 +250,7 @@ func add(sum *int64) func(pgconn.CommandTag) error {
 	}
 }
 
-// recordPruned adds the counts of a batch to the stored totals, which every daemon reports in the status of garbage
-// collection.
+// recordPruned adds the numbers of deleted rows to the stored totals, which every daemon reports in the status of garbage collection.
 func (s *Scheduler) recordPruned(ctx context.Context, g cluster.RoleGuard, sum, n removed, done bool) error {
 	for _, c := range []struct {
 		sum   *int64

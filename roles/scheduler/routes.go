@@ -21,8 +21,8 @@ type Database interface {
 
 const apiVersion = "forgeyard.dev/v1"
 
-// Routes returns the scheduler's read-only routes. The argument authority, which reports whether a scheduler is active,
-// may be nil in a process that does not take part in coordination.
+// Routes returns the scheduler's read-only routes. The parameter "authority" reports whether a scheduler is active. It may be nil in a process that does not
+// take part in coordination.
 func Routes(db Database, authority Authority) []access.Route {
 	if authority == nil {
 		authority = unknownAuthority{}

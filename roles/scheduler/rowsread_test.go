@@ -47,8 +47,8 @@ func TestPeriodicQueriesDoNotScanFinishedJobs(t *testing.T) {
 	counted := &countingStore{Store: p.store}
 	s := New(Config{Store: counted})
 	for name, step := range map[string]func(context.Context, cluster.RoleGuard) (time.Duration, error){"upkeep": s.upkeepStep, "survey": s.survey, "retention": s.prune} {
-		// Retry, because retention's first pass over the events also reads dead index entries. It marks them
-		// for later passes, but only once no other session's snapshot can see them.
+		// Retry, because retention's first pass over the events also reads the index entries of deleted rows. PostgreSQL marks those entries so that later
+		// passes skip them, but only once no other session's snapshot can see them.
 		require.Eventually(t, func() bool {
 			counted.read = 0
 			_, err := step(t.Context(), g)

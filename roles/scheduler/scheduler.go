@@ -41,8 +41,8 @@ type Config struct {
 	LeaseTTL time.Duration
 	// AgentTTL is how long an agent may be silent and still get leases. The default is 30 s.
 	AgentTTL time.Duration
-	// Tick is how often the scheduler records that it is active, and runs housekeeping even without a wake-up. The
-	// default is 1 s.
+	// Tick is how often the scheduler records that it is active, and runs its periodic cleanup (such as expiring leases) even without a wake-up. The default
+	// is 1 s.
 	Tick time.Duration
 	// Survey is how often the queues are counted for the metrics. The default is 15 s.
 	Survey time.Duration
@@ -82,14 +82,14 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Scheduler leases jobs to agents. All state of the jobs is in PostgreSQL. Between transactions the Scheduler holds
-// only a plan, which the next transaction verifies and each epoch rebuilds.
+// Scheduler leases jobs to agents. All state of the jobs is in PostgreSQL. Between transactions the Scheduler holds only its planned assignments of jobs to
+// agents. The next transaction verifies them, and each new epoch plans afresh.
 type Scheduler struct {
 	cfg    Config
-	leases *loop.Wake // wakes the lease loop
-	upkeep *loop.Wake // wakes the housekeeping loop
+	leases *loop.Wake // wakes the loop that leases jobs to agents
+	upkeep *loop.Wake // wakes the periodic cleanup loop, which expires leases and finishes jobs that will not run
 	meter  *meter
-	pruned atomic.Pointer[string] // the lease id after which retention continues to look for old logs in lease rows; "" for the start
+	pruned atomic.Pointer[string] // the lease id at which the deletion of old logs from lease rows will continue; "" for the start
 
 	mu         sync.Mutex
 	epochState *epochState // the state of the latest epoch
@@ -116,10 +116,10 @@ func (s *Scheduler) Spec() actors.RoleSpec {
 		Raise:     s.cfg.Store.RaiseFence,
 		Reconcile: s.Reconcile,
 		Loops: []actors.Loop{
-			// Only the lease loop starts immediately. The others repeat what reconciliation has just done, or are not
-			// urgent, and would compete with the first leases for the database.
+			// Only the loop that leases jobs starts immediately. The other loops repeat what reconciliation has just done, or are not urgent, and would
+			// compete with the first leases for the database.
 			s.loop("lease", s.leases, 0, s.lease),
-			// Housekeeping runs at most ten times per tick, however often a busy fleet wakes it.
+			// The periodic cleanup runs at most ten times per tick, however often a busy fleet wakes it.
 			s.loop("upkeep", s.upkeep, s.cfg.Tick/10, s.upkeepStep),
 			s.loop("survey", nil, s.cfg.Tick/2, s.survey),
 			s.loop("retention", nil, s.cfg.Tick, s.prune),

@@ -26,10 +26,9 @@ func (s *Scheduler) queueReady(b *pgx.Batch) {
 	b.Queue(dueSQL, s.cfg.BatchSize)
 }
 
-// dependentsSQL continues a statement whose CTE "cause" holds locked jobs that may finish without success. It tries to
-// lock their dependents, and its CTE "free" lists the jobs for which it could lock them all. A job must finish in the
-// same statement that updates its dependents, so a job with a locked dependent is left for a later round. Housekeeping
-// thus never waits for a job's lock, in whatever order other transactions take them.
+// dependentsSQL continues a statement whose CTE "cause" holds locked jobs that may finish without success. It tries to lock their dependents, and its CTE
+// "free" lists the jobs for which it could lock them all. A job must finish in the same statement that updates its dependents, so a job with a locked
+// dependent is left for a later round. The scheduler's periodic cleanup thus never waits for a job's lock, in whatever order other transactions take them.
 const dependentsSQL = `, hit AS MATERIALIZED (
   SELECT c.id AS cause, d.id FROM cause c JOIN forge.jobs d ON d.run_id = c.run_id AND c.name = ANY (d.needs)
    WHERE c.needed AND d.state = 'blocked' AND d.unmet >= 0 AND d.reuses IS NULL AND d.cancel_requested_at IS NULL), held AS MATERIALIZED (

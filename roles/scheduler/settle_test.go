@@ -25,8 +25,8 @@ func (p *plane) leaseOf(name string) string {
 	return one[string](p, `SELECT l.id::text FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.name = $1 AND l.state = 'active'`, name)
 }
 
-// A job is leased by the same batch that finds that its needs have succeeded. A job whose needs cannot succeed is
-// skipped, and so are its dependents.
+// A job is leased in the same transaction that finds that its dependencies have succeeded. A job whose dependencies cannot succeed is skipped, and so are
+// the jobs that depend on it.
 func TestJobIsLeasedOrSkippedOnceItsDependenciesFinish(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
@@ -88,7 +88,7 @@ func (p *plane) fail(name string, wait time.Duration) {
 	p.exec(`UPDATE forge.jobs SET state = 'backoff', failures = failures + 1, not_before = coordination.clock() + $2 WHERE name = $1`, name, wait)
 }
 
-// A failed attempt is retried when its backoff has elapsed, and housekeeping knows when that is.
+// A failed attempt is retried once its backoff has elapsed. The scheduler's periodic cleanup reports when that will be.
 func TestFailedJobIsRetriedOnlyAfterItsBackoff(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
@@ -114,8 +114,8 @@ func TestFailedJobIsRetriedOnlyAfterItsBackoff(t *testing.T) {
 	require.True(t, one[bool](p, `SELECT not_before IS NULL AND queued_at > (SELECT min(leased_at) FROM forge.leases) FROM forge.jobs`))
 }
 
-// For every state that a job can wait in, housekeeping must wake the lease loop exactly when a batch has something to
-// do. Otherwise a job in an idle fleet would wait for the loop's slow poll.
+// For every state that a job can wait in, the periodic cleanup must wake the loop that leases jobs exactly when that loop has something to do. Otherwise a
+// job in an idle fleet would wait for the loop's slow poll.
 func TestHousekeepingWakesTheLeaseLoopForEveryReadyJob(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
@@ -201,8 +201,8 @@ func TestAgentThatKeepsIgnoringItsLeasesIsQuarantined(t *testing.T) {
 	require.Equal(t, []string{"dead loop"}, all[string](p, `SELECT DISTINCT agent_id FROM forge.leases WHERE state = 'active'`))
 }
 
-// Leases that were offered while an agent was unreachable count as one round, even if they expire at different times.
-// They do not count at all if the agent has been silent since, although its connection is still recorded.
+// All leases that were offered while an agent was unreachable count only once towards its quarantine, even if they expire at different times. They do not
+// count at all if the agent has been silent since, although its connection is still recorded.
 func TestAgentOutageCountsOnceTowardsQuarantine(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()

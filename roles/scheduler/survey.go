@@ -43,7 +43,7 @@ SELECT f.what, f.queue, f.labels, f.n::bigint, greatest(0, extract(epoch
 
 const activeSQL = `SELECT count(*) FROM forge.leases WHERE state = 'active'`
 
-// queueSurvey adds the queries for the queue statistics to the batch. They store their results in the argument out when the batch runs.
+// queueSurvey adds the queries for the queue statistics to the batch. They store their results in *out when the batch runs.
 func queueSurvey(b *pgx.Batch, agentTTL time.Duration, out *Survey) {
 	b.Queue(surveySQL, agentTTL, Listed).Query(func(rows pgx.Rows) error {
 		*out = Survey{Queues: []QueueDepth{}, Labels: []LabelDepth{}}

@@ -1,5 +1,5 @@
-// This file contains housekeeping, which runs in the loop named "upkeep" and makes one round trip to the database per
-// tick.
+// This file contains the scheduler's periodic cleanup (housekeeping), which expires leases and finishes jobs that will not run. It runs in the loop named
+// "upkeep", and makes one round trip to the database per tick.
 
 package scheduler
 
@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// outlookSQL is the last statement of housekeeping. It returns whether the lease loop has any job to lease or to queue,
-// the time until the next retry is due, and whether openGates has work to do.
+// outlookSQL is the last statement of the periodic cleanup. It returns whether any job is ready to be leased or queued, the time until the next retry is
+// due, and whether openGates has work to do.
 const outlookSQL = `
 WITH moment AS MATERIALIZED (SELECT coordination.clock() AS now) -- one for all: a time between two would be in neither
 SELECT EXISTS (SELECT FROM forge.jobs WHERE state = 'queued') OR EXISTS (SELECT FROM forge.jobs WHERE state = 'blocked' AND unmet = 0)
@@ -22,18 +22,18 @@ SELECT EXISTS (SELECT FROM forge.jobs WHERE state = 'queued') OR EXISTS (SELECT 
        coalesce((SELECT min(not_before) FROM forge.jobs WHERE state = 'backoff' AND not_before > (SELECT now FROM moment))
          - (SELECT now FROM moment), interval '1 h'), ` + gatedSQL
 
-// upkeepResult is the result of one round of housekeeping.
+// upkeepResult is the result of one round of the scheduler's periodic cleanup.
 type upkeepResult struct {
 	clock              clock
 	expired            expired
-	cancelled, skipped int64 // numbers of jobs
-	void, restamped    int64 // numbers of dispatches
+	cancelled, skipped int64 // the numbers of jobs that were cancelled and skipped
+	void, restamped    int64 // the numbers of undelivered dispatches that were cancelled, and that were given the current epoch
 	work               bool  // whether a job may be ready to lease
 	gated              bool  // whether openGates has work to do, such as starting the next run of a concurrency group
 	due                time.Duration
 }
 
-// maintain runs one round of housekeeping. It advances the lease clock, finishes jobs that will not run, expires
+// maintain runs one round of the periodic cleanup. It records the scheduler's tick, finishes jobs that will not run, expires
 // leases, and cancels undelivered dispatches or updates their epoch. That update is needed here and not only in
 // reconciliation: a daemon reopens a dispatch if its agent never learned that it may start, and that dispatch may have
 // an older epoch. The transaction checks the role's epoch, so it also makes an idle scheduler notice that another epoch
@@ -55,7 +55,7 @@ func (s *Scheduler) maintain(ctx context.Context, g cluster.RoleGuard) (k upkeep
 	return k, err
 }
 
-// upkeepStep is the step of the housekeeping loop.
+// upkeepStep is one iteration of the scheduler's periodic cleanup loop.
 func (s *Scheduler) upkeepStep(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	k, err := s.maintain(ctx, g)
 	if err != nil {

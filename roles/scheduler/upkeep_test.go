@@ -1,4 +1,4 @@
-// This file tests that housekeeping does not wait for locks while it holds others.
+// This file tests that the scheduler's periodic cleanup does not wait for locks while it holds others.
 
 package scheduler
 
@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// A daemon holds locks on dispatches while it waits for their agent's row. Housekeeping locks agents, so it must leave
-// such a dispatch for its next round. A new leader's reconciliation does wait for it.
+// A daemon holds locks on dispatch rows while it waits for their agent's row. The periodic cleanup locks agents, so to avoid a deadlock it must leave such a
+// dispatch for its next round. A new scheduler's reconciliation does wait for it.
 func TestHousekeepingSkipsLockedDispatchRows(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	old := p.lead()
@@ -22,7 +22,7 @@ func TestHousekeepingSkipsLockedDispatchRows(t *testing.T) {
 	p.submit(3, func(_ int, j *runner.JobSpec) { j.AttemptLimit = 1 })
 	require.Equal(t, 3, p.batch(old))
 	leases := all[string](p, activeLeases)
-	g := p.lead() // This epoch has not reconciled yet, so the open dispatches are stale.
+	g := p.lead() // The new scheduler has not reconciled yet, so the undelivered dispatches still carry the old epoch.
 	p.complete(leases[0])
 	p.end(leases[1])
 	states := func() (s []string) {
@@ -58,9 +58,8 @@ func TestHousekeepingSkipsLockedDispatchRows(t *testing.T) {
 	require.Equal(t, []string{"void " + epoch(old), "void " + epoch(old), "open " + epoch(g)}, states())
 }
 
-// Completions lock the dependents of their jobs in id order, whereas housekeeping finishes jobs of several kinds and
-// runs in one transaction, in no such order. It must therefore skip a job if its row or a dependent's row is locked,
-// and finish it in a later round. It finishes the other jobs immediately.
+// Completing a job locks its dependents in id order. The periodic cleanup finishes many jobs of different runs in one transaction, and in no such order. It
+// must therefore skip a job if its row or a dependent's row is locked, and finish it in a later round. It finishes the other jobs immediately.
 func TestHousekeepingSkipsLockedJobRows(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
@@ -71,8 +70,8 @@ func TestHousekeepingSkipsLockedJobRows(t *testing.T) {
 	p.exec(`UPDATE forge.jobs SET attempt_limit = 1`)
 	require.Equal(t, 3, p.batch(g))
 	lost, alone := p.leaseOf("11"), p.leaseOf("21")
-	// Give the finishing job a higher id than its dependent. A completion that has locked job 02 would then wait
-	// for job 22, and would deadlock if housekeeping locked them in the opposite order.
+	// Give the finishing job a higher id than its dependent. A completion that has locked job 02 would then wait for job 22, and would deadlock if the
+	// periodic cleanup locked them in the opposite order.
 	p.job(run(2), "22", "default")
 	p.job(run(2), "02", "default", "22")
 	p.job(run(3), "23", "default", "31")
@@ -104,7 +103,7 @@ func TestHousekeepingSkipsLockedJobRows(t *testing.T) {
 		"01 blocked", "02 blocked", "03 blocked", "11 leased", "21 failed", "22 queued", "23 blocked", "24 cancelled", "31 leased",
 	}, p.states())
 	require.Equal(t, "active", one[string](p, `SELECT state FROM forge.leases WHERE id = $1::text::uuid`, lost))
-	lock("NOWAIT", "11", "22", "23") // Housekeeping has left no lock behind.
+	lock("NOWAIT", "11", "22", "23") // Check that the periodic cleanup has left no lock behind.
 	_, err = tx.Exec(t.Context(), `SELECT FROM forge.agents FOR NO KEY UPDATE NOWAIT`)
 	require.NoError(t, err)
 	require.NoError(t, tx.Commit(t.Context()))

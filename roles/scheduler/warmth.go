@@ -53,7 +53,7 @@ func wantsOf(keeps []string) (wants []want) {
 }
 
 const (
-	holdersKept = 8    // how many agents are remembered as holding each cache or repository copy
+	holdersKept = 8    // the number of agents that are remembered as having each cache or repository copy
 	assetsKept  = 8192 // the minimum number of caches and repository copies that are remembered; the maximum is twice that
 )
 
@@ -88,7 +88,7 @@ type holding struct {
 	agent string
 }
 
-// takeWarm takes a slot for the job, and returns its agent. The argument best is the group of agents with the fewest
+// takeWarm takes a slot for the job, and returns its agent. The parameter "best" is the group of agents with the fewest
 // surplus labels. Among all agents with equally few, takeWarm picks the one that has most of the job's caches and its
 // repository. If none has any, it picks the agent in best with the most free slots.
 //

@@ -24,7 +24,7 @@ const (
 	kindsAhead  = 64   // the maximum number of other combinations of queue and labels whose jobs are counted as ahead
 	agentsShown = 5    // the maximum number of agents that one reason names
 	needsShown  = 8    // the maximum number of dependencies that one message names
-	jobsShown   = 200  // the maximum number of jobs that are explained; the rest wait for the same reasons, or for these jobs
+	jobsShown   = 200  // the maximum number of jobs that are explained; any further ones wait for the same reasons, or depend on these jobs
 )
 
 // waiting holds the database columns of an unfinished job that are needed to explain why it waits.
@@ -39,7 +39,7 @@ type waiting struct {
 	more        bool   // whether the count of jobs ahead of this one hit its limit
 	leasedTo    string // the agent of its active lease, if any
 	accepted    bool
-	held        bool   // whether its run's concurrency group holds it back
+	held        bool   // whether the job is waiting for an earlier run of its concurrency group
 	reuses      string // the run whose result it reuses, if any
 }
 
@@ -167,7 +167,7 @@ func (s situation) needsMessage(j waiting) string {
 // those has a free slot. It returns false if an agent can take it.
 func (s situation) placement(j waiting) (Reason, bool) {
 	var fitting, others []AgentFit
-	// The variable trusted counts the agents that refuse the job only because they are reserved for builds with secrets.
+	// The variable "trusted" counts the agents that refuse the job only because they are reserved for builds with secrets.
 	pool, trusted := model.PoolOf(j.labels), 0
 	for _, h := range s.agents {
 		f := h.fit(j.labels)

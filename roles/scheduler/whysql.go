@@ -13,10 +13,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// whyJobsSQL reads a run's unfinished jobs and counts the jobs ahead of each. Like the lease loop, it skip-scans the
-// index from one kind of job (a combination of queue and labels) to the next. It reads the first $3 jobs of a kind, and
-// $4 kinds besides the run's own, so its cost does not depend on the queue's length. It also reports when these limits
-// cut the count short.
+// whyJobsSQL reads a run's unfinished jobs and counts the jobs ahead of each. Like the query that finds jobs to lease, it skip-scans the index from one kind
+// of job (a combination of queue and labels) to the next. It reads the first $3 jobs of a kind, and $4 kinds besides the run's own, so its cost does not
+// depend on the queue's length. It also reports when these limits cut the count short.
 const whyJobsSQL = `
 WITH RECURSIVE mine AS MATERIALIZED (
   SELECT j.seq, j.queue, j.labels FROM forge.jobs j WHERE j.run_id = $1 AND j.finished_at IS NULL AND j.state = 'queued' ORDER BY j.seq LIMIT $2), kind AS (
@@ -50,7 +49,7 @@ SELECT a.id, forge.placement_labels(a.labels, p.pool, a.id IN (SELECT agent_id F
  CROSS JOIN LATERAL (SELECT count(*)::int AS n FROM forge.leases l WHERE l.agent_id = a.id AND l.state = 'active') held
  ORDER BY a.id`
 
-// whyQueuesSQL counts the other queues with a skip scan, as the lease loop does.
+// whyQueuesSQL counts the other queues that have waiting jobs. It uses a skip scan of the index, like the query that finds jobs to lease.
 const whyQueuesSQL = `
 WITH RECURSIVE q AS (
   (SELECT queue FROM forge.jobs WHERE state = 'queued' ORDER BY queue LIMIT 1)

@@ -1,5 +1,5 @@
-// This file reads the window, which is the input of the next plan, in one statement. It consists of the first jobs of
-// each queue and the free agents.
+// This file reads the input for planning the next batch of leases (the window) in one statement. It consists of the first jobs of each queue and the free
+// agents.
 
 package scheduler
 
@@ -7,14 +7,13 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// These constants limit how many queued jobs are read for one plan, and so the scheduler's memory.
+// These constants limit how many queued jobs are read for planning one batch of leases, and so the scheduler's memory.
 const (
 	classesRead = 1024 // the maximum number of combinations of queue and labels in one read; the next read continues after them
 	classDepth  = 64   // the number of jobs that are read for each combination of queue and labels when there are many
 )
 
-// takesSQL is true if the agent a accepts work: it is connected, was seen recently, and is not draining, stopping or
-// quarantined.
+// takesSQL is true if the agent with the table alias "a" accepts work: it is connected, was seen recently, and is not draining, stopping or quarantined.
 const takesSQL = `a.link IS NOT NULL AND a.last_seen > (SELECT coordination.clock()) - $1::interval
    AND a.drain_requested_at IS NULL AND NOT a.closing AND a.quarantined_at IS NULL`
 

@@ -27,7 +27,7 @@ func (p *plane) leading() (g cluster.RoleGuard, stop func()) {
 	ctx, cancel := context.WithCancel(g.Context())
 	var loops sync.WaitGroup
 	for _, l := range p.Spec().Loops {
-		loops.Go(func() { _ = l.Run(ctx, g) }) // The only possible error is the revocation of the guard.
+		loops.Go(func() { _ = l.Run(ctx, g) }) // The error is ignored, because the only possible one is the revocation of the guard.
 	}
 	return g, func() { cancel(); loops.Wait() }
 }
@@ -100,7 +100,7 @@ func TestEveryJobStartsExactlyOnceDespiteFailovers(t *testing.T) {
 		return func() bool { return one[int](p, `SELECT count(*) FROM forge.jobs WHERE state = 'succeeded'`) >= n }
 	}
 	require.Eventually(t, done(jobs/5), soon, 5*time.Millisecond)
-	_, stopNext := p.leading() // This revokes the first epoch under load.
+	_, stopNext := p.leading() // Starting the next epoch revokes the first one while jobs are running.
 	stop()
 	require.Eventually(t, done(2*jobs/5), soon, 5*time.Millisecond)
 	net.Stop("d1")
