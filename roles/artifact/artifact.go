@@ -43,7 +43,7 @@ type Store interface {
 	// Delete removes the copies of a blob that were last modified at or before
 	// notAfter, and reports whether the blob is gone. A missing blob is gone.
 	Delete(ctx context.Context, d Digest, notAfter time.Time) (gone bool, err error)
-	// List calls fn for each blob whose digest is greater than the argument after, in order. It stops when fn returns an error.
+	// List calls fn for each blob whose digest is greater than "after", in order. It stops when fn returns an error.
 	List(ctx context.Context, after Digest, fn func(Blob) error) error
 	// Tidy removes the leftovers of interrupted calls that date from notAfter or earlier, and returns their number.
 	Tidy(ctx context.Context, notAfter time.Time) (int, error)

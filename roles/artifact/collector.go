@@ -27,12 +27,12 @@ const (
 type CollectorConfig struct {
 	Store Store
 	DB    Database
-	Node  string        // this daemon, as its reports name it
+	Node  string        // this daemon's name, which appears in the reports
 	Begin Begin         // acquires the cluster-wide lock that excludes other collections
 	Grace time.Duration // defaults to DefaultGrace; at least MinGrace
 	Every time.Duration // the interval between the runs of Loop; defaults to 6 h
 
-	SpareKept bool // do not collect the area for release files (the kept area), because it has blobs that the database does not list
+	SpareKept bool // if true, the part of the store that holds release files is not collected, because it has blobs that the database does not list
 
 	Logger *slog.Logger // if nil, nothing is logged
 }
@@ -123,7 +123,7 @@ type collection struct {
 	named  references
 	cutoff time.Time // newer blobs are kept
 	report Report
-	batch  []Blob // garbage, to be checked again
+	batch  []Blob // the blobs that appear to be garbage, and will be checked again before they are deleted
 
 	garbageSQL  string // selects those of the given digests that are garbage now
 	markedUntil string // all releases created before this time have had their files marked as needed; "" unless release files are being collected
@@ -135,7 +135,8 @@ func (c *collection) run(ctx context.Context) error {
 		return err
 	}
 	c.report.At, c.cutoff = now, now.Add(-c.cfg.Grace)
-	// Check that this site may delete even in a dry run. Otherwise blobs that another copy of the cluster needs would be reported as garbage.
+	// Even in a dry run, check that no other running copy of the cluster uses the store. Otherwise blobs that the other copy needs would be reported as
+	// garbage.
 	if err := MayDelete(ctx, c.cfg.Store); err != nil {
 		return err
 	}
@@ -151,7 +152,7 @@ func (c *collection) run(ctx context.Context) error {
 	return c.collectKept(ctx)
 }
 
-// sweepAll deletes the garbage of the store, and then what interrupted calls have left.
+// sweepAll deletes the store's unreferenced blobs, and then the temporary files that interrupted calls have left.
 func (c *collection) sweepAll(ctx context.Context) error {
 	err := c.cfg.Store.List(ctx, Digest{}, func(b Blob) error {
 		c.report.Blobs++
@@ -212,8 +213,8 @@ func (c *collection) mark(ctx context.Context) error {
 	return nil
 }
 
-// sweep checks the batch against the current rows and deletes what is still garbage. Delete itself checks the age once
-// more.
+// sweep checks the collected candidates for deletion against the current rows, and deletes those that are still unreferenced. Delete itself checks their age
+// once more.
 func (c *collection) sweep(ctx context.Context) error {
 	batch := c.batch
 	c.batch = c.batch[:0]

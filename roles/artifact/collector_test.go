@@ -174,7 +174,7 @@ func collectAfterASuccessor(t *testing.T, p *plane) {
 	checks := 0
 	report, err := collect(r, fence{1, 7}, func() {
 		if checks++; checks == len(markSQL)+1 { // The collector has now chosen its garbage, and is paused before the first deletion.
-			_, err := collect(newFileRig(t), fence{1, 9}, func() {}) // Use an empty store, so that the garbage stays.
+			_, err := collect(newFileRig(t), fence{1, 9}, func() {}) // Run this collection on an empty store, so that it does not delete the garbage.
 			require.NoError(t, err)
 		}
 	})
@@ -328,7 +328,7 @@ func TestReferencedBlobSurvivesAnyInterleavingOfPutAndCollection(t *testing.T) {
 			case "age":
 				r.pass(MinGrace + time.Second)
 				judged = judged.Add(-MinGrace - time.Second)
-			case "judge": // a collection reads the clock, finds no row, and is paused
+			case "judge": // In this step a collection reads the clock, finds no row that refers to the blob, and is paused.
 				if !named {
 					paused, judged = true, cutoff(t, s, MinGrace)
 				}

@@ -166,7 +166,7 @@ func TestPutRefreshesTheTimestampOfAnExistingBlob(t *testing.T) {
 			b := []byte(name)
 			put(t, r, b)
 			first := all(t, r)
-			require.NoError(t, renew(b)) // The blob is still fresh, so there is nothing to renew.
+			require.NoError(t, renew(b)) // The blob was stored recently, so Renew need not rewrite it.
 			require.Equal(t, first, all(t, r), "a fresh blob is not stored anew")
 			r.pass(3 * time.Hour)
 			require.NoError(t, renew(b))
@@ -253,7 +253,7 @@ func TestDamageIsFoundWhileReading(t *testing.T) {
 		require.ErrorIs(t, err, ErrCorrupt)
 
 		r.pass(Fresh)
-		put(t, r, b) // This repairs the blob.
+		put(t, r, b) // Storing the blob again repairs it.
 		holds(t, r, b)
 	})
 }
@@ -284,7 +284,8 @@ func TestOnlyOneOfSeveralClustersClaimsAnEmptyStore(t *testing.T) {
 		wg.Wait()
 		won := 0
 		for i, err := range errs {
-			if err == nil && r.distant { // Without conditional writes, a cluster that has lost the race may find out only at this health check.
+			// Without conditional writes, a cluster that has lost the race to own the store may find out only at this health check.
+			if err == nil && r.distant {
 				err = stores[i].Health(t.Context())
 			}
 			if err == nil {

@@ -32,7 +32,7 @@ func TestInterruptedStoreCopyFinishesWhenItIsRepeated(t *testing.T) {
 	_, err = Copy(t.Context(), to.Store, from.Store)
 	require.ErrorIs(t, err, ErrRefused)
 
-	refuseUploads("/kept/") // Refuse uploads to the kept area, which the first attempt has already copied.
+	refuseUploads("/kept/") // Refuse uploads of release blobs (under /kept/), because the first attempt has already copied them.
 	damaged, err := Copy(t.Context(), to.Store, from.Store)
 	require.NoError(t, err)
 	require.Equal(t, 1, damaged)

@@ -27,7 +27,7 @@ var (
 	}
 	// ErrMissing (FY-CAS-003) means that the blob does not exist.
 	ErrMissing = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-CAS-003", Message: "the artifact store has no such blob"}
-	// ErrOtherCluster (FY-CAS-004) means that the store belongs to another cluster, or its marker is gone.
+	// ErrOtherCluster (FY-CAS-004) means that the store belongs to another cluster, or that the file which records its owner is gone.
 	ErrOtherCluster = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-CAS-004", Message: "this artifact store belongs to another cluster",
 		Hint: "give each cluster a store of its own; check the store's URL and this node's certificate",

@@ -1,4 +1,5 @@
-// This file fences garbage collection. PostgreSQL stops a collector that has been replaced, and makes a collector wait for a backup.
+// This file keeps a garbage collection from deleting when it must not. PostgreSQL stops a collector that has been replaced, and makes a collector wait while
+// a backup runs.
 
 package artifact
 
@@ -13,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// fence orders collections. The generation is compared before the epoch.
+// fence is the generation and epoch of a garbage collection, which show which of two collections is newer. The generation is compared first.
 type fence struct{ generation, epoch int64 }
 
 // fenced is a cluster-wide lock that Exclusively has acquired, and so has an epoch. A
@@ -38,8 +39,8 @@ func (c *collection) raiseFence(ctx context.Context) error {
 	return err
 }
 
-// checkFence returns nil once the collection may delete. It waits while the fleet is backed up, because the backup's dump may
-// name a blob that has become garbage since.
+// checkFence returns nil once the collection may delete. It waits while the fleet is backed up, because the backup's database dump may refer to a blob that
+// has become garbage since.
 func (c *collection) checkFence(ctx context.Context) error {
 	for {
 		if err := c.scope.Check(); err != nil {

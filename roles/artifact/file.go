@@ -50,8 +50,8 @@ func openFile(dir string, owner fsm.ClusterID) *fileStore {
 
 func (s *fileStore) tmp() string { return filepath.Join(s.dir, "tmp") }
 
-// trash returns the area's trash directory. Each area has its own, because Tidy restores what it finds there to that
-// area.
+// trash returns the trash directory of this part of the store. Run blobs and release blobs have separate ones, because Tidy moves what it finds there back
+// to its own part.
 func (s *fileStore) trash() string {
 	if s.area == kept {
 		return filepath.Join(s.dir, string(kept), "trash")
@@ -129,8 +129,8 @@ func (s *fileStore) name(written string, b Blob) (Blob, error) {
 		case old != nil && b.Modified.Sub(old.Modified) < Fresh:
 			return *old, nil
 		}
-		// Replace the old copy. The name refers to the same content either way, and a Delete that
-		// has checked the old file will notice that this one is newer.
+		// Replace the old copy of the blob. That is safe: both copies have the same content, and a concurrent Delete that has checked the old file will
+		// notice that this one is newer.
 		if err := os.Rename(written, path); err != nil {
 			return Blob{}, err
 		}
@@ -201,7 +201,8 @@ func (s *fileStore) find(ctx context.Context, d Digest) (*os.File, Blob, error) 
 	if errors.Is(err, fs.ErrNotExist) {
 		f, err = s.openTrashed(d)
 	}
-	if errors.Is(err, fs.ErrNotExist) { // Look under the blob's name again, because it may have been moved back before the trash was read.
+	// Look under the blob's own name again, because it may have been moved back from the trash just before the trash was read.
+	if errors.Is(err, fs.ErrNotExist) {
 		f, err = os.Open(s.path(d))
 	}
 	if errors.Is(err, fs.ErrNotExist) {

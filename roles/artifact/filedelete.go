@@ -1,5 +1,5 @@
-// Deletion in the file store. A copy is moved to the trash before its final age check, so that a concurrent Put that
-// renews the blob loses nothing.
+// This file deletes blobs from the file store. A blob is moved to the trash before its age is checked for the last time, so that it is not lost if a
+// concurrent Put stores it again.
 
 package artifact
 
@@ -49,7 +49,7 @@ func (s *fileStore) discard(d Digest, notAfter time.Time) (bool, error) {
 	if err != nil {
 		return false, explainFile(err)
 	}
-	if info.ModTime().After(notAfter) { // A Put has renewed the blob since the first check.
+	if info.ModTime().After(notAfter) { // A Put has stored the blob again since the first check, so keep it.
 		return false, s.putBack(trashed, d)
 	}
 	return true, ignoreMissing(os.Remove(trashed))

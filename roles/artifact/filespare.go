@@ -1,6 +1,6 @@
-// This file lets garbage collection work on a full disk. A collection must write in order to read the store's clock, and to ask
-// whether another copy of the cluster (a site) uses the store. That site must be able to write its answer. Each of these writes
-// has a preallocated spare file, which is overwritten in place when no new file fits.
+// This file lets garbage collection work on a full disk. A collection must write a file in order to read the store's clock, and another to ask whether a
+// second running copy of the cluster uses the store. That copy must be able to write its answer. Each of these writes has a preallocated spare file, which
+// is overwritten in place when no new file fits.
 
 package artifact
 
@@ -19,21 +19,21 @@ const (
 
 func (s *fileStore) spare(name string) string { return filepath.Join(s.dir, "spare", name) }
 
-// makeSpares creates the missing spare files if there is room. The file for the answer comes first. If another
-// site could not answer, this one would wrongly conclude that it is the store's only user.
+// makeSpares creates the missing preallocated files for use on a full disk, if there is room. The one named "answer" comes first. If another running copy of
+// the cluster could not write its answer, this one would wrongly conclude that it is the store's only user.
 func (s *fileStore) makeSpares() {
 	for _, name := range []string{"answer", "question", spareClock} {
 		if info, err := os.Stat(s.spare(name)); err == nil && info.Size() >= spareSize {
 			continue
 		}
-		_ = os.Mkdir(s.spare(""), 0o700) // The directory may already exist.
+		_ = os.Mkdir(s.spare(""), 0o700) // The error is ignored, because the directory may already exist.
 		if _, err := s.writeSpare(name, os.O_CREATE, nil); err != nil {
-			return // The next check of the store's marker file tries again.
+			return // Give up for now. The next check of the store's marker file tries again.
 		}
 	}
 }
 
-// writeSpare overwrites a spare file with a text and trailing spaces, and returns the time of the write by the store's clock.
+// writeSpare overwrites a preallocated file with a text, padded with spaces. It returns the time of the write by the store's clock.
 func (s *fileStore) writeSpare(name string, flag int, text []byte) (time.Time, error) {
 	f, err := os.OpenFile(s.spare(name), os.O_WRONLY|flag, 0o600)
 	if err != nil {
@@ -50,7 +50,8 @@ func (s *fileStore) writeSpare(name string, flag int, text []byte) (time.Time, e
 	return info.ModTime(), nil
 }
 
-// writeNoteInPlace writes a note that has a spare file, and reports whether it could. Readers may briefly see no note or a mixed one.
+// writeNoteInPlace writes a note (a small named file) into its preallocated file, which works on a full disk. It reports whether it could. Readers may
+// briefly see no note, or a mix of the old and the new one.
 func (s *fileStore) writeNoteInPlace(name string, text []byte) bool {
 	if len(text) > spareSize {
 		return false

@@ -1,4 +1,4 @@
-// Property tests that no archive writes outside its destination, with a corpus of malicious archives.
+// This file checks, with random archives and a corpus of malicious ones, that no archive writes outside its destination.
 
 package artifact
 

@@ -62,7 +62,7 @@ func keptArea(s Store) (Store, error) {
 	return nil, fmt.Errorf("artifact: a store of type %T has no area for release files", s)
 }
 
-// syncArea makes the directories of the store's area durable.
+// syncArea syncs the directories of this part of the store to disk.
 func (s *fileStore) syncArea() error {
 	if err := s.syncDir(filepath.Dir(s.blobs())); err != nil {
 		return err

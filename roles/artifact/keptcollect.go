@@ -1,4 +1,5 @@
-// This file collects garbage in the kept area. Blobs that no release, deployment or image needs are deleted after the grace period.
+// This file collects garbage in the kept area, the part of the store that holds the blobs of releases and deployments. Blobs that no release, deployment or
+// image needs are deleted after the grace period.
 
 package artifact
 
@@ -16,13 +17,13 @@ import (
 const unneededSQL = `SELECT decode(substr(digest, length('sha256:') + 1), 'hex')
   FROM (SELECT 'sha256:' || encode(unnest($1::bytea[]), 'hex') EXCEPT SELECT forge.kept_blobs()) unneeded (digest)`
 
-// forgetImagesSQL deletes obsolete rows of pushed images. They no longer protect a blob
-// or grant access to one, so the deletion need not be fenced.
+// forgetImagesSQL deletes obsolete rows of pushed images. They no longer protect a blob or grant access to one, so it is harmless if a replaced collector
+// deletes them.
 const forgetImagesSQL = `DELETE FROM forge.image_blobs b WHERE NOT forge.image_blob_needed(b)`
 
-// collectKept collects the garbage among the blobs of releases and deployments (the kept area), and adds to the report. It
-// first marks the files of all releases as needed, once. Each batch of other old blobs is checked against the current rows,
-// except for the releases that were marked. The sweep asks MayDelete, as for any other blob.
+// collectKept collects the garbage among the blobs of releases and deployments (the kept area), and adds to the report. It first marks the files of all
+// releases as needed, once. Each batch of other old blobs is checked against the current rows, except for the releases that were marked. As for any other
+// blob, nothing is deleted unless MayDelete allows it.
 func (c *collection) collectKept(ctx context.Context) error {
 	if !c.report.DryRun {
 		if err := c.cfg.DB.Batch(ctx, func(b *pgx.Batch) { b.Queue(forgetImagesSQL) }); err != nil {
@@ -49,8 +50,8 @@ func (c *collection) collectKept(ctx context.Context) error {
 const releasePage = 200
 
 const (
-	// Only releases older than this margin count as marked, because a new release can commit after the scan
-	// has passed its ordinal. The margin is far longer than a transaction may last.
+	// Only releases that are more than an hour old count as already scanned, because a new release can commit after the scan has passed its sequence number.
+	// An hour is far longer than a transaction may last.
 	markedUntilSQL  = `SELECT to_json(coordination.clock() - interval '1 hour') #>> '{}'`
 	skipMarkedSQL   = `SELECT set_config('forgeyard.releases_since', $1, true)`
 	markReleasesSQL = `

@@ -1,4 +1,4 @@
-// This file tests that garbage collection of the kept area preserves what deployments and their rollbacks need.
+// This file tests that garbage collection of release and deployment blobs preserves what deployments and their rollbacks need.
 
 package artifact
 
@@ -72,7 +72,7 @@ func TestUnusedReleaseBlobsAreCollected(t *testing.T) {
 	})
 }
 
-// beforeCheck is a database that calls a function before each check of a batch of kept blobs.
+// beforeCheck is a database that calls a function each time before the collector checks whether a batch of release blobs is still needed.
 type beforeCheck struct {
 	Database
 	do func(*pgx.Batch)
@@ -105,7 +105,7 @@ func TestCollectionReadsOldReleasesOnceAndKeepsBlobsOfNewOnes(t *testing.T) {
 
 	c, expanded := p.collector(r.Store, unlimited()), 0
 	c.cfg.DB = beforeCheck{c.cfg.DB, func(b *pgx.Batch) {
-		release(1, 1, "1 min") // This release got its ordinal before the collector marked the releases, but commits only now.
+		release(1, 1, "1 min") // This release got its sequence number before the collector scanned the releases, but commits only now.
 		b.Queue(`SELECT count(*) FROM forge.kept_blobs()`).QueryRow(func(row pgx.Row) error { return row.Scan(&expanded) })
 	}}
 	report, err := c.Collect(t.Context(), false)

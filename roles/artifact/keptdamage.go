@@ -1,4 +1,4 @@
-// This file remembers which blobs of the kept area are damaged.
+// This file remembers which release and deployment blobs are damaged.
 //
 // A build or a release does not upload a layer that the store claims to have, so a damaged blob would never be repaired. A daemon that reads one
 // therefore leaves a note in the store, and every daemon then reports that blob as missing until it is stored again.
@@ -26,7 +26,7 @@ const damagePrefix = "damaged-"
 
 func damageNote(d Digest) string { return damagePrefix + d.Hex() }
 
-// damageNoting wraps the kept area, and records which of its blobs were found to be damaged.
+// damageNoting wraps the store of release and deployment blobs, and records which of them were found to be damaged.
 type damageNoting struct {
 	Store
 	notes Notes
@@ -52,7 +52,7 @@ func (k damageNoting) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, 
 	}}, size, nil
 }
 
-// replaced reports whether the store now has another copy than the one that was read. A slow download can outlast a repair.
+// replaced reports whether the blob has been stored again since it was opened for reading. That can happen, because a slow download can outlast a repair.
 func (k damageNoting) replaced(ctx context.Context, read Blob) bool {
 	now, err := k.Store.Stat(ctx, read.Digest)
 	return err == nil && !now.Modified.Equal(read.Modified)
@@ -84,7 +84,7 @@ func (k damageNoting) Stat(ctx context.Context, d Digest) (Blob, error) {
 
 func (k damageNoting) Put(ctx context.Context, r io.Reader, want Want) (Blob, error) {
 	b, err := k.Store.Put(ctx, r, want)
-	// For a small blob in S3, leave the note: Stat can always reread such a blob in time, and then removes the note.
+	// For a small blob in S3, do not remove the note that marks it as damaged. Stat can always reread such a blob in time, and removes the note then.
 	if _, remote := k.Store.(*s3Store); err != nil || remote && b.Size < spoolAbove {
 		return b, err
 	}

@@ -22,7 +22,7 @@ const (
 
 // Database is what logs and collection need of roles/store.
 type Database interface {
-	// Batch runs the statements that the function fill queues, as one transaction; see store.Store.
+	// Batch runs the statements that the callback "fill" queues, as one transaction; see store.Store.
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 }
 
@@ -33,7 +33,7 @@ type Logs struct {
 	enc   *zstd.Encoder
 	dec   *zstd.Decoder
 
-	pageSize int // pageSize is readPage, except in tests.
+	pageSize int // the number of chunks to look up at a time; it equals readPage, except in tests
 }
 
 // NewLogs returns a Logs that stores chunks in s and their rows in db.

@@ -12,7 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestStoredLogsNeitherLoseNorRepeatBytes runs on one database; each case has leases and a store of its own. The last one closes it.
+// TestStoredLogsNeitherLoseNorRepeatBytes runs all of its cases on one database, each with its own leases and artifact store. The last case closes the
+// database.
 func TestStoredLogsNeitherLoseNorRepeatBytes(t *testing.T) {
 	p := newPlane(t)
 	for _, c := range []struct {

@@ -26,7 +26,7 @@ type Options struct {
 	Spool  string       // the directory in which an s3 store hashes large uploads before sending them; defaults to os.TempDir()
 	TLS    *tls.Config  // the TLS settings of an s3 store; nil trusts the system's authorities
 	Logger *slog.Logger // if nil, nothing is logged
-	Site   Site         // decides whether this cluster may claim the store and delete from it; nil allows both
+	Site   Site         // decides whether this cluster may take ownership of an unused store and delete from it; nil allows both
 
 	// Failed is called whenever a request to an s3 store fails. It may be nil, and must not block.
 	Failed func()
@@ -82,7 +82,7 @@ func Open(ctx context.Context, rawURL string, cluster fsm.ClusterID, opts Option
 func open(rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil {
-		return nil, ErrURL.Because("the artifact store's URL is malformed") // The parser's error may quote a secret.
+		return nil, ErrURL.Because("the artifact store's URL is malformed") // Do not include the parser's error, because it may quote a secret.
 	}
 	if u.User != nil {
 		return nil, ErrURL.Because("the artifact store's URL must not hold credentials")

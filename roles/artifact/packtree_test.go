@@ -1,4 +1,4 @@
-// Times, modes and sizes of packed trees.
+// This file tests the modification times, permissions and sizes of packed trees.
 
 package artifact
 

@@ -126,7 +126,7 @@ func (f *flaky) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error)
 	return f.Store.Get(ctx, d)
 }
 
-// losing is a database whose next answer is lost after the commit.
+// losing is a database that can drop the reply to its next commit.
 type losing struct {
 	Database
 	lose atomic.Bool

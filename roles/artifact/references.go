@@ -1,4 +1,4 @@
-// A compact set of referenced digests, which scales to millions.
+// This file implements a compact set of referenced digests, which scales to millions.
 
 package artifact
 
@@ -15,7 +15,7 @@ func key(d Digest) uint64 { return binary.BigEndian.Uint64(d[:]) }
 
 func (r *references) add(d Digest) { r.keys = append(r.keys, key(d)) }
 
-// seal must be called after the last call of add and before the first call of has.
+// seal sorts the set. It must be called after the last call of the method "add", and before the first call of "has".
 func (r *references) seal() {
 	slices.Sort(r.keys)
 	r.keys = slices.Compact(r.keys)

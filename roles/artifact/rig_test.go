@@ -1,4 +1,4 @@
-// A test fixture for both stores that can advance time, corrupt blobs and make servers fail.
+// This file contains a test fixture for the file store and the S3 store. It can advance time, corrupt blobs and make servers fail.
 
 package artifact
 
@@ -81,10 +81,10 @@ func eachStore(t *testing.T, test func(*testing.T, *rig)) {
 	}
 }
 
-// vendors is set only under the tag e2e, because these buckets make the tests wait.
+// vendors simulates the limits of various S3 vendors. It is set only with the build tag e2e, because those limits make the tests slow.
 var vendors map[string]func() interceptor
 
-// realServer is set only under the tag e2e.
+// realServer returns a fixture on a real S3 server. It is set only with the build tag e2e.
 var realServer func(testing.TB) *rig
 
 func newFileRig(t testing.TB) *rig {
@@ -135,7 +135,8 @@ const bucket = "yard"
 
 func newS3Rig(t testing.TB) *s3Rig { return newVendorRig(t, nil) }
 
-// newVendorRig is like newS3Rig, but passes every request to the interceptor vendor first, including the one that claims the bucket.
+// newVendorRig is like newS3Rig, but first passes every request to "vendor", which simulates an S3 vendor's limits. That includes the request that records
+// the bucket's owner.
 func newVendorRig(t testing.TB, vendor interceptor) *s3Rig {
 	s := &s3Rig{clock: &fakeClock{now: time.Date(2031, 1, 2, 3, 4, 5, 0, time.FixedZone("GMT", 0))}}
 	s.backend = s3mem.New(s3mem.WithTimeSource(s.clock))

@@ -132,7 +132,7 @@ func (s *s3Store) List(ctx context.Context, after Digest, fn func(Blob) error) e
 	if !after.IsZero() {
 		opts.StartAfter = s.folder(after)
 	}
-	var b Blob // The listing has all copies of a blob next to each other.
+	var b Blob // b accumulates the copies of one blob, which are adjacent in the listing.
 	for o := range s.client.ListObjectsIter(ctx, s.bucket, opts) {
 		if o.Err != nil {
 			return explainS3(o.Err)

@@ -1,4 +1,4 @@
-// Checking that a bucket can be used: the probe of a running store, and the trial before a bucket is first used.
+// This file checks that a bucket can be used: periodically while the store is running, and with a trial before the bucket's first use.
 
 package artifact
 
@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// probeName is the object that Health writes. Releases before 0.9.0 write it to read the server's time.
+	// probeName is the object that Health writes. Forgeyard versions before 0.9.0 write it to read the server's time.
 	probeName = "clock"
 	// probeEvery is how long after a successful write Health skips its own write, because writes are the expensive
 	// requests.
@@ -35,8 +35,8 @@ func (s *s3Store) Health(ctx context.Context) error {
 	return nil
 }
 
-// TryBucket makes each kind of request that a store needs at an s3 URL, on one object that it removes again.
-// It neither reads nor writes the marker. For a directory it checks only the URL.
+// TryBucket makes each kind of request that a store needs at an s3 URL, on one object that it removes again. It neither reads nor writes the object that
+// records the store's owner. For a directory it checks only the URL.
 func TryBucket(ctx context.Context, rawURL string, opts Options) error {
 	opened, err := open(rawURL, fsm.ClusterID{}, opts.withDefaults())
 	if err != nil {

@@ -1,4 +1,4 @@
-// This file deletes from the S3 store, and only copies that it has listed and checked.
+// This file deletes from the S3 store. It deletes only the stored copies of a blob that it has listed and checked.
 
 package artifact
 
@@ -75,8 +75,7 @@ func (s *s3Store) abortUploads(ctx context.Context, notAfter time.Time) (aborted
 	return aborted, explainContext(ctx)
 }
 
-// removeSurplus keeps the newest copy of each blob, whatever its age, and every
-// copy that a Put may still rely on.
+// removeSurplus deletes redundant copies of blobs. It keeps the newest copy of each blob, whatever its age, and every copy that a Put may still rely on.
 func (s *s3Store) removeSurplus(ctx context.Context, notAfter time.Time) (int, error) {
 	var removed atomic.Int64
 	removals := parallel.NewGroup(ctx, parallel.Requests)

@@ -57,7 +57,7 @@ func explainAnswer(answer minio.ErrorResponse) *cluster.Error {
 // explainConnection describes a request that got no answer.
 func explainConnection(err error) error {
 	if request, ok := errors.AsType[*url.Error](err); ok {
-		err = request.Err // The URL is long, and says nothing about the cause.
+		err = request.Err // Drop the URL from the error, because it is long and says nothing about the cause.
 	}
 	timeout, ok := errors.AsType[net.Error](err)
 	switch advice := s3client.ConnectionAdvice(err); {

@@ -1,4 +1,4 @@
-// This file opens an S3 store: its URL, its credentials and its marker.
+// This file opens an S3 store: its URL, its credentials and the object that records which cluster owns it (the marker).
 
 package artifact
 
@@ -47,7 +47,8 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 		MaxRetries: s3Retries, BucketLookup: minio.BucketLookupAuto,
 	})
 	if err != nil {
-		return nil, ErrURL.Because("the endpoint of the s3 store's URL is not host:port") // The library's error would quote the endpoint.
+		// Do not include the library's error, because it would quote the endpoint.
+		return nil, ErrURL.Because("the endpoint of the s3 store's URL is not host:port")
 	}
 	prefix := strings.Trim(u.Path, "/")
 	if prefix != "" {
@@ -71,8 +72,8 @@ func chooseCredentials(opts Options, endpoint, region string) *credentials.Crede
 	return s3client.Credentials(endpoint, region)
 }
 
-// claim checks the marker, and creates it under an unused prefix. The write is conditional, so if two clusters race for
-// an empty prefix, one wins and the other gets an error.
+// claim checks the object that records which cluster owns the store (the marker), and creates it if the prefix is unused. The write is conditional, so if
+// two clusters race for an empty prefix, one wins and the other gets an error.
 func (s *s3Store) claim(ctx context.Context) error {
 	err := s.checkMarker(ctx)
 	if !errors.Is(err, errMarkerless) {
@@ -98,8 +99,8 @@ func (s *s3Store) claim(ctx context.Context) error {
 // without conditional writes, to see whether another cluster overwrites it.
 const markerSettles = 2 * time.Second
 
-// writeMarker writes the marker unless there is one. Without conditional writes the last of two clusters wins. The other
-// learns that from reading the marker after a pause, or else at its next health check.
+// writeMarker records this cluster as the store's owner, unless an owner is already recorded. On a bucket without conditional writes, the later of two
+// racing clusters wins. The other learns that from reading the marker after a pause, or else at its next health check.
 func (s *s3Store) writeMarker(ctx context.Context) error {
 	text, opts := []byte(s.owner.String()+"\n"), s3http.PutOptions()
 	opts.SetMatchETagExcept("*")
@@ -118,8 +119,8 @@ func (s *s3Store) writeMarker(ctx context.Context) error {
 	return backoff.Sleep(ctx, markerSettles)
 }
 
-// errMarkerless tells claim that the prefix has no owner. Other callers see ErrUnavailable, because a store that has
-// lost its marker may be in the middle of a restore.
+// errMarkerless tells the method "claim" that no owner is recorded under the prefix. Other callers see ErrUnavailable, because a store that has lost its
+// marker may be in the middle of a restore.
 var errMarkerless = errors.New("no object with the cluster's marker")
 
 func (s *s3Store) checkMarker(ctx context.Context) error {

@@ -49,7 +49,7 @@ type copyState int
 const (
 	absentOrOld copyState = iota // There is no recent copy, so the Put adds one.
 	reusable                     // The copy is fresh and intact.
-	damaged                      // The copy is damaged, so the Put adds a new one and removes it.
+	damaged                      // The copy is damaged, so the Put adds a new copy and removes the damaged one.
 )
 
 func (s *s3Store) examine(ctx context.Context, d Digest, size int64) (copyOf, copyState, error) {
@@ -86,7 +86,8 @@ func (s *s3Store) addCopy(ctx context.Context, body io.ReaderAt, b Blob) (Blob, 
 	if err != nil {
 		return Blob{}, explainS3(err)
 	}
-	// Do not check a small blob with another request. The server has verified the checksums, and that request would add a third to the cost.
+	// Do not verify a small blob with another request after writing it. The server has verified the checksums, and the extra request would add a third to
+	// the cost.
 	if b.Size < spoolAbove {
 		b.Modified, err = clock.Now()
 		return b, explainS3(err)

@@ -1,6 +1,6 @@
-// This file decides which site may claim a store and delete from it. A copy of a cluster's database has the same
-// cluster id, so the store's ownership marker alone cannot decide that. The caller supplies the rules (Options.Site).
-// This file applies them, and stores the notes that sites leave for each other.
+// This file decides which site may take ownership of a store and delete from it. A site is one running copy of a cluster, with its own database. A copy of a
+// cluster's database has the same cluster id, so the store's ownership marker alone cannot decide that. The caller supplies the rules (Options.Site). This
+// file applies them, and stores the notes that sites leave for each other.
 
 package artifact
 
@@ -20,14 +20,15 @@ import (
 
 // Site is one running copy of a cluster: its daemons and their database.
 type Site interface {
-	// MayClaim is called before this cluster claims a store without a marker. The store's call fails with its error.
+	// MayClaim is called before this cluster takes ownership of a store that has no owner. If it returns an error, the call to the store fails with that
+	// error.
 	MayClaim(ctx context.Context) error
-	// MayDelete returns nil if no other site uses the store, so that this site's database alone decides which blobs are needed.
+	// MayDelete returns nil if no other running copy of the cluster uses the store, so that this copy's database alone decides which blobs are needed.
 	MayDelete(ctx context.Context) error
 }
 
-// MayDelete returns an error if this site may not delete from the store. Code that deletes unreferenced blobs must call
-// it first, and again for each batch. It may take a few seconds. A store that was opened without a Site always allows
+// MayDelete returns an error if this cluster may not delete from the store, for example because another running copy of the cluster uses it. Code that
+// deletes unreferenced blobs must call it first, and again for each batch. It may take a few seconds. A store that was opened without a Site always allows
 // it.
 func MayDelete(ctx context.Context, s Store) error {
 	if b, ok := s.(builtin); ok && b.usedBy() != nil {
@@ -43,7 +44,7 @@ func mayClaim(ctx context.Context, site Site) error {
 	return site.MayClaim(ctx)
 }
 
-// Notes are small named files beside a store's marker, which sites leave for each other.
+// Notes are small named files in a store, through which running copies of a cluster (sites) leave messages for each other.
 type Notes interface {
 	// ReadNote returns nil when there is no such note.
 	ReadNote(ctx context.Context, name string) ([]byte, error)
@@ -53,7 +54,7 @@ type Notes interface {
 	RemoveNote(ctx context.Context, name string) error
 }
 
-// builtin is a store that Open returned.
+// builtin is implemented by the stores that Open returns.
 type builtin interface {
 	Notes
 	usedBy() Site

@@ -25,9 +25,9 @@ type Sources struct {
 	Size   int64  // the maximum stored size in bytes; defaults to 1 GiB
 }
 
-// Put stores an archive that PackZstd wrote. An archive that UnpackZstd would refuse is refused with the same error,
-// and is not stored. The expected digest, want, may be zero. Within the duration Fresh after Put returns, the caller
-// must commit a row that references the digest, or the blob may be collected.
+// Put stores an archive that PackZstd wrote. An archive that UnpackZstd would refuse is refused with the same error, and is not stored. The parameter "want"
+// is the expected digest, and may be zero. Within the duration Fresh after Put returns, the caller must commit a row that references the digest, or the blob
+// may be collected.
 func (s Sources) Put(ctx context.Context, r io.Reader, want Digest) (Source, error) {
 	limit := s.Size
 	if limit <= 0 {
@@ -66,7 +66,7 @@ func (s Sources) Unpack(ctx context.Context, d Digest, dest string) (Contents, e
 type validatingReader struct {
 	r        io.Reader
 	pipe     *io.PipeWriter
-	scan     tasks.Children // the goroutine that validates the archive, and sets the fields contents and verdict
+	scan     tasks.Children // the goroutine that validates the archive, and sets the fields "contents" and "verdict"
 	contents Contents
 	verdict  error
 }
@@ -74,7 +74,7 @@ type validatingReader struct {
 func judge(ctx context.Context, r io.Reader, limits Limits) *validatingReader {
 	pr, pw := io.Pipe()
 	j := &validatingReader{r: r, pipe: pw}
-	j.scan.Go(func() { // The method end stops this goroutine and waits for it.
+	j.scan.Go(func() { // The method "end" stops this goroutine and waits for it.
 		defer pr.CloseWithError(errScanDone)
 		j.verdict = tasks.Protect(func() (err error) { // Catch a panic here, because the store may call Read from another goroutine.
 			j.contents, err = InspectZstd(ctx, pr, limits)

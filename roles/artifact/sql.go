@@ -11,7 +11,8 @@ SELECT log_bytes, log_final, state = 'expired' FROM forge.leases WHERE id = ` + 
 const readStateSQL = `
 SELECT log_bytes, log_final, state = 'expired' FROM forge.leases WHERE id = ` + leaseID
 
-// The row lock serialises appends. If two start at the same offset, the second finds that the log's end has moved.
+// appendSQL appends a chunk to a log. The lock on the lease's row serialises appends: if two start at the same offset, the second finds that the log's end
+// has moved.
 const appendSQL = `
 WITH l AS (
     UPDATE forge.leases SET log_bytes = log_bytes + $4
@@ -25,7 +26,7 @@ SELECT EXISTS (SELECT FROM c)`
 const finishSQL = `
 UPDATE forge.leases SET log_final = true WHERE id = ` + leaseID + ` AND agent_id = $2 AND log_bytes >= $3 AND NOT log_final`
 
-// The chunk that holds the offset, and those after it; 262144 is MaxChunk.
+// chunksSQL selects the log chunk that contains the given offset, and those after it. The number 262144 is MaxChunk.
 const chunksSQL = `
 SELECT start, length, digest FROM forge.log_chunks
  WHERE lease_id = ` + leaseID + ` AND start > $2::bigint - 262144 AND start + length > $2

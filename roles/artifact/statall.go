@@ -1,4 +1,4 @@
-// This file looks up many blobs of the kept area with few round trips.
+// This file looks up many release and deployment blobs with few round trips.
 
 package artifact
 
@@ -103,7 +103,7 @@ func (s *s3Store) scan(ctx context.Context, wanted []Digest) (found map[Digest]B
 	return found, nil, explainContext(ctx)
 }
 
-// damageNotes returns the digests that have a note of damage.
+// damageNotes returns the digests of the blobs that are recorded as damaged.
 func (s *s3Store) damageNotes(ctx context.Context) (noted []Digest, err error) {
 	prefix := s.prefix + damagePrefix
 	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: prefix}) {

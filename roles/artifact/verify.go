@@ -1,4 +1,4 @@
-// Streaming hashes, which compute the digest of stored content and verify that of content that is read.
+// This file hashes streams. It computes the digest of content as it is stored, and verifies the digest of content as it is read.
 
 package artifact
 

@@ -71,7 +71,7 @@ func (o Object) putParts(ctx context.Context, body io.ReaderAt, size int64) erro
 	if err != nil {
 		aborting, cancel := context.WithTimeout(context.WithoutCancel(ctx), dialTimeout)
 		defer cancel()
-		_ = o.Client.AbortMultipartUpload(aborting, o.Bucket, o.Key, id) // If this fails, garbage collection aborts the upload later.
+		_ = o.Client.AbortMultipartUpload(aborting, o.Bucket, o.Key, id) // The error is ignored, because garbage collection aborts the upload later.
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-// This file buffers an upload until its key is known.
+// This file buffers an upload until its last byte has arrived, because its S3 key is derived from its digest.
 
 package s3http
 

@@ -32,8 +32,7 @@ const (
 	logFailuresEvery = 10 * time.Second
 )
 
-// NewTransport returns a transport that gives up on a silent server. If the argument
-// trust is nil, it trusts the system's certificate authorities.
+// NewTransport returns a transport that gives up on a silent server. If the parameter "trust" is nil, it trusts the system's certificate authorities.
 func NewTransport(trust *tls.Config) *http.Transport {
 	dialer, names := &net.Dialer{Timeout: dialTimeout, Control: limitUnsent}, &lookup.Cache{}
 	return &http.Transport{
@@ -83,7 +82,7 @@ type Observer struct {
 	Failed func() // Failed is called when a request fails. It may be nil.
 
 	mu     sync.Mutex
-	wrote  time.Time // wrote is when a write last succeeded. It is zero if one has failed since.
+	wrote  time.Time // when a write last succeeded; zero if one has failed since
 	logged time.Time
 }
 
@@ -110,7 +109,7 @@ func (o *Observer) RoundTrip(r *http.Request) (*http.Response, error) {
 	case status == http.StatusTooManyRequests:
 		// Pause after a 429. Otherwise the client library's retries would all fall into the same
 		// second, and some vendors accept only one write a second to a key.
-		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After")) // Without a number, the pause is one second.
+		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After")) // If Retry-After holds no number, the pause is one second.
 		// Ignore a cancellation here, because the client library checks the context itself.
 		_ = backoff.Sleep(r.Context(), min(time.Duration(max(seconds, 1))*time.Second, maxThrottlePause))
 	default:

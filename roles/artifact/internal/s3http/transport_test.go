@@ -27,7 +27,8 @@ func uploadSlowly(t *testing.T, readAtMost int) (*http.Response, error) {
 				return
 			}
 			if read == size {
-				go func() { _, _ = io.Copy(io.Discard, server) }() // Discard the rest of the body, which is as many bytes as the request's header had.
+				// Discard the rest of the request. The header was counted as part of the body, so that many bytes remain.
+				go func() { _, _ = io.Copy(io.Discard, server) }()
 				<-time.After(time.Second)
 				_, _ = io.WriteString(server, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 				return

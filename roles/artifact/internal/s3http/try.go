@@ -1,4 +1,4 @@
-// This file tries each kind of request that the store makes.
+// This file tests a bucket, by making each kind of request that the store needs.
 
 package s3http
 
@@ -61,7 +61,7 @@ func (o Object) tryReading(ctx context.Context) error {
 	return err
 }
 
-// tryPart makes the largest request that the store ever makes, which shows the size limit of a proxy.
+// tryPart makes the largest request that the store ever makes, in order to detect a proxy that limits the size of requests.
 func (o Object) tryPart(ctx context.Context) error {
 	part := make([]byte, PartSize)
 	md5, _ := s3client.ContentMD5(bytes.NewReader(part)) // Reading from memory cannot fail.

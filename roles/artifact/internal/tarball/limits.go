@@ -1,4 +1,4 @@
-// Limits of an archive, and the rules that every entry of it must keep.
+// This file defines the size limits of an archive, and the rules that each of its entries must satisfy.
 
 package tarball
 

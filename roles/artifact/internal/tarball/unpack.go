@@ -142,8 +142,7 @@ func scan(ctx context.Context, r io.Reader, limits Limits, fn func(entry, io.Rea
 	return rules.contents, nil
 }
 
-// bounded is a reader that stops at the largest size that an archive within the limits can have,
-// whatever an entry's header claims. It remembers why reading failed.
+// bounded is a reader that stops after the largest size that a valid archive can have, whatever an entry's header claims. It remembers why reading failed.
 type bounded struct {
 	ctx  context.Context
 	r    io.Reader
@@ -275,8 +274,8 @@ func (u *unpacker) file(e entry, r io.Reader) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	// Give the time at which unpacking began to files without a time, or make(1) would see those that are unpacked
-	// later as newer. Do the same for a time in the future, which would cause endless rebuilds.
+	// A file without a modification time gets the time at which unpacking began. Otherwise make(1) would see the files that are unpacked later as newer. Do
+	// the same for a time in the future, which would cause endless rebuilds.
 	if e.time.Unix() <= 0 || e.time.After(u.began) {
 		e.time = u.began
 	}
