@@ -134,7 +134,7 @@ func (d *supervision) end() {
 // Whatever happens to the messages, a role has at most one instance at a time and one per epoch. Each instance is told
 // to stop once, and TreeEnded is reported once for every epoch that the Service has returned. Eventually the wanted
 // instance runs.
-func TestOneInstancePerEpochUnderRandomMessageFaults(t *testing.T) {
+func TestRoleStartsAtMostOncePerEpochDespiteLostOrReorderedMessages(t *testing.T) {
 	done := map[string]int{}
 	sample.Reaching(t, func(t *rapid.T) {
 		d := &supervision{

@@ -13,7 +13,7 @@ import (
 )
 
 // A new leadership does not inherit the backoffs of the previous one.
-func TestPlacementResetsItsBackoffForANewLeadership(t *testing.T) {
+func TestNewLeadershipResetsTheRoleAssignmentBackoff(t *testing.T) {
 	now := time.Now()
 	self, inc := fsm.NodeID{1}, fsm.IncarnationID{1}
 	p := NewPlacement(self, func() time.Time { return now })

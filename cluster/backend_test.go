@@ -10,13 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestFreshnessOmitsTheAgeOfAnUnconfirmedView(t *testing.T) {
+func TestFreshnessMessageShowsNoAgeIfTheViewWasNeverConfirmed(t *testing.T) {
 	now := time.Now()
 	require.Equal(t, "no quorum has confirmed the view", View{}.Freshness(now))
 	require.Equal(t, "the view was last confirmed 1.5s ago", View{Confirmed: now.Add(-1500 * time.Millisecond)}.Freshness(now))
 }
 
-func TestAwaitConfirmationWaitsForAFreshQuorumEvenIfTheGuardIsValid(t *testing.T) {
+func TestAwaitConfirmationBlocksUntilAQuorumConfirmsTheViewAgain(t *testing.T) {
 	cell := activeCell()
 	guard := RoleGuard{cell}
 	ended, cancel := context.WithCancel(t.Context())

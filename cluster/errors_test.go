@@ -54,7 +54,7 @@ func TestErrFencedMatchesOnlyItsOwnCode(t *testing.T) {
 	require.Equal(t, "the write was refused because its epoch is not the role's current one", cluster.ErrFenced.Message, "wrapping changes a copy")
 }
 
-func TestEveryRejectionMapsToAnErrorWithAKnownOutcome(t *testing.T) {
+func TestRejectedCommandsAreNeverReportedAsPossiblyApplied(t *testing.T) {
 	want := map[fsm.RejectCode]cluster.Kind{
 		fsm.RejectInvalid:       cluster.Internal,
 		fsm.RejectUninitialised: cluster.MembershipConflict,

@@ -17,7 +17,7 @@ import (
 )
 
 // The next instance starts only after the actors of the previous one have terminated and its last loop has returned.
-func TestNextEpochWaitsForThePreviousInstanceToStop(t *testing.T) {
+func TestNewRoleInstanceStartsOnlyAfterThePreviousOneHasStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)

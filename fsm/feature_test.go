@@ -99,7 +99,7 @@ func TestRotatingTheCARequiresTheExclusiveRotationLock(t *testing.T) {
 	require.Equal(t, []Revocation{{ID: CertificateID{1}, Expires: 9}}, l.s.View().Revoked)
 }
 
-func TestRaiseGenerationVacatesRolesAndRaisesTheEpochCounter(t *testing.T) {
+func TestRaiseGenerationUnassignsAllRolesAndRaisesTheEpochCounter(t *testing.T) {
 	l := activated(t)
 	l.assign(SchedulerLeader, 2)
 	l.must(RaiseGeneration{Expected: 1, To: 2})

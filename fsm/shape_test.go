@@ -110,7 +110,7 @@ func vocabulary() map[string]string {
 	return seen
 }
 
-func TestStateHoldsNoBusinessData(t *testing.T) {
+func TestStateHasNoFieldsForJobsOrOtherUserData(t *testing.T) {
 	seen := vocabulary()
 	require.Contains(t, seen, "epoch", "the scan sees field names")
 	for name, forbidden := range map[string][]string{

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestDeletionLeavesNoOrphans(t *testing.T) {
+func TestRunsAndJobsCannotBeDeletedWhileOtherRowsReferToThem(t *testing.T) {
 	app := session(t, filled(t).App)
 	fenced := func(sql string) error {
 		_, err := app.Exec(t.Context(), "SELECT coordination.fence(1::smallint, 1, 5); "+sql, pgx.QueryExecModeSimpleProtocol)
@@ -38,7 +38,7 @@ const undoJobsSQL = `
 
 // A transaction locks the table "jobs" and then needs the table "leases", which the migration has already locked. The migration must release its lock
 // instead of deadlocking.
-func TestJobsMigrationYieldsItsLockInsteadOfDeadlocking(t *testing.T) {
+func TestJobsMigrationReleasesItsLockInsteadOfDeadlocking(t *testing.T) {
 	db := pgtest.New(t)
 	super := session(t, db.Super)
 	_, err := super.Exec(t.Context(), undoJobsSQL)

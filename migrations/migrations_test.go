@@ -108,7 +108,7 @@ func TestNewerSchemaIsRefused(t *testing.T) {
 }
 
 // The app role owns no tables, so it can neither disable nor bypass the triggers that protect them.
-func TestAppRoleCannotDisableOrBypassGuards(t *testing.T) {
+func TestAppDatabaseRoleCannotDisableOrBypassProtectiveTriggers(t *testing.T) {
 	db := pgtest.New(t)
 	c := session(t, db.App)
 	var owned int

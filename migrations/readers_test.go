@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestReadersOfServiceTablesAreListed(t *testing.T) {
+func TestOnlyListedPackagesQueryTheServiceTables(t *testing.T) {
 	ofServices := map[string]bool{}
 	for _, module := range []string{"90_services", "99_commands", "99_domains", "failures", "traffic"} {
 		columns, _ := ownership(t, path.Join("modules", module, "OWNERSHIP.md"))

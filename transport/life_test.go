@@ -52,7 +52,7 @@ func TestCallersShareOneConnection(t *testing.T) {
 }
 
 // After a restart, the peer still has a connection to the dead process. The new process on the same port must reset that connection immediately.
-func TestRestartOnTheSamePortIsDetectedImmediately(t *testing.T) {
+func TestPeerRestartOnTheSamePortIsDetectedImmediately(t *testing.T) {
 	ca := authority(t)
 	id := identity(t, ca, pki.Node(ca.Cluster(), nodeID()))
 	conn := loopback(t)

@@ -61,7 +61,7 @@ func TestMalformedStreamIsClosedWithAReason(t *testing.T) {
 	})
 }
 
-func TestStreamsBeforeTheHelloAreRefused(t *testing.T) {
+func TestStreamsAreRefusedUntilThePeerHasSentItsHelloMessage(t *testing.T) {
 	f := newForger(t)
 	server := node(t, f.Authority)
 	raw, err := dialRaw(t, server.Addr(), f.honest(t, pki.Node(f.Cluster(), nodeID())))

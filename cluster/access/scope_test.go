@@ -43,7 +43,7 @@ func TestMalformedScopesAreRefused(t *testing.T) {
 	}
 }
 
-func TestCustomPermissionsMayUseTheSecretPrefix(t *testing.T) {
+func TestCustomPermissionNamesMayBeginWithTheWordSecret(t *testing.T) {
 	for _, p := range []Permission{"secret.rotate", "secret.read"} {
 		require.True(t, p.Custom(), p)
 		require.NoError(t, p.Check([]Permission{p}))

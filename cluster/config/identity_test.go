@@ -86,7 +86,7 @@ func TestDamagedIdentityIsRefused(t *testing.T) {
 
 // A flipped bit or a changed end of the file must be detected, because a standalone daemon has no certificate that
 // would reveal a wrong id.
-func TestChangedIdentityIsRefused(t *testing.T) {
+func TestCorruptedIdentityFileIsRefused(t *testing.T) {
 	const flips, cuts = 100, 50
 	first := mint()
 	dir := t.TempDir()

@@ -80,7 +80,7 @@ func (n *node) assign(t *testing.T, r fsm.Role, owner fsm.NodeID, inc fsm.Incarn
 	return n.must(t, fsm.AssignRole{Leader: v.LeaderEpoch, Role: r, ExpectedEpoch: v.Role(r).Epoch, Owner: owner, Incarnation: inc}).Epoch
 }
 
-func TestOperationCanBeBegunAndCompleted(t *testing.T) {
+func TestExclusiveOperationAcquiresAndReleasesItsLock(t *testing.T) {
 	n := newNode(t)
 	ops := New(n, nil)
 	op, err := ops.Begin(t.Context(), Request{Scope: fsm.GlobalGcCoordination})
@@ -113,7 +113,7 @@ func TestOperationCanBeBegunAndCompleted(t *testing.T) {
 }
 
 // If an operation's process exits, its lock is not freed. The operation that takes over the lock must first inspect what the abandoned one did.
-func TestAbandonedOperationMustBeInspectedByItsSuccessor(t *testing.T) {
+func TestNewLockHolderMustInspectAnAbandonedOperationBeforeContinuing(t *testing.T) {
 	n := newNode(t)
 	ops := New(n, nil)
 	scope := fsm.GlobalGcCoordination
@@ -229,7 +229,7 @@ func canceled() context.Context {
 
 // If the reply to Begin's proposal is lost, the next Begin finds the committed operation. It does not start a second one, and the lock does not stay held
 // forever.
-func TestBeginRecoversFromALostReply(t *testing.T) {
+func TestBeginFindsItsCommittedOperationAfterALostReply(t *testing.T) {
 	for name, between := range map[string]int{"within the replay window": 0, "after it": fsm.MaxRecent} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)

@@ -158,7 +158,7 @@ func TestStatusMatchesGoldenFiles(t *testing.T) {
 	golden(t, "roles", Build(fleet(3, 2)).RoleList())
 }
 
-func TestQuorumHealthFollowsTheHealthyVoters(t *testing.T) {
+func TestQuorumHealthDependsOnTheNumberOfHealthyVoters(t *testing.T) {
 	t.Run("Healthy", func(t *testing.T) {
 		s := Build(fleet(5, 3))
 		require.Equal(t, QuorumStatus{Health: QuorumHealthy, VotersHealthy: 5, VotersTotal: 5, Needed: 3, CanLose: 2, HighlyAvailable: true}, s.Quorum)
@@ -348,7 +348,7 @@ func TestRoleRowsReflectTheOwnersReports(t *testing.T) {
 	}
 }
 
-func TestUnregisteredRoleIsNotAFailure(t *testing.T) {
+func TestRoleThatNoNodeCanRunIsNotReportedAsAFailure(t *testing.T) {
 	s := Build(fleet(3, 1))
 	require.Equal(t, RoleCounts{Active: 2, Runnable: 2}, s.Roles)
 	require.Equal(t, "no reachable node registers this role", s.RoleRows[3].Why)

@@ -76,7 +76,7 @@ func observed(self uint64, change func(c *Config)) (*stage, *Observer) {
 	return st, New(cfg)
 }
 
-func TestLeaderReportsAgesInsteadOfTimestamps(t *testing.T) {
+func TestLeaderReportsTheAgeOfEachHealthReportInsteadOfItsTimestamp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, o := observed(1, func(c *Config) {
 			c.Backoff = func() []placement.Delay {

@@ -148,7 +148,7 @@ func TestIDOfACurrentOrRemovedMemberCannotJoinAgain(t *testing.T) {
 	})
 }
 
-func TestPrematurePromotionIsRefusedAndNamesTheMissedLimits(t *testing.T) {
+func TestPromotingALearnerThatIsNotReadyFailsAndSaysWhy(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		first := f.nodes[0]

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 )
 
-func TestChangeIsRetriedOnlyAfterAConcurrentChange(t *testing.T) {
+func TestMembershipChangeIsRetriedOnlyIfAnotherOneInterfered(t *testing.T) {
 	moved := &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-CMD-005"}
 	other := errors.New("something else")
 	for name, c := range map[string]struct {

@@ -18,7 +18,7 @@ import (
 )
 
 // For one second, the seed accepts connections although its Raft node has not started yet.
-func TestJoinWaitsForASeedThatIsStillStarting(t *testing.T) {
+func TestJoinWaitsForASeedNodeThatIsStillStarting(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		first, m := f.nodes[0], f.add()

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestOnlyTheLeaderPlans(t *testing.T) {
+func TestOnlyTheLeaderPlansRoleAssignments(t *testing.T) {
 	s := newSim(t, 3)
 	in := s.input()
 	in.Self = s.order[0]
@@ -71,7 +71,7 @@ func TestBackoffDoublesAndResets(t *testing.T) {
 }
 
 // If the database has recorded a higher epoch for a role than Raft has committed, no leader may grant that role again to any node.
-func TestRoleIsNotGrantedWhileItsDatabaseFenceIsAhead(t *testing.T) {
+func TestRoleIsNotAssignedWhileTheDatabaseHasAHigherEpochThanRaft(t *testing.T) {
 	s := newSim(t, 3)
 	s.elect(1)
 	s.settle()
@@ -117,7 +117,7 @@ func TestUnresponsiveOwnerLosesItsRoleOnlyAfterTheTimeout(t *testing.T) {
 	require.Len(t, cmds, 4)
 }
 
-func TestPlanIgnoresReportsOfAnEarlierProcess(t *testing.T) {
+func TestPlanIgnoresHealthReportsFromBeforeANodeRestarted(t *testing.T) {
 	s := newSim(t, 2)
 	s.elect(1)
 	in := s.input()
@@ -156,7 +156,7 @@ func TestPlanDoesNotChangeItsInput(t *testing.T) {
 
 // A report of an earlier epoch, or of an earlier process, does not show that the
 // current grant is active.
-func TestOnlyTheCurrentGrantCountsAsActive(t *testing.T) {
+func TestReportFromAnOldEpochOrProcessDoesNotCountAsAnActiveRole(t *testing.T) {
 	for name, spoil := range map[string]func(r *cluster.NodeReport){
 		"epoch": func(r *cluster.NodeReport) {
 			for i := range r.Roles {
@@ -185,7 +185,7 @@ func TestOnlyTheCurrentGrantCountsAsActive(t *testing.T) {
 }
 
 // When the leader owns every role, Settled reports that the plan will not change. Breaking any one of its conditions must make it report false.
-func TestFleetIsSettledOnlyIfEveryConditionHolds(t *testing.T) {
+func TestSettledIsTrueOnlyWhileAHealthyLeaderOwnsEveryRole(t *testing.T) {
 	for name, perturb := range map[string]func(s *sim){
 		"":                   func(*sim) {},
 		"another leader":     func(s *sim) { s.elect(2) },

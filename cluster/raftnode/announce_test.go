@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestRejectedMemberUpdateIsRetriedTooSlowlyToFillTheLog(t *testing.T) {
+func TestRejectedMemberUpdateIsRetriedWithBackoff(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
 		m.start(bootstrap, func(c *Config) { c.Member.Protocol.Max = uint32(fsm.Feature3) })

@@ -20,7 +20,7 @@ func TestFollowerRecoversFromUncommittedEntriesBeyondASnapshot(t *testing.T) {
 
 // If a killed leader restarts before the others can be sure of its death, there is no early election, and the ordinary Raft timeouts elect its successor.
 // Each death must cost exactly one leader change. The test runs for ten minutes of virtual time, in which a restart is instant.
-func TestChaosElectionsHappenOncePerInstantLeaderRestart(t *testing.T) {
+func TestChaosElectionsReplaceAQuicklyRestartedLeaderExactlyOnce(t *testing.T) {
 	const deaths = 50
 	counts := recordSuite(t)
 	split := uint64(0)

@@ -48,7 +48,7 @@ func (l *latch) hang(t *testing.T, n *Node, c fsm.Command) {
 	require.True(t, cluster.OutcomeUnknown(err), "%v", err)
 }
 
-func TestLeaderWithAHungApplyTransfersLeadership(t *testing.T) {
+func TestLeaderWithAHungStateMachineTransfersLeadership(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		l := newLatch()
 		leader := f.add()
@@ -74,7 +74,7 @@ func TestLeaderWithAHungApplyTransfersLeadership(t *testing.T) {
 	})
 }
 
-func TestLeaderWithAHungApplyAndNoSuccessorExits(t *testing.T) {
+func TestLeaderWithAHungStateMachineAndNoSuccessorExits(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		l := newLatch()
 		m := f.add()

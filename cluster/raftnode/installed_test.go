@@ -281,7 +281,7 @@ func TestOpenDeletesEntriesThatASnapshotReplaced(t *testing.T) {
 
 // This test installs a snapshot over every kind of log that a running node can have. The process must exit wherever the
 // library's cached idea of the log would be wrong.
-func TestInstallingASnapshotKeepsTheLogOnlyIfTheyAgree(t *testing.T) {
+func TestInstallingASnapshotKeepsTheLogOnlyIfItMatchesTheSnapshot(t *testing.T) {
 	const snapshot, snapshotTerm = uint64(20), 2
 	for name, c := range map[string]struct {
 		last, term  uint64 // the log's last index, and the term of its entries

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/adaptive"
 )
 
-func TestLongerLeaseKeepsAPartitionedLeaderLonger(t *testing.T) {
+func TestRaisingTheLeaseTimeoutDelaysAPartitionedLeadersStepDown(t *testing.T) {
 	const lease = 2 * time.Second
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()

@@ -139,7 +139,7 @@ func propose(t *testing.T, b *local.Backend, c fsm.Command) {
 
 // A finding is logged only when a second run of the checks confirms it, and again when it is resolved. The database checks are skipped if the database does
 // not respond.
-func TestFindingIsLoggedOnlyAfterASecondSweep(t *testing.T) {
+func TestInconsistencyIsLoggedOnlyAfterASecondCheckConfirmsIt(t *testing.T) {
 	b := engine(t)
 	db := &database{}
 	var log bytes.Buffer
@@ -180,7 +180,7 @@ func TestFindingIsLoggedOnlyAfterASecondSweep(t *testing.T) {
 }
 
 // A stale cached view causes no finding, and nothing is reported without a linearizable view.
-func TestSweepConfirmsFindingsWithALinearizableView(t *testing.T) {
+func TestStaleCachedViewCausesNoFalseInconsistencyReport(t *testing.T) {
 	b := engine(t)
 	self := b.Self()
 	l := &lagging{Backend: b, old: b.View()}
@@ -199,7 +199,7 @@ func TestSweepConfirmsFindingsWithALinearizableView(t *testing.T) {
 	require.ErrorIs(t, err, cluster.ErrNoQuorum)
 }
 
-func TestOnlyTheLeaderSweeps(t *testing.T) {
+func TestOnlyTheLeaderRunsConsistencyChecks(t *testing.T) {
 	b, err := local.Open(local.Config{})
 	require.NoError(t, err)
 	require.NoError(t, b.Close())

@@ -86,7 +86,7 @@ func TestReadSkipsAnIncompleteLineOnlyAtTheEndOfTheFile(t *testing.T) {
 	require.ErrorContains(t, err, "trace line 1")
 }
 
-func TestCloseReportsALostWrite(t *testing.T) {
+func TestCloseReturnsTheErrorOfAnEarlierFailedWrite(t *testing.T) {
 	f, err := Open(filepath.Join(t.TempDir(), "trace"))
 	require.NoError(t, err)
 	require.NoError(t, f.f.Close())

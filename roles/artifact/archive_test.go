@@ -278,7 +278,7 @@ func TestCompressionBombsAreRefused(t *testing.T) {
 	require.NoDirExists(t, dest)
 }
 
-func TestLargeTreesPassTheDecodersLimit(t *testing.T) {
+func TestTreesLargerThanTheDecompressionMemoryLimitCanBeUnpacked(t *testing.T) {
 	root := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(root, "zeros"), make([]byte, tarball.MaxDecode+1<<20), 0o600))
 	var b bytes.Buffer

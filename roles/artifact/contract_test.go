@@ -220,7 +220,7 @@ func TestConcurrentDeleteNeverRemovesANewlyPutBlob(t *testing.T) {
 	})
 }
 
-func TestReadersOfADeletedBlobFinish(t *testing.T) {
+func TestDeletingABlobDoesNotInterruptItsOpenReaders(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		b := content(1, 3000)
 		d := put(t, r, b)
@@ -270,7 +270,7 @@ func TestStoreBelongsToOneCluster(t *testing.T) {
 	})
 }
 
-func TestOnlyOneOfSeveralClustersClaimsAnEmptyStore(t *testing.T) {
+func TestOnlyOneOfSeveralRacingClustersBecomesTheOwnerOfAnEmptyStore(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		empty := &rig{url: r.url + "x"} // another directory
 		if s, ok := r.Store.(*s3Store); ok {

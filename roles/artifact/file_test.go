@@ -61,7 +61,7 @@ func TestFullDiskIsRetryableAndLeavesNothing(t *testing.T) {
 	require.Empty(t, left)
 }
 
-func TestPutHealsADamagedCopyAtOnce(t *testing.T) {
+func TestPutRepairsADamagedBlobImmediately(t *testing.T) {
 	r := newFileRig(t)
 	b := content(1, 1000)
 	d := put(t, r, b)

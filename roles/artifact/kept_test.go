@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOrdinaryCollectionDoesNotDeleteReleaseBlobs(t *testing.T) {
+func TestDeletingAJobOutputKeepsAnIdenticalReleaseBlob(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		ctx, data := t.Context(), content(1, 3000)
 		k, err := KeptIn(r.Store)

@@ -28,7 +28,7 @@ func (s distantChunks) Get(ctx context.Context, _ Digest) (io.ReadCloser, int64,
 	}
 }
 
-func TestChunksAreFetchedConcurrently(t *testing.T) {
+func TestLogChunksAreFetchedConcurrently(t *testing.T) {
 	for name, c := range map[string]struct{ chunks, size, wantTrips int }{
 		"a few dots":                       {aheadAtFirst, 1, 1},
 		"ten minutes of dots":              {1200, 1, 1 + 1200/aheadChunks + 1},

@@ -54,7 +54,7 @@ func TestPackTreePreservesTimesAndModes(t *testing.T) {
 	require.Equal(t, stat("a.c").ModTime(), stat("z.y").ModTime(), "without times, no file is newer than another")
 }
 
-func TestMemoryDoesNotGrowWithAFile(t *testing.T) {
+func TestMemoryUseDoesNotGrowWithTheSizeOfAPackedFile(t *testing.T) {
 	const limit = 200 << 20
 	allocated := func(size int64) (uint64, error) {
 		root := t.TempDir()

@@ -61,7 +61,7 @@ func TestLateDeletionDoesNotRemoveANewCopy(t *testing.T) {
 	require.Len(t, all(t, r), 1)
 }
 
-func TestSurplusCopiesAreRemoved(t *testing.T) {
+func TestTidyRemovesRedundantOldCopiesOfABlob(t *testing.T) {
 	r := newS3Rig(t)
 	b := []byte("content")
 	for range 3 {

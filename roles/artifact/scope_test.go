@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestAbandonedCollectionIsTakenOver(t *testing.T) {
+func TestAbandonedGarbageCollectionLockIsTakenOver(t *testing.T) {
 	b, err := local.Open(local.Config{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, b.Close()) })

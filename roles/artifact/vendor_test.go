@@ -86,7 +86,7 @@ func TestEachCallSendsTheExpectedS3Requests(t *testing.T) {
 	require.Equal(t, []string{"GET"}, r.requestsOf(func() { require.NoError(t, r.Health(t.Context())) }), "a write has just succeeded")
 }
 
-func TestHealthWritesAgainAfterAFailedWrite(t *testing.T) {
+func TestHealthCheckRepeatsItsTestWriteAfterAFailedWrite(t *testing.T) {
 	r := newS3Rig(t)
 	r.intercept(func(w http.ResponseWriter, req *http.Request) bool {
 		return req.Method == http.MethodPut && answer(w, http.StatusForbidden, "AccessDenied")
@@ -98,7 +98,7 @@ func TestHealthWritesAgainAfterAFailedWrite(t *testing.T) {
 	require.NoError(t, r.Health(t.Context()))
 }
 
-func TestPartsAreSentConcurrently(t *testing.T) {
+func TestMultipartUploadSendsItsPartsConcurrently(t *testing.T) {
 	r := newS3Rig(t)
 	var arrived atomic.Int32
 	both := make(chan struct{})
@@ -121,7 +121,7 @@ func TestPartsAreSentConcurrently(t *testing.T) {
 	holds(t, r, b)
 }
 
-func TestNoteCanBeRewrittenOnABucketThatLimitsWritesPerSecond(t *testing.T) {
+func TestWriteNoteSucceedsOnABucketThatLimitsWritesPerSecond(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	notes := newVendorRig(t, oneWriteASecond()).s3()

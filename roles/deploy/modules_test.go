@@ -41,7 +41,7 @@ func withVector(t *testing.T, code []byte) []byte {
 	return data
 }
 
-func TestPolicyModulesDecideOnRuns(t *testing.T) {
+func TestPolicyModulesCanDenyOrModifyRuns(t *testing.T) {
 	sample.Costly(t)
 	s := newStandalone(t, "")
 	artifact := answering(
@@ -106,7 +106,7 @@ func TestRunIsCheckedAgainWhenANewPolicyRevisionGoesLive(t *testing.T) {
 	require.Equal(t, "new", ask[runner.Run](s.api, http.MethodGet, "/v1/runs/"+id, nil).Queue)
 }
 
-func TestPolicyModulesDecideOnPromotions(t *testing.T) {
+func TestPolicyModulesCanDenyPromotions(t *testing.T) {
 	s := newStandalone(t, "")
 	s.cli("release create app 1 --file %s", s.write("app", "binary")).succeeded()
 	s.cli("release channel set app/stable --publish site").succeeded()

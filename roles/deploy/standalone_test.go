@@ -220,7 +220,7 @@ func TestBadInputChangesNothing(t *testing.T) {
 	}
 }
 
-func TestPostgreSQLRejectsInvalidChangesToReceiptsAndTargets(t *testing.T) {
+func TestPostgreSQLRejectsInvalidChangesToReceiptsAndDeploymentRequests(t *testing.T) {
 	s := newStandalone(t, "")
 	s.deploy(deploytest.Artifact("1"))
 	for _, sql := range []string{
@@ -251,7 +251,7 @@ func TestPostgreSQLRejectsInvalidChangesToReceiptsAndTargets(t *testing.T) {
 	require.Error(t, s.exec(s.db.App, fenced+move(deploy.Live, deploy.Failed)))
 }
 
-func TestCommandsNameTheRoleThatIsMissingFromTheConfiguration(t *testing.T) {
+func TestCommandsReportThatNoDaemonIsConfiguredForTheCoordinatorRole(t *testing.T) {
 	s := newStandalone(t, "roles: [SchedulerLeader],")
 	const advice = "add DeploymentCoordinator to roles"
 	file := s.write("a.tar", string(deploytest.Artifact("1")))

@@ -334,7 +334,7 @@ func TestPromotionsWaitUntilMaintenanceEnds(t *testing.T) {
 }
 
 // A publisher that never answers makes the publication Unknown, not Failed, and its late write is refused.
-func TestPublisherTimeoutLeavesThePublicationUnknown(t *testing.T) {
+func TestPublisherTimeoutIsRecordedAsAnUnknownOutcome(t *testing.T) {
 	sample.Costly(t)
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, epoch, _ := f.settled()

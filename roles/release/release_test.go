@@ -141,7 +141,7 @@ func (s *standalone) failPointer(status int, code string) {
 	})
 }
 
-func TestPartialFailureIsRolledBackOrRetried(t *testing.T) {
+func TestPartlyFailedPromotionCanBeRolledBackOrRetried(t *testing.T) {
 	s := newStandalone(t, "")
 	s.create("1", "2", "3")
 	s.ok("channel set app/stable --publish downloads,bucket,notify")
@@ -183,7 +183,7 @@ func TestStuckChannelDoesNotBlockOthersAndCanBeAbandoned(t *testing.T) {
 	s.eventually(func() bool { return s.promotion("show "+next.ID).State == model.Published })
 }
 
-func TestPointerIsInspectedAfterALostBucketReply(t *testing.T) {
+func TestCoordinatorRereadsTheChannelPointerAfterALostS3Reply(t *testing.T) {
 	s := newStandalone(t, "")
 	s.create("1")
 	s.ok("channel set app/stable --publish bucket")
@@ -315,7 +315,7 @@ func TestDatabaseRejectsInvalidChangesToReleasesAndPromotions(t *testing.T) {
 	}
 }
 
-func TestCommandsNameTheRoleThatIsMissingFromTheConfiguration(t *testing.T) {
+func TestCommandsReportThatNoDaemonIsConfiguredForTheCoordinatorRole(t *testing.T) {
 	s := newStandalone(t, "roles: [SchedulerLeader],")
 	for _, line := range []string{"create app 1 --file " + s.write("app", "x"), "channel set app/stable", "promote app 1 --to stable"} {
 		s.refused(line, "FY-REL-011", "add ReleaseCoordinator to roles")

@@ -63,7 +63,7 @@ func TestFailedWebhookIsRetriedUntilItSucceedsOrIsGivenUp(t *testing.T) {
 	s.awaitHooks("1 5 2")
 }
 
-func TestSecretWithoutPrefixWorksWithAWarning(t *testing.T) {
+func TestWebhookSecretWithoutTheStandardPrefixWorksWithAWarning(t *testing.T) {
 	s := newStandalone(t, "")
 	check := func() outcome { return runCLI(t.Context(), s.endpoint, "config check "+s.path("forgeyard.ron")) }
 	require.Contains(t, strings.Join(strings.Fields(check().out), " "), "webhook notify: the secret lacks the prefix whsec_")

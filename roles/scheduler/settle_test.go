@@ -116,7 +116,7 @@ func TestFailedJobIsRetriedOnlyAfterItsBackoff(t *testing.T) {
 
 // For every state that a job can wait in, the periodic cleanup must wake the loop that leases jobs exactly when that loop has something to do. Otherwise a
 // job in an idle fleet would wait for the loop's slow poll.
-func TestHousekeepingWakesTheLeaseLoopForEveryReadyJob(t *testing.T) {
+func TestPeriodicCleanupTriggersLeasingWheneverAJobIsReady(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 9)

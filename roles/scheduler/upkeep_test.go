@@ -15,7 +15,7 @@ import (
 
 // A daemon holds locks on dispatch rows while it waits for their agent's row. The periodic cleanup locks agents, so to avoid a deadlock it must leave such a
 // dispatch for its next round. A new scheduler's reconciliation does wait for it.
-func TestHousekeepingSkipsLockedDispatchRows(t *testing.T) {
+func TestPeriodicCleanupSkipsLockedDispatchRows(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	old := p.lead()
 	p.agent("a", 3)
@@ -60,7 +60,7 @@ func TestHousekeepingSkipsLockedDispatchRows(t *testing.T) {
 
 // Completing a job locks its dependents in id order. The periodic cleanup finishes many jobs of different runs in one transaction, and in no such order. It
 // must therefore skip a job if its row or a dependent's row is locked, and finish it in a later round. It finishes the other jobs immediately.
-func TestHousekeepingSkipsLockedJobRows(t *testing.T) {
+func TestPeriodicCleanupSkipsLockedJobRows(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 3)

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestRepeatedWriteWaitsForTheStandby(t *testing.T) {
+func TestRetriedWriteWaitsForTheStandbyEvenIfItChangesNothing(t *testing.T) {
 	sample.Long(t)
 	ctx := t.Context()
 	s, servers := replicated(t, 1)

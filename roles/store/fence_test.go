@@ -16,7 +16,7 @@ import (
 )
 
 // The fence is at generation 2, epoch 7 and owner a. A writer that does not match it is refused, and writes nothing.
-func TestFenceAcceptsOnlyAnExactMatch(t *testing.T) {
+func TestFenceAcceptsAWriteOnlyWithExactlyTheCurrentGenerationAndEpoch(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	holder := at(7, "a")

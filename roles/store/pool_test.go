@@ -55,7 +55,7 @@ func TestExhaustedPoolDoesNotBlockFenceOrLeaseQueries(t *testing.T) {
 
 // If a server takes longer to start a session than any caller waits, the pool keeps the late sessions instead of
 // opening more and more new ones.
-func TestSlowServerIsNotFlooded(t *testing.T) {
+func TestSlowServerIsNotFloodedWithNewConnections(t *testing.T) {
 	sample.Long(t)
 	db := newDatabase(t)
 	p := newCutter(t, db)

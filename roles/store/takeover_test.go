@@ -71,7 +71,7 @@ func TestRaiseFenceStopsActiveStaleWriters(t *testing.T) {
 
 // A write of the old owner that is waiting for the fence's lock while a new owner takes over must be refused. That works because the fence row is read only
 // after the lock is granted.
-func TestWriteBlockedByATakeoverIsRefused(t *testing.T) {
+func TestOldOwnersWriteIsRefusedAfterWaitingForANewOwnersTakeover(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	require.NoError(t, s.raise(t.Context(), at(5, "old")))
@@ -159,7 +159,7 @@ func TestRaiseFenceTerminatesOnlyItsOwnRolesSessions(t *testing.T) {
 
 // The epoch that Raft has committed is lower than the one in the database, because Raft's state was lost or a second fleet uses the database. The role must
 // stay unassigned, so the error is permanent instead of FENCED, and the fence row does not change.
-func TestRaiseFenceFailsWhenTheDatabaseIsAhead(t *testing.T) {
+func TestRaiseFenceFailsWhenTheDatabaseHasAHigherEpochThanRaft(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	require.NoError(t, s.raise(t.Context(), at(50, "elsewhere")))

@@ -32,7 +32,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.FenceInsideStatement, "the snapshot is older than the lock: a write that waited for a takeover sees the fence before it",
-			Test{"roles/store", "^TestWriteBlockedByATakeoverIsRefused$"},
+			Test{"roles/store", "^TestOldOwnersWriteIsRefusedAfterWaitingForANewOwnersTakeover$"},
 		},
 		{
 			mutant.AckBeforeCommit, "a batch whose commit fails is acknowledged",
@@ -120,7 +120,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.CommittedTokenExpires, "a node serves the old modules while the deployment may have gone live",
-			Test{"roles/deploy/internal/participant", "^TestExpiredTransactionIsResolvedFromTheDatabase$"},
+			Test{"roles/deploy/internal/participant", "^TestNodeTakesTheOutcomeOfAnExpiredDeploymentFromTheDatabase$"},
 		},
 		{
 			mutant.CursorBySeq, "an event of a transaction that commits late is never read",

@@ -38,7 +38,7 @@ func hold(ctx context.Context, t *testing.T, l net.Listener) <-chan error {
 	return ended
 }
 
-func TestClosedConnectionMeansADeadPeerOnlyAfterACompleteGreeting(t *testing.T) {
+func TestClosedConnectionMeansADeadPeerOnlyIfThePeerHadIdentifiedItself(t *testing.T) {
 	whole := greeting + string(holder[:])
 	for said, dead := range map[string]bool{
 		whole: true, "": false, greeting: false, whole + "more": false, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n": false,

@@ -234,7 +234,7 @@ func TestCertificatesAreRotatedWithoutARestart(t *testing.T) {
 	require.Equal(t, pki.Fingerprint(second.Certificate), shown())
 }
 
-func TestOwnCertificateMustNameOneHolder(t *testing.T) {
+func TestOwnCertificateMustIdentifyExactlyOneSubject(t *testing.T) {
 	pub, key, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)
 	u, err := url.Parse(pki.Node(fsm.ClusterID(ulid.Make()), nodeID()).String())
@@ -267,7 +267,7 @@ func FuzzParseSubject(f *testing.F) {
 	})
 }
 
-func TestOwnCertificateMustPassTheSameChecksAsAPeers(t *testing.T) {
+func TestOwnCertificateIsVerifiedLikeAPeerCertificate(t *testing.T) {
 	a, stranger := authority(t, ""), authority(t, "")
 	node := pki.Node(a.Cluster(), nodeID())
 	own := func(i *pki.Issued, trusted *pki.Authority) *pki.Identity {

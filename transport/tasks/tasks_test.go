@@ -43,7 +43,7 @@ func TestGroupWaitsForTasksAndRefusesNewOnes(t *testing.T) {
 	})
 }
 
-func TestWaitAtMostLeavesAHungTaskBehind(t *testing.T) {
+func TestWaitAtMostReturnsAfterItsTimeoutEvenIfATaskHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g tasks.Group
 		g.Go(func() { <-time.After(3 * time.Second) })

@@ -114,7 +114,7 @@ func TestDeadLeaderIsDetectedDespiteICMPRateLimiting(t *testing.T) {
 
 // A port may refuse datagrams briefly while its process is alive, for example while
 // firewall rules are loaded. That must not count as its death.
-func TestProbeReplyClearsTheSuspicionFromARefusedProbe(t *testing.T) {
+func TestLeaderIsNoLongerSuspectedOnceItAnswersAProbeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim, w, engine, _ := watch(t)
 		<-time.After(time.Second)

@@ -73,7 +73,7 @@ func TestFailedElectionsAreCountedAndForgotten(t *testing.T) {
 	require.Zero(t, o.FailedElections())
 }
 
-func TestQuickTransfersDoNotCountAsFailedElections(t *testing.T) {
+func TestQuickLeadershipTransfersDoNotCountAsFailedElections(t *testing.T) {
 	o := newObserved(false)
 	for range 10 {
 		o.AppliedTerm = o.Term
@@ -84,7 +84,7 @@ func TestQuickTransfersDoNotCountAsFailedElections(t *testing.T) {
 	require.Zero(t, o.FailedElections())
 }
 
-func TestOnlyBriefQuorumLossesOfRoleOwnersAreCounted(t *testing.T) {
+func TestQuorumLossIsCountedOnlyIfItIsBriefAndTheNodeOwnsARole(t *testing.T) {
 	for name, c := range map[string]struct {
 		ownsRole bool
 		silence  time.Duration

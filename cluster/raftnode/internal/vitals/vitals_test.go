@@ -76,7 +76,7 @@ func TestNeitherOfTwoDaemonsIsBlamedIfTheyAreSlowInDifferentWays(t *testing.T) {
 	}))
 }
 
-func TestDaemonWithoutAMedianIsComparedByItsWorstLatency(t *testing.T) {
+func TestWorstLatencyIsUsedForADaemonThatReportsNoMedianLatency(t *testing.T) {
 	slow := Vitals{Postgres: Range{Best: 200 * time.Millisecond, Median: 200 * time.Millisecond, Worst: 200 * time.Millisecond}}
 	busy := Vitals{Postgres: Range{Best: time.Millisecond, Median: 2 * time.Millisecond, Worst: 100 * time.Millisecond}}
 	diagnose := func(f fsm.FeatureVersion) Diagnosis {

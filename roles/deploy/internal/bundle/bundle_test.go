@@ -47,7 +47,7 @@ func archive(t testing.TB, entries ...string) []byte {
 	return out.Bytes()
 }
 
-func TestArtifactIsDeterministic(t *testing.T) {
+func TestSameInputProducesAnIdenticalBundle(t *testing.T) {
 	data, a := written(t)
 	m, code := sample()
 	m.Modules[0], m.Modules[1] = m.Modules[1], m.Modules[0]
@@ -119,7 +119,7 @@ func TestBadArchiveIsRefused(t *testing.T) {
 	require.ErrorContains(t, err, "258 modules")
 }
 
-func TestBundleIsClassifiedByItsChanges(t *testing.T) {
+func TestDeploymentStrategyDependsOnWhatTheBundleChanges(t *testing.T) {
 	live := Manifest{ABI: testABI, Private: []File{{"priv/a", "1"}}}
 	for reason, candidate := range map[string]Manifest{
 		"priv/a changed":       {ABI: testABI, Private: []File{{"priv/a", "2"}}},
@@ -143,7 +143,7 @@ func TestAllowlistNamesEveryRefusedModule(t *testing.T) {
 	require.Error(t, Allowlist{}.Check([]string{"hook.push"}))
 }
 
-func TestChangedListsAddedChangedAndRemoved(t *testing.T) {
+func TestChangedListsAddedModifiedAndRemovedModules(t *testing.T) {
 	base := Manifest{Modules: []Module{{Name: "a.same"}, {Name: "a.code", SHA256: "1"}, {Name: "a.limit"}, {Name: "a.gone"}}}
 	next := Manifest{Modules: []Module{{Name: "a.same"}, {Name: "a.code", SHA256: "2"}, {Name: "a.limit", Memory: 1}, {Name: "a.new"}}}
 	require.Equal(t, []string{"a.code", "a.gone", "a.limit", "a.new"}, Changed(base, next))

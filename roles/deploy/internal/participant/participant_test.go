@@ -171,7 +171,7 @@ func TestTokenIsValidOnlyForItsDeployment(t *testing.T) {
 	require.False(t, next.Report().Ready, "a process that finds the fence boots fenced")
 }
 
-func TestAtMostFourTransactionsArePreparedAndOneApplied(t *testing.T) {
+func TestNodePreparesAtMostFourDeploymentsAndAppliesOnlyOne(t *testing.T) {
 	r := newRig(t)
 	var requests []Request
 	for i := range maxPrepared {
@@ -182,7 +182,7 @@ func TestAtMostFourTransactionsArePreparedAndOneApplied(t *testing.T) {
 	require.ErrorContains(t, r.call(Apply, requests[1]), "another deployment was applied")
 }
 
-func TestPrepareAfterItsRollbackIsRefused(t *testing.T) {
+func TestLatePrepareCallIsRefusedAfterItsDeploymentWasRolledBack(t *testing.T) {
 	r := newRig(t)
 	request := r.request("late")
 	require.NoError(t, r.call(Stage, request))
@@ -191,7 +191,7 @@ func TestPrepareAfterItsRollbackIsRefused(t *testing.T) {
 	require.True(t, r.Report().Ready)
 }
 
-func TestExpiredTransactionIsResolvedFromTheDatabase(t *testing.T) {
+func TestNodeTakesTheOutcomeOfAnExpiredDeploymentFromTheDatabase(t *testing.T) {
 	committed := []Method{Apply, Verify, Commit}
 	for name, c := range map[string]struct {
 		calls            []Method

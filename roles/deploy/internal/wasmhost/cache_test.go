@@ -80,7 +80,7 @@ func TestDamagedFilesAreDetectedOrHarmless(t *testing.T) {
 	require.Contains(t, restart(t, digest, answer), "not a directory", "a cache that cannot be written only costs time")
 }
 
-func TestCacheKeepsLoadedModulesAndAFewOthers(t *testing.T) {
+func TestCachePruningKeepsLoadedAndRecentlyUsedModules(t *testing.T) {
 	dir := t.TempDir()
 	host := wasmhost.New(wasmhost.Config{CacheDir: dir})
 	live, err := host.Load(t.Context(), one(deploytest.Answering(`"live"`), time.Second))

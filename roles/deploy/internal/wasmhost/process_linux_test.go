@@ -46,7 +46,7 @@ func workers() (pids []int) {
 	return pids
 }
 
-func TestWorkerHasLowPriorityAndIsReplaced(t *testing.T) {
+func TestWorkerProcessHasLowPriorityAndIsReplacedAfterItDies(t *testing.T) {
 	host := wasmhost.New(wasmhost.Config{})
 	empty, err := host.Load(t.Context(), nil)
 	require.NoError(t, err)

@@ -30,7 +30,7 @@ func examination(state rune, expires time.Time) diagnosis.Alarms {
 	return found
 }
 
-func TestFindingIsReportedWhenItPersistsWorsensOrEnds(t *testing.T) {
+func TestFleetProblemIsReportedWhenItPersistsWorsensOrIsResolved(t *testing.T) {
 	const half = newsAfter / 2
 	for name, c := range map[string]struct {
 		step         time.Duration
@@ -102,7 +102,7 @@ func TestFindingsWithTheSameCodeAreCombinedIntoOneShortMessage(t *testing.T) {
 	require.Less(t, len(text), 2000)
 }
 
-func TestFilteredReceiverGetsTheFleetsMessagesOnlyIfItAsks(t *testing.T) {
+func TestReceiverWithFiltersGetsFleetAlertsOnlyIfItSubscribesToThem(t *testing.T) {
 	for _, c := range []struct {
 		receiver       config.Receiver
 		fleet, project bool

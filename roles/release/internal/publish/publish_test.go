@@ -172,7 +172,7 @@ func TestRateLimitedBucketProbeIsRetried(t *testing.T) {
 	require.NoError(t, putText(t.Context(), newBucket(t, server.URL), "x"))
 }
 
-func TestBucketThatMatchesNoETagIsRefused(t *testing.T) {
+func TestBucketThatRejectsEveryIfMatchWriteIsRefused(t *testing.T) {
 	server := s3test.New(t)
 	server.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if r.Header.Get("If-Match") != "" {
@@ -237,7 +237,7 @@ func TestWebhookPauseFollowsTheStatusAndRetryAfterHeader(t *testing.T) {
 	}
 }
 
-func TestWebServerDistinguishesPointersWrittenInTheSameSecond(t *testing.T) {
+func TestChannelFilesWrittenInTheSameSecondGetDifferentModificationTimes(t *testing.T) {
 	dir := t.TempDir()
 	d, server, modified := NewDirectory(dir), http.FileServer(http.Dir(dir)), ""
 	for i := range 5 {
