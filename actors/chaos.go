@@ -14,7 +14,7 @@ type wakeUp struct{}
 // stall blocks an actor's handler until release is closed.
 type stall struct{ release <-chan struct{} }
 
-var errNoChaos = errors.New("actors: crashes are not allowed here")
+var errNoChaos = errors.New("actors: injecting crashes requires Config.AllowCrash")
 
 // Crash makes the actor, loop or worker at path panic. An actor panics at its next message, and a loop when it next
 // reads [Entry.CrashRequests]. A worker's context is cancelled, and the worker panics when its function returns or is

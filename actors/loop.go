@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 )
 
-var errLoopReturned = errors.New("the loop returned while the role is active")
+var errLoopReturned = errors.New("the loop returned although its role is still active")
 
 // runLoop runs a loop and all of its restarts on the calling goroutine, so two runs never overlap.
 func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {

@@ -9,7 +9,7 @@ var (
 		Hint: "another forgeyard process runs on this directory; stop it or choose another directory"}
 	// ErrStoreEmptied means that this node has run in the directory before, but its store is missing.
 	ErrStoreEmptied = &Error{Kind: StorageFailure, Code: "FY-STORE-002", Message: "the store is missing or empty, though this node has run before",
-		Hint: "an emptied voter could vote twice and epochs would start again; restore the volume, " +
+		Hint: "a voter that has lost its data could vote twice, and epochs would start again; restore the volume, " +
 			"or remove the node, run forgeyard node reset and join under a new identity"}
 	// ErrStoreCorrupt means that the store's content is damaged.
 	ErrStoreCorrupt = &Error{Kind: StorageFailure, Code: "FY-STORE-003", Message: "the store is corrupt",

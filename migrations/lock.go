@@ -70,10 +70,10 @@ func holder(ctx context.Context, conn *pgx.Conn) string {
 		 WHERE l.locktype = 'advisory' AND l.granted AND l.classid = ($1::bigint >> 32)::integer::oid AND l.objid = $1::bigint::oid AND l.objsubid = 1
 		   AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())`, lockKey).Scan(&s)
 	if errors.Is(err, pgx.ErrNoRows) {
-		return "it has just ended, try again"
+		return "the session that held the lock has just ended; try again"
 	}
 	if err != nil {
-		return "the holder could not be read: " + err.Error()
+		return "the session that holds the lock could not be identified: " + err.Error()
 	}
 	return s
 }

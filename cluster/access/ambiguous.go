@@ -36,14 +36,14 @@ func (s structFields) check(d *json.Decoder, under string, into reflect.Type) (n
 		}
 		name, value := s.member(into, key)
 		if open == '{' && seen[name] {
-			return false, fmt.Errorf("it has the key %.100q twice in one object", name)
+			return false, fmt.Errorf("the key %.100q appears twice in one object", name)
 		}
 		seen[name] = true
 		if null, err = s.check(d, name, value); err != nil {
 			return false, err
 		}
 		if null && into.Kind() != reflect.Struct && value.Kind() != reflect.Interface {
-			return false, fmt.Errorf("it has null in %.100q, where a value is required", under)
+			return false, fmt.Errorf("%.100q contains null where a value is required", under)
 		}
 	}
 	_, err = d.Token() // Consume the closing delimiter.

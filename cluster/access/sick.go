@@ -12,5 +12,5 @@ const AlternativeHeader = "Forgeyard-Has-Alternative"
 // without acting on it, so the client should try another daemon.
 var ErrSick = &Fault{
 	Status: http.StatusServiceUnavailable, Code: "FY-API-014", Message: "this daemon is much slower than the others",
-	Hint: "ask another daemon, or name only this one with --endpoint; forgeyard cluster doctor shows the cause",
+	Hint: "ask another daemon, or select only this one with --endpoint; forgeyard cluster doctor shows the cause",
 }

@@ -110,7 +110,7 @@ func (o *Operator) serveRevoke(ctx context.Context, v fsm.View, req RevokeReques
 	for _, n := range o.Certificates(ctx).Nodes {
 		up[n.Node] = up[n.Node] && n.Error == ""
 		if slices.Contains(out.Revoked, n.Issuer) {
-			return out, membership.ErrUnsafe.Because("%s is the authority of %s; replace it with forgeyard pki rotate", n.Issuer, n.Name)
+			return out, membership.ErrUnsafe.Because("%s is the certificate authority of %s; replace it with forgeyard pki rotate", n.Issuer, n.Name)
 		}
 		if slices.Contains(out.Revoked, n.Serial) {
 			cut, out.InUseBy = append(cut, n.Node), append(out.InUseBy, n.Name)

@@ -9,7 +9,7 @@ var (
 	ErrConflict = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-010", Message: "the cluster was changed concurrently by another command",
 		Hint: "look at the fleet again, then repeat the command if it is still what you want"}
 	ErrTarget = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-011", Message: "the node cannot take over leadership",
-		Hint: "choose an active, reachable voter, or name none: forgeyard cluster members"}
+		Hint: "choose an active, reachable voter, or omit the target: forgeyard cluster members"}
 	ErrTransfer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-012", Message: "leadership was not transferred",
 		Hint: "the leader keeps its roles; check the target with forgeyard cluster members and try again"}
 	ErrState = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-013", Message: "the member's current state does not allow this command",

@@ -20,7 +20,7 @@ import (
 // Rotate checks and commits one step. ErrRotation names the certificate holders that are not ready.
 func (o *Operator) Rotate(ctx context.Context, req RotateRequest) (Rotated, error) {
 	if r := req.Rotation; r.From.IsZero() || r.To.IsZero() || r.From == r.To {
-		return Rotated{}, access.ErrBadRequest.Because("rotation: name the old and the new authority")
+		return Rotated{}, access.ErrBadRequest.Because("rotation: specify both the old and the new certificate authority")
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()

@@ -118,7 +118,7 @@ func (c *checker) deploy() {
 		c.invalid("deploy.provider", `for example "/etc/forgeyard/systemd.sh"`, "%q is not an absolute path", d.Provider)
 	}
 	if d.ExpectedFleetSize < 0 {
-		c.invalid("deploy.expected_fleet_size", "0 takes the committed membership", "%d is negative", d.ExpectedFleetSize)
+		c.invalid("deploy.expected_fleet_size", "0 means the current number of cluster members", "%d is negative", d.ExpectedFleetSize)
 	}
 	for _, s := range []struct {
 		path  string

@@ -305,7 +305,7 @@ func (c *checker) warnings() []string {
 		w = append(w, "postgres.app is not set: this daemon votes in Raft but runs no role")
 	}
 	if c.l.CAS.URL == "" {
-		w = append(w, "cas.url is not set: sources and outputs are refused, and of a job's output only the tail is kept")
+		w = append(w, "cas.url is not set: sources and outputs are refused, and only the end of each job's log is kept")
 	}
 	if c.l.Cluster.Mode == Standalone && len(c.l.Cluster.Seeds) > 0 {
 		w = append(w, "cluster.seeds are ignored in Standalone mode")

@@ -20,5 +20,5 @@ var (
 	// ErrUninspected means that this operation has replaced an abandoned one, and must call Inspect to find out what that one did before it continues.
 	ErrUninspected = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-EXCL-002",
 		Message: "the effects of the abandoned operation have not been inspected yet",
-		Hint:    "the inspection is tried again; see its cause"}
+		Hint:    "the inspection is retried automatically; see the underlying error"}
 )

@@ -73,7 +73,7 @@ func Of(v fsm.View) Report {
 // Route returns the HTTP route that reports the members' versions.
 func Route(view func() fsm.View) access.Route {
 	return access.Route{
-		Doc:    &access.Doc{Summary: "The members' builds, and the supported mixes", Response: access.JSONOf[Report]()},
+		Doc:    &access.Doc{Summary: "The members' builds, and which versions can run together", Response: access.JSONOf[Report]()},
 		Method: http.MethodGet, Pattern: "/v1/cluster/versions", Permission: access.ClusterRead,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { access.WriteJSON(w, http.StatusOK, Of(view())) }),
 	}

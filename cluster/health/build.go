@@ -167,7 +167,7 @@ func (s *ClusterStatus) conclude(in Input, quorumWhy []string, symptoms []Findin
 	case n == 1:
 		s.Notes = append(s.Notes, "one voter: no high availability")
 	case n == 2:
-		s.Notes = append(s.Notes, "two voters: losing either one stops writes; this is no high availability")
+		s.Notes = append(s.Notes, "two voters: losing either one stops writes, so there is no high availability")
 	case n > 2 && n%2 == 0:
 		s.Notes = append(s.Notes, fmt.Sprintf("%d voters tolerate no more failures than %d", n, n-1))
 	}

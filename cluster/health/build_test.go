@@ -333,7 +333,7 @@ func TestRoleRowsReflectTheOwnersReports(t *testing.T) {
 		"earlier leadership": {func(in *Input) {
 			in.View.LeaderEpoch.Epoch = 99
 			state(cluster.GuardRevoked)(in)
-		}, Yes, No, No, "earlier leadership"},
+		}, Yes, No, No, "earlier leader"},
 		"no database": {func(in *Input) {
 			state(cluster.GuardGranted)(in)
 			in.Facts.Reports[0].PGWritable = false

@@ -51,7 +51,7 @@ func (in Input) Churn() []Finding {
 	}
 	f := Finding{
 		Code: CodeElections, Severity: SeverityNote, Summary: fmt.Sprintf("there were %d elections in the last five minutes", in.Elections),
-		Evidence: "each one stops and restarts every role", Fix: "see when and why: forgeyard cluster history --subject leader",
+		Evidence: "each election stops and restarts every role", Fix: "see when and why: forgeyard cluster history --subject leader",
 	}
 	if in.Elections >= manyElections {
 		f.Severity = SeverityWarning

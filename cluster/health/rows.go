@@ -91,7 +91,7 @@ func (row *MemberRow) byProbe(in Input) {
 	}
 	if p.Err == "" && row.Node == in.View.Leader && !in.current() && in.unconfirmedSince(p.LastOK) {
 		// The last probe of a leader that has just died still shows success, so do not trust it.
-		row.Health, row.Reason = MemberUnknown, "it has stopped confirming this node's view"
+		row.Health, row.Reason = MemberUnknown, "it has stopped confirming that this node's cluster state is current"
 		return
 	}
 	if p.Err == "" {
@@ -182,7 +182,7 @@ func (row *RoleRow) owned(in Input, g fsm.RoleGrant) {
 	case at == cluster.GuardActive:
 		row.Why = "active"
 	case g.Epoch < in.View.LeaderEpoch.Epoch:
-		row.Why = "granted under an earlier leadership; the leader assigns it anew"
+		row.Why = "assigned by an earlier leader; the current leader will assign it again"
 	case !r.PGWritable:
 		row.Why = fmt.Sprintf("%s cannot write to PostgreSQL", row.OwnerName)
 	case at == cluster.GuardRevoked && !in.current():

@@ -72,7 +72,7 @@ func (s *store) load() (*fsm.State, error) {
 	data, err := os.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && s.marked:
-		return nil, cluster.ErrStoreEmptied.Because("%s is missing, though this directory has held a state", path)
+		return nil, cluster.ErrStoreEmptied.Because("%s is missing, although a node has stored its state in this directory before", path)
 	case errors.Is(err, fs.ErrNotExist):
 		return fsm.NewState(), nil
 	case err != nil:

@@ -47,7 +47,7 @@ func NewFences(spans Spans, log *slog.Logger) *Fences {
 		spans: spans, log: log,
 		operations: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Namespace: namespace, Name: "coordination_fenced_operations_total",
-			Help: "Operations under a role's fence that ended in this process, by what they were and how they ended.",
+			Help: "Database operations of this process that were checked against a role's epoch, by kind and outcome.",
 		}, []string{"role", "operation", "outcome"}),
 		rejected: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Namespace: namespace, Name: "fence_rejected_total",

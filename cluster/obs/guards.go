@@ -29,11 +29,11 @@ func NewGuards(next trace.Tracer) *Guards {
 	g := &Guards{
 		next: next,
 		revoked: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Namespace: namespace, Name: "guard_revocations_total", Help: "Guards that this process lost, by role and cause.",
+			Namespace: namespace, Name: "guard_revocations_total", Help: "Times that this process lost its right to act for a role, by role and cause.",
 		}, []string{"role", "cause"}),
 		transition: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Namespace: namespace, Name: "role_transition_duration_seconds",
-			Help:    "From the grant of a role to this process until its loops may run.",
+			Help:    "Time from the assignment of a role to this process until the role is active.",
 			Buckets: []float64{.005, .02, .1, .25, .5, 1, 2, 4, 8, 16},
 		}, []string{"role"}),
 		granted: map[fsm.Role]trace.Event{},

@@ -27,12 +27,12 @@ type healthCollector struct {
 func NewHealth(o Observer) prometheus.Collector {
 	return &healthCollector{
 		observer:    o,
-		quorum:      desc("cluster_quorum_health", "The state of consensus as this node sees it: 1 for the state that holds.", "state"),
+		quorum:      desc("cluster_quorum_health", "The health of the quorum as this node sees it: 1 for the current state, 0 for the others.", "state"),
 		configured:  desc("quorum_voters_configured", "Voters of the committed configuration."),
 		healthy:     desc("quorum_voters_healthy", "Voters in contact and caught up; missing where this node cannot tell."),
 		tolerance:   desc("quorum_failure_tolerance", "Healthy voters that may still fail; missing where this node cannot tell."),
 		changes:     desc("raft_leader_changes_total", "Changes of the leader that this process saw since its start."),
-		maintenance: desc("maintenance_active", "The committed maintenance state: 1 for the state that holds.", "scope"),
+		maintenance: desc("maintenance_active", "The cluster's maintenance state: 1 for the current state, 0 for the others.", "scope"),
 		postgres:    desc("pg_up", "Whether this process could write to PostgreSQL at its last probe."),
 	}
 }
@@ -80,7 +80,7 @@ func NewActors(read func() []ActorSample) prometheus.Collector {
 	return &actorCollector{
 		read:     read,
 		depth:    desc("actor_mailbox_depth", "Messages queued at the actors of a role; the role is empty for the supervisors.", "role"),
-		restarts: desc("actor_restarts", "Restarts of the actors and loops of a role that live now.", "role"),
+		restarts: desc("actor_restarts", "Restarts of a role's currently running actors and loops.", "role"),
 		failing:  desc("actor_failing", "Loops and workers of a role that keep failing or are stalled; the role is empty for services.", "role"),
 	}
 }
@@ -114,8 +114,8 @@ type findingsCollector struct {
 func NewFindings(last func() (reconcile.Report, bool)) prometheus.Collector {
 	return &findingsCollector{
 		last:     last,
-		findings: desc("reconcile_findings", "Confirmed disagreements of the last sweep, by check; of the process that leads.", "check"),
-		swept:    desc("reconcile_last_sweep_timestamp_seconds", "When the last sweep of this process ended."),
+		findings: desc("reconcile_findings", "Confirmed problems that the last consistency checks found, by check; reported by the leader.", "check"),
+		swept:    desc("reconcile_last_sweep_timestamp_seconds", "When this process last finished its consistency checks."),
 	}
 }
 

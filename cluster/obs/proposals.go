@@ -34,7 +34,7 @@ func NewProposals(spans Spans, now func() time.Time) *Proposals {
 		spans: spans, now: now,
 		latency: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Namespace: namespace, Name: "raft_commit_latency_seconds",
-			Help:    "From proposing a change in this process until it was committed, through another node where that one leads.",
+			Help:    "Time from proposing a change in this process until it was committed, including any forwarding to the leader.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 5},
 		}),
 		failed: prometheus.NewCounterVec(prometheus.CounterOpts{

@@ -46,7 +46,7 @@ func NewRaft(b Coordination, now func() time.Time) prometheus.Collector {
 	}
 	return &raftCollector{
 		backend: b, now: now,
-		state:     desc("raft_state", "This node's part in consensus: 1 for the state that holds.", "state"),
+		state:     desc("raft_state", "This node's Raft state, such as leader or follower: 1 for the current state, 0 for the others.", "state"),
 		hasLeader: desc("raft_has_leader", "Whether this node knows a leader."),
 		term:      desc("raft_term", "The current Raft term."),
 		applied:   desc("raft_applied_index", "The last log entry that this node applied."),

@@ -116,7 +116,7 @@ func (m *membership) awaitCommitted(ctx context.Context, done func(committed Suf
 		}
 		select {
 		case <-ctx.Done():
-			return cluster.ErrTimeout.Wrap(ctx.Err(), "the change is in the log and not committed yet")
+			return cluster.ErrTimeout.Wrap(ctx.Err(), "the membership change is in the Raft log, but is not committed yet")
 		case <-m.life.running.Done():
 			return cluster.ErrEngineClosed
 		case <-poll.C:
@@ -151,7 +151,7 @@ func (m *membership) settled(leaving fsm.NodeID) error {
 	if previous == 0 {
 		// The index of the committed configuration is still unknown (0). Refuse the change, because the library would
 		// take 0 to mean that it need not check for concurrent changes.
-		return ErrConfigurationMoved.Because("the committed configuration is not known here yet")
+		return ErrConfigurationMoved.Because("this node does not know the committed Raft configuration yet")
 	}
 	match := map[fsm.NodeID]uint64{m.cfg.Self.Node: m.lib.lastIndex()}
 	for _, p := range m.cfg.Transport.Peers() {
@@ -176,7 +176,7 @@ func (m *membership) sender(from transport.Peer) (fsm.NodeID, error) {
 	}
 	id, err := fsm.ParseNodeID(from.Subject.ID)
 	if err != nil {
-		return fsm.NodeID{}, ErrNotPermitted.Wrap(err, "the certificate names no node")
+		return fsm.NodeID{}, ErrNotPermitted.Wrap(err, "the certificate does not identify a node")
 	}
 	v := m.replica.view()
 	entry, member := v.Member(id)

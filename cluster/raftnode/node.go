@@ -118,7 +118,7 @@ func (n *Node) shutdown() error {
 		err = errors.Join(err, n.replica.close())
 		select {
 		case <-timedOut:
-			n.cfg.Logger.Warn("the Raft engine has stopped after a delay", "error", err)
+			n.cfg.Logger.Warn("the Raft engine has finally stopped, later than its shutdown timeout", "error", err)
 		default:
 		}
 		done <- err

@@ -65,7 +65,7 @@ func (w *watchdog) run() {
 func (w *watchdog) check(now time.Time) (code int, e *cluster.Error) {
 	step := 2 * w.interval
 	if d := max(w.logWrite.check(now, step), w.stableWrite.check(now, step), w.otherWrite.check(now, step)); d > w.cfg.StallLimit {
-		return ExitStorage, ErrStoreStalled.Because("a write has been outstanding for %s", d.Round(time.Millisecond))
+		return ExitStorage, ErrStoreStalled.Because("a disk write has not finished after %s", d.Round(time.Millisecond))
 	}
 	if d := w.lib.transferStall(&w.transfer, now, step); d > w.leadership.transferLimit() {
 		return ExitHung, ErrHandoverStuck.Because("proposals have been refused for %s", d.Round(time.Millisecond))

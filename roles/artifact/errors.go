@@ -83,7 +83,8 @@ var (
 var (
 	// ErrGap (FY-LOG-001) means that a chunk starts after the log's end; see GapError.
 	ErrGap = &access.Fault{
-		Status: http.StatusConflict, Code: "FY-LOG-001", Message: "bytes before this chunk are missing", Hint: "send the log from its stored end",
+		Status: http.StatusConflict, Code: "FY-LOG-001", Message: "bytes before this chunk are missing",
+		Hint: "send the log again, starting at the offset where the stored part ends",
 	}
 	// ErrChunk (FY-LOG-002) means that a chunk is empty or larger than MaxChunk, or its place is out of bounds.
 	ErrChunk = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-LOG-002", Message: "the log chunk is refused"}

@@ -73,7 +73,7 @@ func (c *collection) askFence(ctx context.Context, statements ...string) (backin
 	case err != nil:
 		return false, fmt.Errorf("check that this garbage collection is still the current one: %w", err)
 	case !stands:
-		return false, cluster.ErrFenced.Because("the database is not at this collection's generation %d and epoch %d", own.generation, own.epoch)
+		return false, cluster.ErrFenced.Because("the database no longer accepts this garbage collection (generation %d, epoch %d)", own.generation, own.epoch)
 	}
 	return backingUp, nil
 }

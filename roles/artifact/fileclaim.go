@@ -21,7 +21,7 @@ func (s *fileStore) claim(ctx context.Context) error {
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(s.dir, "blobs")); err == nil {
-		return ErrOtherCluster.Because("%s holds blobs but no marker of the cluster that owns them", s.dir)
+		return ErrOtherCluster.Because("%s holds blobs, but the file that says which cluster owns them is missing", s.dir)
 	}
 	if err := mayClaim(ctx, s.site); err != nil {
 		return err

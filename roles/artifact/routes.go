@@ -61,7 +61,7 @@ func (c *Collector) Last(ctx context.Context) (Collection, error) {
 		err = json.Unmarshal(report, &d.Last)
 	}
 	if err != nil {
-		return Collection{}, fmt.Errorf("read the last collection: %w", err)
+		return Collection{}, fmt.Errorf("read the report of the last garbage collection: %w", err)
 	}
 	return d, nil
 }

@@ -83,7 +83,7 @@ func (s *s3Store) claim(ctx context.Context) error {
 		if o.Err != nil {
 			return explainS3(o.Err)
 		}
-		return ErrOtherCluster.Because("bucket %s holds blobs under %q but no marker of the cluster that owns them", s.bucket, s.prefix)
+		return ErrOtherCluster.Because("bucket %s holds blobs under %q but the object that says which cluster owns them is missing", s.bucket, s.prefix)
 	}
 	if err := mayClaim(ctx, s.site); err != nil {
 		return err
@@ -121,12 +121,12 @@ func (s *s3Store) writeMarker(ctx context.Context) error {
 
 // errMarkerless tells the method "claim" that no owner is recorded under the prefix. Other callers see ErrUnavailable, because a store that has lost its
 // marker may be in the middle of a restore.
-var errMarkerless = errors.New("no object with the cluster's marker")
+var errMarkerless = errors.New("the object that says which cluster owns the store is missing")
 
 func (s *s3Store) checkMarker(ctx context.Context) error {
 	body, _, _, err := s.client.GetObject(ctx, s.bucket, s.prefix+markerName, minio.GetObjectOptions{})
 	if isNoKey(err) {
-		return ErrUnavailable.Wrap(errMarkerless, "the artifact store's marker is gone")
+		return ErrUnavailable.Wrap(errMarkerless, "the object that says which cluster owns the artifact store is gone")
 	}
 	if err != nil {
 		return explainS3(err)

@@ -43,7 +43,7 @@ func (i *intake) Read(p []byte) (int, error) {
 func (i *intake) digest() (d Digest, err error) {
 	i.hash.Sum(d[:0])
 	if !i.want.Digest.IsZero() && d != i.want.Digest {
-		return d, ErrMismatch.Because("the bytes have the digest %s, not the promised %s", d, i.want.Digest)
+		return d, ErrMismatch.Because("the bytes have the digest %s, not the declared %s", d, i.want.Digest)
 	}
 	return d, nil
 }

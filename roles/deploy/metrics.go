@@ -33,10 +33,10 @@ func newMeter() *meter {
 	return &meter{
 		targets: prometheus.NewCounterVec(counter("targets_total", "Deployment requests that this daemon finished as coordinator, by final state."),
 			[]string{"state"}),
-		calls: prometheus.NewCounterVec(counter("module_calls_total", "Module calls for outside requests, by module and result."),
+		calls: prometheus.NewCounterVec(counter("module_calls_total", "Module calls for client requests, by module and result."),
 			[]string{"module", "result"}),
-		held:      prometheus.NewCounter(counter("held_requests_total", "Requests that waited for a deployment or for convergence.")),
-		phases:    prometheus.NewHistogramVec(seconds("phase_seconds", "Time of each phase on the coordinator.", 0.001), []string{"phase"}),
+		held:      prometheus.NewCounter(counter("held_requests_total", "Requests that waited for a deployment to finish or for the live revision to load.")),
+		phases:    prometheus.NewHistogramVec(seconds("phase_seconds", "Duration of each deployment phase on the coordinator.", 0.001), []string{"phase"}),
 		callTimes: prometheus.NewHistogramVec(seconds("module_call_seconds", "Time of a module call.", 0.0001), []string{"module"}),
 		unready:   prometheus.NewHistogram(seconds("fenced_seconds", "Time from this node's prepare to its finalize or rollback.", 0.003)),
 	}

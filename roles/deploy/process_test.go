@@ -283,5 +283,5 @@ func TestRealDaemonLoadsTheLiveRevisionAtBootOrReportsWhyNot(t *testing.T) {
 	_, err = sql.Exec(t.Context(), `INSERT INTO forge.deploy_targets (id, revision, manifest_sha256, repository, source_sha, build_id, modules, forced, requested_by)
 		VALUES (repeat('0', 26), '', '', '', '', '', '{hook.version}', true, 'test')`)
 	require.NoError(t, err)
-	refuses("names modules but no bundle")
+	refuses("lists modules but has no bundle")
 }

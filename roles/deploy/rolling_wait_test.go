@@ -65,7 +65,7 @@ func (f rollingFleet) waitsForMaintenanceAndQuorum(t *testing.T, file, digest st
 	await(t, "the quorum cannot spare the node", func() bool { return runCLI(t, owner.Endpoint(), "cluster can-stop "+name).code != 0 })
 	ask[deploy.Target](a, http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
 	f.faults(owner).disarm(t, "hold verify")
-	f.waits(owner, "once the quorum can spare it")
+	f.waits(owner, "once it can be stopped without losing the quorum")
 	require.Equal(t, pid, replaced.PID())
 
 	require.NoError(t, third.Resume(t.Context()))

@@ -33,15 +33,15 @@ type meter struct {
 func newMeter() *meter {
 	const space, sub = "forgeyard", "scheduler"
 	return &meter{
-		leases: prometheus.NewCounter(prometheus.CounterOpts{Namespace: space, Subsystem: sub, Name: "leases_total", Help: "Leases made by this daemon."}),
+		leases: prometheus.NewCounter(prometheus.CounterOpts{Namespace: space, Subsystem: sub, Name: "leases_total", Help: "Job leases made by this daemon."}),
 		expirations: prometheus.NewCounter(prometheus.CounterOpts{
-			Namespace: space, Subsystem: sub, Name: "lease_expirations_total", Help: "Leases that this daemon ended because their time was over.",
+			Namespace: space, Subsystem: sub, Name: "lease_expirations_total", Help: "Job leases that this daemon marked as expired.",
 		}),
 		sizes: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Namespace: space, Subsystem: sub, Name: "batch_leases", Help: "Leases made in one transaction.", Buckets: prometheus.ExponentialBuckets(1, 4, 6),
+			Namespace: space, Subsystem: sub, Name: "batch_leases", Help: "Job leases per transaction.", Buckets: prometheus.ExponentialBuckets(1, 4, 6),
 		}),
 		durations: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Namespace: space, Subsystem: sub, Name: "batch_seconds", Help: "Time of one transaction that made leases.",
+			Namespace: space, Subsystem: sub, Name: "batch_seconds", Help: "Duration of one transaction that created job leases.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 2, 12),
 		}),
 		pruned: prometheus.NewCounterVec(prometheus.CounterOpts{

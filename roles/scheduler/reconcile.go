@@ -82,7 +82,8 @@ func (s Scan) String() string {
 	if s.More {
 		more = " or more"
 	}
-	return fmt.Sprintf("%d%s jobs queued, %d leases active (%d not accepted yet; extended by %s), %d orders open (%d re-stamped, %d void), %d agents linked",
+	return fmt.Sprintf("%d%s jobs queued, %d leases active (%d not accepted yet; extended by %s), "+
+		"%d leases not yet sent to agents (%d moved to this epoch, %d cancelled), %d agents available",
 		s.Eligible, more, s.Active, s.Reserved, s.Outage.Round(time.Millisecond), s.Orders, s.Restamp, s.Void, s.Agents)
 }
 

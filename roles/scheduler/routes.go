@@ -43,7 +43,7 @@ func Routes(db Database, authority Authority) []access.Route {
 type unknownAuthority struct{}
 
 func (unknownAuthority) Scheduler() RoleState {
-	return RoleState{Reason: "this process does not take part in the coordination"}
+	return RoleState{Reason: "this process does not take part in the cluster's coordination"}
 }
 
 func whyHandler(db Database, authority Authority) http.HandlerFunc {

@@ -73,9 +73,9 @@ type groupPlace struct {
 
 func (g groupPlace) message() string {
 	if g.holder == "" || g.ahead == 0 {
-		return "the scheduler is about to give the next turn in the concurrency group " + g.name
+		return "the scheduler is about to start the next run of the concurrency group " + g.name
 	}
-	return fmt.Sprintf("run %s has the turn in the concurrency group %s; runs that come first: %d", g.holder, g.name, g.ahead)
+	return fmt.Sprintf("run %s currently occupies the concurrency group %s; runs that come first: %d", g.holder, g.name, g.ahead)
 }
 
 // explain returns, for each unfinished job of the run, the reasons why it is not running.
@@ -158,7 +158,7 @@ func (s situation) needsMessage(j waiting) string {
 	case j.unmet < 0:
 		return "it will be skipped, because it needs " + strings.Join(names, ", ")
 	case len(names) == 0:
-		return "its needs have succeeded, and the scheduler is about to queue it"
+		return "the jobs that it needs have succeeded, and the scheduler is about to queue it"
 	}
 	return "it needs " + strings.Join(names, ", ")
 }
@@ -268,7 +268,7 @@ func (h agentRow) fit(labels []string) AgentFit {
 	case h.draining:
 		f.State, f.Detail = agentDraining, "it accepts no new jobs"
 	case h.doubted && h.held > 0:
-		f.State, f.Detail = agentBusy, "it let its last lease expire unaccepted, and gets one at a time"
+		f.State, f.Detail = agentBusy, "it let its last lease expire without accepting it, so it gets only one job at a time"
 	case h.held >= h.slots:
 		f.State, f.Detail = agentBusy, fmt.Sprintf("%d of %d slots in use", h.held, h.slots)
 	}

@@ -207,7 +207,7 @@ func (s *Store) checkDatabase(ctx context.Context, c *pgx.Conn) (pid uint32, err
 	case !witnessed && s.cfg.Witness != nil:
 		err = ErrNotMigrated.Because("the database %q lacks the migrations of this build", database)
 	case !endable:
-		err = ErrOwnerPrivileges.Because("a takeover could not end the sessions of an old owner; as an administrator run: GRANT %s TO %s",
+		err = ErrOwnerPrivileges.Because("a role's new owner could not terminate its predecessor's sessions; as an administrator run: GRANT %s TO %s",
 			pgx.Identifier{user}.Sanitize(), schemaOwner)
 	}
 	return pid, err

@@ -54,7 +54,7 @@ var (
 	// as after a restore.
 	ErrDatabaseHistory = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseHistory,
-		Message: "PostgreSQL's system identifier or timeline has changed since the fence was raised", Hint: recoverHint,
+		Message: "PostgreSQL's system identifier or timeline has changed since the role recorded its epoch", Hint: recoverHint,
 	}
 	// ErrUnknown (FY-DB-008): the write may or may not have happened.
 	ErrUnknown = &cluster.Error{
@@ -63,7 +63,8 @@ var (
 	}
 	// ErrMigrationLocked (FY-DB-009): another process held the migration lock for too long.
 	ErrMigrationLocked = &cluster.Error{
-		Kind: cluster.StorageFailure, Code: "FY-DB-009", Message: "another migration is running", Hint: "wait for it, or end the session that is named",
+		Kind: cluster.StorageFailure, Code: "FY-DB-009", Message: "another migration is running",
+		Hint: "wait for it to finish, or terminate the database session that the message names",
 	}
 	// ErrPooler (FY-DB-010): a transaction pooler sits between this node and PostgreSQL.
 	ErrPooler = &cluster.Error{
@@ -89,7 +90,7 @@ var (
 	// ErrNotAdmitted (FY-DEPLOY-013) means that a run or promotion was not checked by the revision of the admission modules that is live now. The request
 	// may be retried.
 	ErrNotAdmitted = &cluster.Error{
-		Kind: cluster.TransportFailure, Code: "FY-DEPLOY-013", Message: "the live admission modules changed while the request was admitted",
+		Kind: cluster.TransportFailure, Code: "FY-DEPLOY-013", Message: "the live admission modules changed while they were checking the request",
 		Hint: "nothing was stored; try again",
 	}
 	// ErrUnfenced (FY-DB-014) means that code wrote a column that only a role's owner may write,

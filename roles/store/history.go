@@ -180,7 +180,7 @@ func (s *Store) accept(ctx context.Context, c *pgconn.PgConn, sv server, known W
 	}
 	if sv.Timeline != sv.ClaimedTimeline {
 		if err := c.ExecParams(ctx, "SELECT coordination.adopt_timeline($1)", [][]byte{[]byte(s.cfg.Witness.node)}, nil, nil, nil).Read().Err; err != nil {
-			return fmt.Errorf("adopt the new timeline: %w", err)
+			return fmt.Errorf("accept PostgreSQL's new timeline: %w", err)
 		}
 		s.cfg.Logger.Info("PostgreSQL failed over, and no lost commit was detected", "from_timeline", sv.ClaimedTimeline, "timeline", sv.Timeline)
 	}
@@ -233,7 +233,7 @@ func (s *Store) committed() {
 // commit that the failover has lost, so it must reconcile again under a new epoch.
 func (s *Store) failedOver(role fsm.Role) error {
 	if on, ok := s.history.raisedOn.Load(role); ok && on != s.history.timeline.Load() {
-		return cluster.ErrFenced.Because("PostgreSQL has failed over since the fence was raised")
+		return cluster.ErrFenced.Because("PostgreSQL has failed over since this role started")
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ SELECT current_database()::text, (SELECT count(*) FROM forge.jobs WHERE finished
 
 const undefinedTable = "42P01"
 
-var errSkipped = errors.New("another host has more of the cluster's commits")
+var errSkipped = errors.New("another PostgreSQL host in the connection string has newer data")
 
 // furthest returns a connection check that accepts only the writable host with the newest data. An old primary that is still running may come first in the
 // DSN. Recovering from it would discard everything since the failover.
@@ -131,7 +131,7 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 		case refusal != nil:
 			in.Problem = refusal.Error()
 		case foreignEvents:
-			in.Problem = "the events carry the transaction ids of another server"
+			in.Problem = "the stored events carry the transaction ids of another PostgreSQL server"
 		}
 		return err
 	})

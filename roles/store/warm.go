@@ -44,7 +44,7 @@ func (s *Store) warm(ctx context.Context, c *pgx.Conn) error {
 	}
 	for i, sql := range s.cfg.Warm {
 		if s.cfg.Now().Sub(begun) >= warmTime {
-			s.cfg.Logger.Debug("a database session is used before all statements were prepared", "planned", i, "of", len(s.cfg.Warm))
+			s.cfg.Logger.Debug("a database session is put to use although not all statements could be prepared in advance", "planned", i, "of", len(s.cfg.Warm))
 			break
 		}
 		statement, err := c.Prepare(ctx, sql, sql) // Use the SQL text as the statement's name, so that pgx reuses the prepared statement later.

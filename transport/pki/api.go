@@ -63,7 +63,7 @@ func clusterOf(c *x509.Certificate) (fsm.ClusterID, error) {
 	}
 	id, err := fsm.ParseClusterID(c.URIs[0].Host)
 	if err != nil {
-		return fsm.ClusterID{}, ErrFiles.Wrap(err, "the authority names no cluster")
+		return fsm.ClusterID{}, ErrFiles.Wrap(err, "the certificate authority's certificate contains no cluster id")
 	}
 	return id, nil
 }

@@ -102,7 +102,7 @@ func CheckHost(host string) error {
 // dir, which is created on first use. The result has no Subject.
 func IssueAPI(dir string, hosts []string, v Validity) (*Issued, error) {
 	if len(hosts) == 0 {
-		return nil, errors.New("an API certificate needs a host")
+		return nil, errors.New("an API certificate needs at least one host name or IP address")
 	}
 	v = v.or(CertificateLifetime)
 	template := &x509.Certificate{

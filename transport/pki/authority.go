@@ -157,7 +157,7 @@ func (a *Authority) Issue(s Subject, v Validity) (*Issued, error) {
 		s.Cluster = a.cluster
 	}
 	if s.Cluster != a.cluster {
-		return nil, ErrCluster.Because("this is the authority of cluster %s; it signs nothing for %s", a.cluster, s.Cluster)
+		return nil, ErrCluster.Because("this certificate authority belongs to cluster %s, and cannot sign for cluster %s", a.cluster, s.Cluster)
 	}
 	if err := s.Validate(); err != nil {
 		return nil, err

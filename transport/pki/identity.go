@@ -176,7 +176,7 @@ func (i *Identity) readFiles() (*material, [3]fileStamp, *Error) {
 		return nil, stamp, perr
 	}
 	if old := i.cur.Load(); old != nil && old.subject != m.subject {
-		return nil, stamp, ErrID.Because("%s now names %s; this process is %s", i.certFile, m.subject, old.subject)
+		return nil, stamp, ErrID.Because("%s now identifies %s, but this process is %s", i.certFile, m.subject, old.subject)
 	}
 	return m, stamp, nil
 }

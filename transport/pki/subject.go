@@ -114,7 +114,7 @@ func SubjectOf(c *x509.Certificate) (Subject, error) {
 		return Subject{}, ErrSAN.Wrap(err, "the certificate's name cannot be read")
 	}
 	if !hasExactName(c, s) {
-		return Subject{}, ErrSAN.Because("the certificate carries another spelling of %s, or another name beside it", s)
+		return Subject{}, ErrSAN.Because("the certificate's name is not exactly %s, or it has additional names", s)
 	}
 	return s, nil
 }

@@ -92,7 +92,7 @@ func checkClaims(c Claims) error {
 	case len(c.Audience) != 1:
 		return ErrOtherCluster.Because("the token is for %d clusters; it must be for one", len(c.Audience))
 	case !validSubject(c.Subject) || c.ID == "" || len(c.ID) > MaxSubject || c.IssuedAt == nil:
-		return ErrMalformed.Because("the token lacks a subject, an id or the time of its issue")
+		return ErrMalformed.Because("the token lacks a subject, an id or an issue time")
 	case c.ExpiresAt.Sub(c.IssuedAt.Time) > MaxLifetime:
 		return ErrTime.Because("the token's lifetime exceeds %s", MaxLifetime)
 	}

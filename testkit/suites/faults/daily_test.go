@@ -133,7 +133,7 @@ func TestMatrixRerunsAndConcurrencyGroupsSurviveAFailover(t *testing.T) {
 	m.touch("go-three")
 	m.touch("mended")
 	m.await("the first run of the group starts", func() bool { return m.read("order") != "" })
-	require.Contains(t, unwrapped(m.run("run", "why", three)), "run "+one+" has the turn in the concurrency group deploy")
+	require.Contains(t, unwrapped(m.run("run", "why", three)), "run "+one+" currently occupies the concurrency group deploy")
 	leader := m.leader()
 	require.NoError(t, leader.Kill())
 	m.insist("run", "rerun", first, "--failed", "--idempotency-key", "again")

@@ -73,7 +73,7 @@ func Describe(trouble Trouble, timers Timers) string {
 	}
 	cause := fmt.Sprintf("%d elections have failed", trouble.FailedElections)
 	if trouble.Lapses >= trouble.FailedElections {
-		cause = fmt.Sprintf("owners of roles have briefly lost the quorum %d times in %.0f minutes", trouble.Lapses, LapseMemory.Minutes())
+		cause = fmt.Sprintf("daemons that own roles have briefly lost contact with the quorum %d times in %.0f minutes", trouble.Lapses, LapseMemory.Minutes())
 	}
 	return fmt.Sprintf("%s, so a leader may now be silent for %s", cause, timers.Lease)
 }

@@ -53,7 +53,7 @@ func (w *boltWalk) read(id uint64, depth int) ([]byte, error) {
 	}
 	overflow := uint64(binary.NativeEndian.Uint32(head[12:]))
 	if binary.NativeEndian.Uint64(head) != id || id+overflow >= w.pages {
-		return nil, fmt.Errorf("%w: page %d has another header", errBoltPage, id)
+		return nil, fmt.Errorf("%w: page %d has the wrong header", errBoltPage, id)
 	}
 	for p := id; p <= id+overflow; p++ {
 		if w.seen[p] {

@@ -55,7 +55,7 @@ func (s sealedLog) StoreLogs(entries []*raft.Log) error {
 }
 
 // ErrStoredUnmarked means that the entries were stored, but writing the tail mark (the record of the log's last index) failed.
-var ErrStoredUnmarked = errors.New("the Raft log was written, but its watermark was not")
+var ErrStoredUnmarked = errors.New("the Raft log was written, but the file that records its last index was not")
 
 func (s sealedLog) GetLog(index uint64, entry *raft.Log) error {
 	if err := s.LogStore.GetLog(index, entry); err != nil {

@@ -104,12 +104,12 @@ func Open(cfg Options) (*Store, error) {
 		err = fs.ErrNotExist // A missing file is an error here, because this file is written before the identity marker, which exists.
 	}
 	if err != nil {
-		return nil, Classify(cluster.ErrStoreCorrupt, err, "the high-water mark in %s cannot be read", cfg.IdentityDir)
+		return nil, Classify(cluster.ErrStoreCorrupt, err, "the file that records the Raft term and applied index in %s cannot be read", cfg.IdentityDir)
 	}
 	tail := uint64(0)
 	if marked {
 		if tail, err = readTail(cfg.IdentityDir); err != nil {
-			return nil, Classify(cluster.ErrStoreCorrupt, err, "the tail mark in %s cannot be read", cfg.IdentityDir)
+			return nil, Classify(cluster.ErrStoreCorrupt, err, "the file that records the Raft log's last index in %s cannot be read", cfg.IdentityDir)
 		}
 	}
 
@@ -131,9 +131,9 @@ func Open(cfg Options) (*Store, error) {
 	}
 	switch {
 	case !marked && !found.empty():
-		return nil, ErrStoreUnmarked.Because("%s holds state, but %s has no marker", path, cfg.IdentityDir)
+		return nil, ErrStoreUnmarked.Because("%s holds Raft state, but %s has no file that identifies its node", path, cfg.IdentityDir)
 	case cfg.Bootstrap && !found.empty():
-		return nil, ErrBootstrapTwice.Because("%s holds state of term %d", cfg.Dir, found.Term)
+		return nil, ErrBootstrapTwice.Because("%s already holds Raft state (term %d)", cfg.Dir, found.Term)
 	case found.Held() < tail: // Count the snapshot too, because the log may be empty after one was installed.
 		return nil, ErrStoreBackwards.Because("%s ends at entry %d; it had reached entry %d", path, found.Last, tail)
 	}
@@ -146,7 +146,7 @@ func Open(cfg Options) (*Store, error) {
 		// Write the marker last. A crash before this leaves an empty store without a marker, which counts as a fresh
 		// start.
 		if err := writeIdentity(cfg); err != nil {
-			return nil, cluster.ErrStoreFailed.Wrap(err, "write the marks in %s", cfg.IdentityDir)
+			return nil, cluster.ErrStoreFailed.Wrap(err, "write the identity and log position files in %s", cfg.IdentityDir)
 		}
 	}
 	return openForWriting(cfg, path, &Store{Snapshots: snapshots, High: high, Found: found, needed: neededFiles(cfg)})
@@ -170,7 +170,7 @@ func writeIdentity(cfg Options) error {
 
 func openForWriting(cfg Options, path string, st *Store) (_ *Store, err error) {
 	if st.Log.tail, err = openTail(cfg.IdentityDir); err != nil {
-		return nil, cluster.ErrStoreFailed.Wrap(err, "open the tail mark in %s", cfg.IdentityDir)
+		return nil, cluster.ErrStoreFailed.Wrap(err, "open the file that records the Raft log's last index in %s", cfg.IdentityDir)
 	}
 	if st.Bolt, err = OpenBolt(path, false); err != nil {
 		return nil, errors.Join(err, st.Log.tail.close())

@@ -223,7 +223,7 @@ func (r *rules) place(e *entry) error {
 	}
 	was, again := r.seen[e.path]
 	if again && was != e.kind {
-		return ErrTypeSwitch.Because("entry %q is a %s and a %s", shown(e.path), was, e.kind)
+		return ErrTypeSwitch.Because("entry %q appears both as a %s and as a %s", shown(e.path), was, e.kind)
 	}
 	if e.hard && e.target == e.path {
 		return ErrLink.Because("hard link %q to itself", shown(e.path))

@@ -69,7 +69,7 @@ func (a *API) Routes() []access.Route {
 	return []access.Route{
 		{
 			Method: get, Pattern: "/status", Permission: access.Public, Handler: http.HandlerFunc(a.publicStatus),
-			Doc: &access.Doc{Summary: "The state of deployments, without names", Response: access.JSONOf[model.PublicStatus]()},
+			Doc: &access.Doc{Summary: "The state of deployments, without node or module names", Response: access.JSONOf[model.PublicStatus]()},
 		},
 		{
 			Method: get, Pattern: "/v1/deploy/status", Permission: read, Handler: serve(a.status),
@@ -93,7 +93,7 @@ func (a *API) Routes() []access.Route {
 		{
 			Method: get, Pattern: "/v1/docs/{page...}", Permission: read, Handler: http.HandlerFunc(a.docs),
 			Doc: &access.Doc{
-				Summary: "A page of the deployed documentation, or without a page their list", Response: access.Content{Media: "text/markdown"},
+				Summary: "A page of the deployed documentation, or the list of pages if none is given", Response: access.Content{Media: "text/markdown"},
 			},
 		},
 		{

@@ -100,7 +100,7 @@ func Read(data []byte) (*Artifact, error) {
 		a.Code[module.Name] = code
 	}
 	if extra, err := r.Next(); err == nil {
-		return nil, fmt.Errorf("the bundle holds %.80q, which its manifest does not name", extra.Name)
+		return nil, fmt.Errorf("the bundle contains %.80q, which its manifest does not list", extra.Name)
 	}
 	if m.BuildID != m.buildID() {
 		return nil, fmt.Errorf("%s was changed after the build: its fields do not match its build_id", manifestEntry)

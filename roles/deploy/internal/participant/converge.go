@@ -138,7 +138,7 @@ func (n *Node) closeOverdue(ctx context.Context, a record.Authority, readIn fsm.
 			return err
 		}
 		if ended {
-			n.cfg.Logger.Warn("no coordinator decided the deployment in time; it has failed", "deployment", a.Deploying)
+			n.cfg.Logger.Warn("no coordinator committed or rolled back the deployment in time, so it has failed", "deployment", a.Deploying)
 			n.cfg.Changed()
 		}
 	}
@@ -178,7 +178,7 @@ func (n *Node) install(ctx context.Context, live model.Target, run executor) err
 	case !n.cfg.Converge:
 		return errors.New("deploy.boot_convergence is off")
 	case live.Revision == "" && len(live.Modules) > 0:
-		return fmt.Errorf("the live target %s names modules but no bundle", live.ID)
+		return fmt.Errorf("the live deployment %s lists modules but has no bundle", live.ID)
 	}
 	g, err := n.stage(ctx, live.Identity)
 	if err != nil {
@@ -208,7 +208,7 @@ func (n *Node) install(ctx context.Context, live model.Target, run executor) err
 				replace(&n.predecessor, prior)
 			}
 		})
-		n.cfg.Logger.Info("converged to the live revision", "revision", live.Revision.Short(), "modules", len(live.Modules))
+		n.cfg.Logger.Info("loaded the live revision of the policy modules", "revision", live.Revision.Short(), "modules", len(live.Modules))
 		if err := n.writeFence(); err != nil {
 			n.cfg.Logger.Warn("the file that records this node's deployment state could not be updated", "error", err)
 		}

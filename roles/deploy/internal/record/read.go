@@ -144,7 +144,7 @@ func (db DB) Promote(ctx context.Context, r Request) (t *model.Target, created b
 	}
 	t, err = first(db.targets(ctx, `WHERE t.id = $1 OR t.requested_by = $2 AND t.idempotency_key = $3`, id, r.By, r.Key))
 	if t == nil {
-		return nil, false, store.ErrUnknown.Wrap(err, "the target was stored, but cannot be read")
+		return nil, false, store.ErrUnknown.Wrap(err, "the deployment request was stored, but cannot be read back")
 	}
 	return t, t.ID == id, nil
 }

@@ -28,7 +28,7 @@ func errUnknownAction(s model.RollingStep) error {
 }
 
 func errNoSpareVoter(s model.RollingStep, unsafe error) error {
-	return waitError{fmt.Errorf("%s is restored once the quorum can spare it: %w", s.Name, unsafe)}
+	return waitError{fmt.Errorf("%s will be restored once it can be stopped without losing the quorum: %w", s.Name, unsafe)}
 }
 
 // maintenance returns a waitError while no node may be drained or replaced.

@@ -18,13 +18,13 @@ type metrics struct {
 func newMetrics() metrics {
 	m := metrics{
 		promotions: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "forgeyard_release_promotions_total", Help: "Promotions that this daemon decided, by final state.",
+			Name: "forgeyard_release_promotions_total", Help: "Promotions that this daemon finished, by final state.",
 		}, []string{"state"}),
 		publications: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forgeyard_release_publication_attempts_total", Help: "Publication attempts by this daemon, by resulting state.",
 		}, []string{"publisher", "state"}),
 		duration: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "forgeyard_release_promotion_duration_seconds", Help: "Time from the request of a promotion to its decision, approvals included.",
+			Name: "forgeyard_release_promotion_duration_seconds", Help: "Time from the request of a promotion until it finished, approvals included.",
 			Buckets: prometheus.ExponentialBuckets(0.01, 4, 10),
 		}),
 		open: prometheus.NewGaugeVec(prometheus.GaugeOpts{

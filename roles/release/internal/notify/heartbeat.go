@@ -44,7 +44,7 @@ func (n Notifier) Heartbeat(host module.Host, url config.SecretRef, transport ht
 		defer cancel()
 		next = now.Add(beatPause)
 		if n.reachesNobody(call) {
-			actors.ReportEvery(ctx, time.Minute, errors.New("the heartbeat is withheld, because notifications reach no receiver"))
+			actors.ReportEvery(ctx, time.Minute, errors.New("the heartbeat is not sent, because notifications reach no receiver"))
 			return
 		}
 		err := callMonitor(call, sender)

@@ -34,7 +34,7 @@ func Parse(secret string) (k Keys, err error) {
 	case secret == "":
 		return k, errors.New("the secret is empty")
 	case len(starts) == 0 || starts[0][0] != 0:
-		return Keys{symmetric: [][]byte{[]byte(secret)}, Warning: "the secret lacks the prefix whsec_, so its text is the key as it stands, " +
+		return Keys{symmetric: [][]byte{[]byte(secret)}, Warning: "the secret lacks the prefix whsec_, so its text is used unchanged as the key, " +
 			"and Standard Webhooks libraries reject the signature; give both sides whsec_ followed by the output of: openssl rand -base64 32"}, nil
 	}
 	for i, at := range starts {
