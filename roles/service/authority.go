@@ -1,4 +1,4 @@
-// This file sets up the connection to the ACME authority.
+// This file sets up the connection to the ACME certificate authority.
 
 package service
 

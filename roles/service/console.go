@@ -1,4 +1,4 @@
-// This file registers a daemon as a target of the console's public name.
+// This file registers a daemon as a backend to which the hosts' proxies forward requests for the web console's public domain name.
 
 package service
 
@@ -20,7 +20,7 @@ import (
 
 // Console describes how the hosts' proxies forward the console's public name to this daemon.
 type Console struct {
-	// Name is the public name. If it is empty, the hosts serve none.
+	// Name is the console's public domain name. If it is empty, the hosts do not serve the console.
 	Name string
 	// Addresses are the TCP addresses of this daemon's API.
 	Addresses []string
@@ -30,14 +30,15 @@ type Console struct {
 	Key string
 }
 
-// registerEvery is how often the daemon rewrites its row.
+// registerEvery is how often the daemon rewrites its database row as a backend of the console.
 // It limits how long the row stays outdated after a database restore or a rotation of the certificate authority.
 const registerEvery = 5 * time.Second
 
-// register keeps this daemon's row current until ctx is cancelled.
+// register keeps the database row that lists this daemon as a backend of the console up to date, until ctx is cancelled.
 func (c Console) register(ctx context.Context, host module.Host) error {
 	for {
-		pause := registerEvery / 10 // A daemon that has just started must not wait for a whole interval.
+		// Check again soon if the row cannot be written yet, so that a daemon that has just started does not wait for a whole interval.
+		pause := registerEvery / 10
 		if writable, _ := host.Store.Writable(); writable && host.Coordination.View().Feature >= fsm.Feature10 {
 			actors.Report(ctx, c.store(ctx, host))
 			pause = registerEvery

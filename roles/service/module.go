@@ -32,7 +32,7 @@ import (
 type Options struct {
 	// Before is called before a rollout's phase is stored, and with the phase "" before its receipt is stored. It may block, to simulate a paused process.
 	Before func(environment string, phase model.Phase)
-	// Authority replaces the connection to the ACME authority.
+	// Authority replaces the HTTP transport to the ACME certificate authority.
 	Authority http.RoundTripper
 }
 
@@ -40,7 +40,7 @@ type Options struct {
 type ModuleConfig struct {
 	Options
 	Retention time.Duration // how long finished rollouts are kept; 0 means forever
-	Runnable  bool          // this daemon's configuration has the DeploymentCoordinator
+	Runnable  bool          // true if this daemon is configured to run the DeploymentCoordinator role
 	Vault     *vault.Vault  // holds stored secrets; if nil, hosts get none
 	ACME      config.ACME
 	Console   Console

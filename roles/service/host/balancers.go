@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// readBalancersEvery is how soon a change of the file takes effect.
+// readBalancersEvery is how often the file of load balancer settings is read again.
 const readBalancersEvery = time.Second
 
 // balancers combines the load balancer settings of the flags with those of the file. It is not safe for concurrent use.
@@ -44,7 +44,7 @@ func newBalancers(cfg KeeperConfig) (*balancers, error) {
 
 // follow applies the settings before it returns, and again after each change of the file, until stop is called.
 func (b *balancers) follow(file string, proxy *front.Front) (stop func()) {
-	_ = proxy.SetBalancers(b.flags) // newBalancers has checked the flags
+	_ = proxy.SetBalancers(b.flags) // The error is ignored, because newBalancers has already validated the flags.
 	b.reload(file, proxy)
 	ctx, cancel := context.WithCancel(context.Background())
 	var reader tasks.Children

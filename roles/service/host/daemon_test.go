@@ -27,7 +27,7 @@ import (
 
 const shop = "shop/production"
 
-// born is a certificate validity that begins before the start of synctest's clock.
+// born is the validity period of the test certificates. It begins before the time at which synctest's clock starts.
 var born = pki.Validity{NotBefore: time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC)}
 
 type daemon struct {
@@ -52,7 +52,7 @@ type received struct {
 	disks       []model.Disk
 	logs        *wire.Answer
 	blobs       map[string][]byte
-	faults      map[string]fetchFault // by digest; each happens once
+	faults      map[string]fetchFault // the faults to inject, by the digest of the download; each happens once
 	offsets     []int64               // the offset of each fetch
 	breakAfter  int                   // a fetch ends after this many bytes; 0: never
 }
@@ -96,7 +96,7 @@ func (d *daemon) about(name string) *daemon {
 
 func send[T any](s *transport.Stream, v T) {
 	if frame, _ := json.Marshal(v); s != nil {
-		_ = s.WriteFrame(context.Background(), frame) // the next link gets the orders again
+		_ = s.WriteFrame(context.Background(), frame) // The error is ignored, because the orders are sent again when the host reconnects.
 	}
 }
 
@@ -164,7 +164,7 @@ func (r *received) serveFile(ctx context.Context, s *transport.Stream, f wire.Fe
 		blob = blob[:min(most, len(blob))]
 	}
 	for part := range slices.Chunk(blob, 64<<10) {
-		_ = s.WriteFrame(ctx, part) // the host asks again
+		_ = s.WriteFrame(ctx, part) // The error is ignored, because the host repeats the request.
 	}
 }
 
@@ -196,7 +196,7 @@ func (d *daemon) send(o wire.Order) {
 	send(link, wire.ToHost{Order: &o})
 }
 
-// order sends the live decision and a rollout, which may be nil, under a new stamp.
+// order sends the host an order with the live revision and the rollout r, which may be nil. Each order gets a higher sequence number.
 func (d *daemon) order(r *wire.Rollout) {
 	d.stamp.Seq++
 	d.send(wire.Order{Environment: d.name, Stamp: d.stamp, Live: d.live, Rollout: r, Domains: d.domains, Rules: d.rules})
@@ -227,7 +227,7 @@ func (d *daemon) rollout(candidate wire.Instance) wire.Rollout {
 	return wire.Rollout{ID: fmt.Sprint("rollout-", d.stamp.Seq), Candidate: candidate, Before: true, MaxErrors: 0.1, TokenTTL: time.Minute}
 }
 
-// advance orders a step, and waits until the host has reached it or has failed and reverted.
+// advance orders the host to take a step of the rollout r, and waits until the host has reached that step or has failed and reverted.
 func (d *daemon) advance(r wire.Rollout, step model.Step) wire.Report {
 	d.t.Helper()
 	r.Step = step

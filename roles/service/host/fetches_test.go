@@ -1,4 +1,4 @@
-// This file tests that a host converges by itself after one failed request for each kind of thing that it fetches.
+// This file tests that a host recovers by itself when one download from the daemon fails, for each kind of download.
 
 package host_test
 
@@ -37,7 +37,7 @@ func offer[T any](d *daemon, f wire.Fetch, value T) string {
 	return f.Digest
 }
 
-// catchUpWith makes the next order name an instance as live, as if the host had missed its rollout.
+// catchUpWith makes the next order say that the instance i is live, as if the host had missed the rollout of i.
 func (d *daemon) catchUpWith(i wire.Instance) {
 	d.live = wire.Decision{ID: "missed", Number: d.live.Number + 1, Instance: &i}
 }

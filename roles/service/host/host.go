@@ -34,10 +34,10 @@ var (
 
 // KeeperConfig configures Keep. Name, Dir and Logger are required.
 type KeeperConfig struct {
-	Name     string // services get it as FORGEYARD_HOST
+	Name     string // the host's name, which services get as FORGEYARD_HOST
 	Dir      string
-	Secrets  string // holds PROJECT/NAME/SECRET; default: Dir/secrets
-	Bind     string // the IP address of public ports whose `listen` names none; default: all
+	Secrets  string // the folder with the secret files, named PROJECT/NAME/SECRET; default: Dir/secrets
+	Bind     string // the IP address on which public ports listen if their `listen` setting has none; default: all addresses
 	Users    bool   // run each environment as a user of its own; needs root
 	LinkUser string // the account of the link, if it is not the keeper's
 	Logger   *slog.Logger
@@ -51,7 +51,7 @@ type KeeperConfig struct {
 	ProxyProtocol string
 	// ContainerRuntime is podman or docker with its global options; default: whichever is installed, Podman first.
 	ContainerRuntime string
-	ContainerArgs    string // further options of its run command
+	ContainerArgs    string // extra options for the container runtime's `run` command
 	// Images lists the environments that may run images, such as "shop/production,blog/*", or is "none"; default: all.
 	Images string
 	// LogSize is how much the host keeps of each environment's output, and of its request log, such as "1GiB"; default: 100MiB.
@@ -175,7 +175,7 @@ func listen(dir, linkUser string) (listener *net.UnixListener, err error) {
 		if listener, err = net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path}); err != nil {
 			return err
 		}
-		listener.SetUnlinkOnClose(false) // the path through /proc is no longer valid when the listener is closed
+		listener.SetUnlinkOnClose(false) // Do not unlink the socket on Close, because its path through /proc is no longer valid by then.
 		return os.Chmod(path, 0o666)
 	})
 	return listener, err
@@ -183,7 +183,7 @@ func listen(dir, linkUser string) (listener *net.UnixListener, err error) {
 
 // LinkConfig configures Link. All fields are required.
 type LinkConfig struct {
-	Endpoint *transport.Endpoint // It uses the host's certificate.
+	Endpoint *transport.Endpoint // the QUIC endpoint, which uses the host's certificate
 	Daemons  []string            // the addresses at which the daemons accept agents
 	Dir      string              // the keeper's folder
 	Build    string

@@ -29,7 +29,7 @@ func (m *machine) openLongRequests(version string) (finish func()) {
 	slow, err := m.client.Get("http://" + m.public + "/slow?until=" + file)
 	require.NoError(t, err)
 	start := make([]byte, len(version))
-	_, err = io.ReadFull(slow.Body, start) // streamed before the response ends
+	_, err = io.ReadFull(slow.Body, start) // The first bytes must arrive before the response ends.
 	require.NoError(t, err)
 	socket, err := websocket.Dial("ws://"+m.public+"/socket", "", "http://"+m.public)
 	require.NoError(t, err)
@@ -210,7 +210,7 @@ func TestRebootedHostServesWithoutDaemonsAndIgnoresOrdersOfAnOldEpoch(t *testing
 	m.send(wire.Order{Environment: shop, Stamp: wire.Stamp{Generation: 1, Epoch: 4, Seq: 999}, Live: wire.Decision{ID: "stop", Number: 9}})
 	m.startLink()
 	m.await("the report of the reboot", func(r wire.Report) bool { return r.Failure != "" })
-	m.output(1) // the answer shows that the order has been processed
+	m.output(1) // Ask for the logs and wait for the answer, which shows that the host has processed the order.
 	m.order(nil)
 	require.False(t, m.awaitServing(*m.live.Instance).Holds)
 }

@@ -1,5 +1,5 @@
-// This file tests that a working server is not stopped for an attempt that cannot work, nor before its clients, nor by
-// an upgrade of the keeper.
+// This file tests that a working server is not stopped needlessly: not for a rollout that cannot succeed, not before its clients have stopped, and not by an
+// upgrade of the keeper.
 
 package host_test
 

@@ -26,7 +26,7 @@ import (
 )
 
 func (m *machine) read(elem ...string) string {
-	text, _ := os.ReadFile(m.path(elem...)) // callers wait for it to appear
+	text, _ := os.ReadFile(m.path(elem...)) // The error is ignored, because callers poll until the file appears.
 	return string(text)
 }
 
@@ -63,7 +63,7 @@ func TestTwoCopiesOfAWorkerNeverRunAtOnce(t *testing.T) {
 	err := host.Keep(context.Background(), host.KeeperConfig{Dir: m.dir, Logger: slog.Default()})
 	require.ErrorContains(t, err, "FY-KEEPER-001")
 
-	// With keeper and supervisor killed together, only the next keeper can end the child.
+	// With keeper and supervisor killed together, only the next keeper can kill the worker's child process.
 	supervisor, err := strconv.Atoi(strings.TrimSpace(m.read("data", "supervisor")))
 	require.NoError(t, err)
 	require.NoError(t, m.keeper.Signal(syscall.SIGSTOP))

@@ -54,7 +54,7 @@ func newMachine(t testing.TB) *machine {
 	m.public = public.String()
 	m.self, err = os.Executable()
 	require.NoError(t, err)
-	m.dir, err = os.MkdirTemp("", "fyhost") // other users cannot pass through t.TempDir
+	m.dir, err = os.MkdirTemp("", "fyhost") // Avoid t.TempDir, because other users may not access the folders below it.
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(m.dir)) })
 	return m
@@ -114,7 +114,7 @@ func (m *machine) web(version string, faults ...string) wire.Instance {
 	return m.instance(version, m.listen(), m.webService(faults...), nil)
 }
 
-// call returns the body of a 200, or what went wrong.
+// call sends a request to the service. It returns the response body if the status is 200, and otherwise a description of the failure.
 func (m *machine) call(method, path, body string) string {
 	req, _ := http.NewRequest(method, "http://"+m.public+path, strings.NewReader(body))
 	res, err := m.client.Do(req)

@@ -88,7 +88,7 @@ func service(faults []string) error {
 		}
 		fmt.Fprint(w, " done")
 	})
-	http.HandleFunc("/poll", func(w http.ResponseWriter, _ *http.Request) { // it waits longer than the proxy allows a page
+	http.HandleFunc("/poll", func(w http.ResponseWriter, _ *http.Request) { // /poll takes longer to respond than the proxy's timeout for a page allows.
 		<-time.After(14 * time.Second)
 		fmt.Fprint(w, version)
 	})

@@ -25,7 +25,7 @@ import (
 
 const blog = "blog/production"
 
-// addDomain gives the environment a name without TLS, and waits until the host serves it.
+// addDomain gives the environment a domain without TLS, and waits until the host serves it.
 func (d *daemon) addDomain(name string) {
 	text, err := json.Marshal(wire.Domains{Digest: name, List: []wire.Domain{{Name: name, TLS: model.TLSNone}}})
 	require.NoError(d.t, err)
@@ -157,7 +157,7 @@ func TestEachServiceGetsItsWholeDrainAtAStop(t *testing.T) {
 
 func TestProxyProcessAppliesTheKeepersBalancerSettings(t *testing.T) {
 	m := newMachine(t)
-	m.option = strings.TrimPrefix(m.listen(), ":") // the public port is that of the domains
+	m.option = strings.TrimPrefix(m.listen(), ":") // Make the keeper serve the domains on the test's public port.
 	m.startKeeper()
 	m.startLink()
 	own, err := fleet.FreeAddress("tcp")
@@ -171,7 +171,7 @@ func TestProxyProcessAppliesTheKeepersBalancerSettings(t *testing.T) {
 		defer conn.Close()
 		_, err = io.WriteString(conn, "PROXY TCP4 192.0.2.7 10.0.0.1 4000 80\r\nGET /headers HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n")
 		require.NoError(t, err)
-		answer, _ := io.ReadAll(conn) // a refusal may reset the connection
+		answer, _ := io.ReadAll(conn) // The error is ignored, because the proxy may reset a connection that it refuses.
 		return strings.Contains(string(answer), " 192.0.2.7 ")
 	}
 	logged := func(text string) bool {
@@ -209,6 +209,7 @@ func TestProxyProcessAppliesTheKeepersBalancerSettings(t *testing.T) {
 	m.until("the keeper has learned of the checks", func() bool { return logged("waiting for the balancer") })
 	require.Equal(t, "503 <nil>", m.get(model.ReadyPath))
 	require.Equal(t, "1", m.get("/"))
-	require.NoError(t, m.keeper.Kill()) // TestPlannedStopWaitsOnlyForABalancer waits for the rest, in virtual time
+	// Kill the keeper instead of waiting. TestPlannedStopWaitsOnlyForABalancer covers the rest of the wait in virtual time.
+	require.NoError(t, m.keeper.Kill())
 	m.awaitEnd(pid)
 }

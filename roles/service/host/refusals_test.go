@@ -1,4 +1,4 @@
-// This file tests that a host reports the clients which an access rule keeps from a private port.
+// This file tests that a host reports the clients whose connections to a private port an access rule has refused.
 
 package host_test
 

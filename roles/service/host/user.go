@@ -1,4 +1,4 @@
-// This file changes the user of a stopped environment, on its host.
+// This file changes the Unix user that owns and runs a stopped environment, on its host.
 
 package host
 
@@ -21,7 +21,7 @@ type UserChange struct {
 	Namespace   bool   // give its containers a user namespace, and its files the ids of that namespace
 }
 
-// ChangeUser converts the data and the volumes of a stopped environment, and finishes a conversion that was interrupted.
+// ChangeUser changes the file ownership of the data and the volumes of a stopped environment, and finishes a conversion that was interrupted.
 // It returns the name or the id of the user, and whether Podman gives the environment's containers a user namespace.
 func ChangeUser(c UserChange) (user string, namespace bool, err error) {
 	if err := model.CheckName(c.Environment); err != nil {

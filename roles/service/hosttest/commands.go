@@ -29,7 +29,7 @@ func (h *Host) RunsTasks(environment string) int {
 	return h.befores[tasksOf(environment)]
 }
 
-// tasksOf is the key under which an environment's tasks are counted beside its `before`.
+// tasksOf returns the key under which Host.befores counts an environment's running tasks, separately from its `before` commands.
 func tasksOf(environment string) string { return "tasks of " + environment }
 
 // LoadImage resolves an image name to a different digest on each host, as if the tag had moved between the pulls.

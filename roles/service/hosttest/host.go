@@ -155,7 +155,7 @@ func (h *Host) StartKeeper() {
 		if planned {
 			close(stop)
 		} else {
-			cancel() // cancel the keeper first, so that it does not react when its processes die
+			cancel() // Cancel the keeper's context first, so that the keeper does not react when its processes die.
 			close(m.off)
 		}
 		require.NoError(h.t, <-done)
@@ -251,7 +251,7 @@ func (h *Host) Request(environment string) (status int, version string) {
 	return h.get(environment, "/")
 }
 
-// Visit is Request for a URL on the HTTP port of the host's domains.
+// Visit is like Request, but gets the given URL from the HTTP port that serves the host's domains.
 func (h *Host) Visit(url string) (status int, version string) {
 	return h.get(string(routes.HTTPPort), url)
 }
@@ -262,7 +262,7 @@ func (h *Host) CheckReadiness() (status int) {
 	return status
 }
 
-// Send is Request for a request of the caller's own. It returns nil if the port is closed.
+// Send is like Request, but sends the given request. It returns nil if the port is closed.
 func (h *Host) Send(environment string, req *http.Request) *httptest.ResponseRecorder {
 	handler := h.booted().system.handler(environment)
 	if handler == nil {

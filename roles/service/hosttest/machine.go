@@ -48,7 +48,7 @@ func newMachine(h *Host) *machine {
 	return m
 }
 
-// program is an argv: each word, with the value after its "=".
+// program is the parsed argv of a simulated process. It maps each word to the value after its "=".
 type program map[string]string
 
 func parse(argv []string, host string) program {

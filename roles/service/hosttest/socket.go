@@ -13,7 +13,7 @@ import (
 type socket struct {
 	conns  chan net.Conn
 	closed chan struct{}
-	hidden string // a capability that the link does not get to see
+	hidden string // a capability of the keeper that the socket hides from the link
 
 	mu    sync.Mutex
 	awake chan struct{} // closed unless the keeper hangs
@@ -45,7 +45,7 @@ func (s *socket) dial(ctx context.Context) (net.Conn, error) {
 	keeper, keeperEnd := net.Pipe()
 	select {
 	case s.conns <- keeper:
-		go s.relay(linkEnd, keeperEnd) // each ends with either side of the connection
+		go s.relay(linkEnd, keeperEnd) // Each relay stops when either side closes the connection.
 		go s.relay(keeperEnd, linkEnd)
 		return link, nil
 	case <-s.closed:
@@ -78,7 +78,7 @@ func (s *socket) relay(from, to net.Conn) {
 		s.mu.Unlock()
 		select {
 		case <-awake:
-			_, _ = to.Write(part) // the relay in the other direction passes on that the reader has gone
+			_, _ = to.Write(part) // The error is ignored, because the relay in the other direction notices that the reader has gone and tells the writer.
 		case <-s.closed:
 		}
 	}

@@ -52,7 +52,7 @@ func (s Settings) checkAccess() error {
 		return errors.New("access: it would admit nobody; add password_secret, addresses or both")
 	case !s.Public():
 		return errors.New("access: the proxy enforces it, so the environment needs domains or listen")
-	case a.PasswordSecret != "" && !runs.ValidSecretName(a.PasswordSecret): // Do not quote it, because it may be the password itself.
+	case a.PasswordSecret != "" && !runs.ValidSecretName(a.PasswordSecret): // Do not quote the value in the error, because it may be the password itself.
 		return errors.New("access.password_secret: give the name of a stored secret, like SITE_PASSWORD, and not the password")
 	case a.User != "" && a.PasswordSecret == "":
 		return errors.New("access.user: it needs a password; add password_secret")
@@ -112,7 +112,7 @@ type MaintenanceRequest struct {
 	Page       string   `json:"page,omitempty"`        // the HTML that visitors get; defaults to a short notice
 	Allow      []string `json:"allow,omitempty"`       // the IP addresses and CIDR ranges that still reach the application
 	RetryAfter Duration `json:"retry_after,omitempty"` // the value of the header Retry-After; defaults to five minutes
-	Reason     string   `json:"reason,omitempty"`      // for the team; visitors do not see it
+	Reason     string   `json:"reason,omitempty"`      // a note for the operators; visitors do not see it
 }
 
 // Validate returns an error if the request is invalid. The error begins with the field's name.
@@ -138,5 +138,5 @@ type Maintenance struct {
 	Reason     string    `json:"reason,omitempty"`
 	Allow      []string  `json:"allow,omitempty"` // the addresses that still reach the application
 	RetryAfter Duration  `json:"retry_after"`
-	PageDigest string    `json:"page_digest,omitempty"` // the SHA-256 of the team's page; absent with the default page
+	PageDigest string    `json:"page_digest,omitempty"` // the SHA-256 of the custom maintenance page; absent with the default page
 }

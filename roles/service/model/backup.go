@@ -109,7 +109,7 @@ var (
 	placeholder    = regexp.MustCompile(`\$[{(A-Za-z_]|\{\{|[<>]`)
 )
 
-// ShownRepository returns the repository's address with any credentials masked. Releases before 0.7.0 did not always reject
+// ShownRepository returns the repository's address with any credentials masked. Forgeyard releases before 0.7.0 did not always reject
 // an address that contained them.
 func (b Backup) ShownRepository() string {
 	return loginInAddress.ReplaceAllString(b.Repository, "${1}***@")

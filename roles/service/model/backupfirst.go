@@ -11,7 +11,7 @@ import (
 
 // MigrationBackup is a backup that precedes the command `before` of a rollout.
 type MigrationBackup struct {
-	Environment string `json:"environment"` // the environment whose data it has
+	Environment string `json:"environment"` // the environment whose data is backed up
 	Task        string `json:"task"`        // BackupTask, or a task of that environment's service
 	Version     string `json:"version"`     // the version whose migration it precedes
 	Command     string `json:"command"`     // the id of the task's run

@@ -20,7 +20,7 @@ const ReadyPath = "/.well-known/forgeyard/ready"
 const BalancersFile = "proxy.json"
 
 // BalancerWaitFile is the name of the file in the keeper's folder that says how long a stopping host keeps serving, such
-// as "90s". It is not part of BalancersFile, because a keeper of release 0.9.0 refuses unknown fields there.
+// as "90s". It is not part of BalancersFile, because a keeper of Forgeyard 0.9.0 refuses unknown fields there.
 const BalancerWaitFile = "balancer-wait"
 
 // ParseBalancerWait reads the duration of [BalancerWaitFile]. It allows at most ten minutes, because systemd forces a reboot
@@ -75,8 +75,8 @@ func (b Balancers) ProxyProtocolRanges() (ranges []netip.Prefix, err error) {
 	return ranges, nil
 }
 
-// CheckPrefixLengths refuses an entry such as 203.0.113.7/0, whose prefix must be a mistake for /32 or /128. It is meant for
-// an operator's input, because a keeper must keep accepting the settings that it has. It ignores a list that is invalid.
+// CheckPrefixLengths refuses an entry such as 203.0.113.7/0, whose prefix must be a mistake for /32 or /128. Use it only for new input from an operator,
+// because a keeper must keep accepting the settings that it already has. It ignores a list that is invalid.
 func (b Balancers) CheckPrefixLengths() error {
 	trusted, _ := b.TrustedRanges()
 	if err := userinput.CheckPrefixLengths(trusted); err != nil {

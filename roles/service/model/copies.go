@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// RunsBackground reports whether the environment runs its workers and scheduled tasks. By default a copy does not.
+// RunsBackground reports whether the environment runs its workers and scheduled tasks. By default, an environment that is a copy of another (CopyOf) does not.
 func (s Settings) RunsBackground() bool {
 	if s.Background == nil {
 		return s.CopyOf == ""

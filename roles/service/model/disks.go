@@ -29,7 +29,7 @@ type Disk struct {
 // MaxDiskContents limits the length of Disk.Contents.
 const MaxDiskContents = 32
 
-// DiskContent is the space that one kind of files takes of a disk.
+// DiskContent is the disk space that one category of files takes up.
 type DiskContent struct {
 	Kind        ContentKind `json:"kind"`
 	Environment string      `json:"environment,omitempty"`
@@ -46,9 +46,9 @@ type ContentKind string
 // These are the kinds of files. The first four belong to an environment.
 const (
 	ContentVolumes   ContentKind = "volumes"   // the volumes and the data folder
-	ContentSetAside  ContentKind = "set-aside" // what one restore has replaced
+	ContentSetAside  ContentKind = "set-aside" // the old volumes that one restore has replaced
 	ContentLogs      ContentKind = "logs"
-	ContentRevisions ContentKind = "revisions" // also downloads and restic's cache
+	ContentRevisions ContentKind = "revisions" // the revisions' files, and also downloads and restic's cache
 	ContentImages    ContentKind = "images"    // the container runtime's store, including the images and containers of other programs
 	ContentStore     ContentKind = "artifact-store"
 	ContentPostgres  ContentKind = "postgresql"
@@ -67,7 +67,7 @@ func (d Disk) Share(c DiskContent) float64 {
 	return float64(c.Bytes) / float64(d.Size)
 }
 
-// LacksOnlyInodes reports whether the disk is low although it has enough free space.
+// LacksOnlyInodes reports whether the disk is running out of inodes although it has enough free space.
 func (d Disk) LacksOnlyInodes() bool {
 	return d.lowOnInodes() && !Disk{Free: d.Free, Size: d.Size}.Low()
 }

@@ -24,13 +24,13 @@ type Host struct {
 	Build        string     `json:"build,omitempty"`
 	LastSeen     *time.Time `json:"last_seen,omitempty"` // absent if it has never connected
 	Environments []string   `json:"environments"`        // the environments that it serves
-	// Stopping is set while a present host is in its planned stop. It still serves, but counts as absent for new work.
+	// Stopping is set while a connected host is shutting down in an orderly way. It still serves, but gets no new rollouts or commands.
 	Stopping bool `json:"stopping,omitempty"`
 	// Capabilities lists the features that the host's keeper, the program that runs its services, supports in addition
 	// to those of the first release.
 	Capabilities []string `json:"capabilities,omitempty"`
 	// Disks lists the host's file systems with their free space. It is set while the host is connected, unless the host
-	// or its daemon runs a release that is too old to report them.
+	// or its daemon runs a Forgeyard release that is too old to report them.
 	Disks []Disk `json:"disks,omitempty"`
 	// Usage is set under the same conditions as Disks.
 	Usage *Usage `json:"usage,omitempty"`
@@ -193,7 +193,7 @@ type HostStatus struct {
 	Warning  string `json:"warning,omitempty"` // a warning about a service that still counts as healthy
 	// Unkept is the warning about a VOLUME of the image whose files are lost when the host replaces its containers.
 	Unkept string `json:"unkept,omitempty"`
-	// Stopping is set while a present host is in its planned stop.
+	// Stopping is set while a connected host is shutting down in an orderly way.
 	Stopping bool `json:"stopping,omitempty"`
 	// Exited says that the host has carried out the environment's stop, and that no process of the environment runs there any more: no web
 	// process, worker, migration, task or command. A backup does not count. Hosts of 0.9.0 or older never set it.

@@ -64,7 +64,7 @@ const (
 type Domain struct {
 	Name        string       `json:"name"`
 	Environment string       `json:"environment,omitempty"`
-	Console     bool         `json:"console,omitempty"` // it is the console's public name, and has no environment
+	Console     bool         `json:"console,omitempty"` // true for the console's public domain name, which has no environment
 	TLS         TLS          `json:"tls"`
 	State       DomainState  `json:"state"`
 	Detail      string       `json:"detail,omitempty"` // why it is not ready, with any message from the authority

@@ -92,7 +92,7 @@ type Request struct {
 }
 
 // SplitLogLine parses a line of the output log. A line consists of the time, the version and an optional process name,
-// separated by spaces, followed by a tab and the text. Releases before 0.5.0 wrote a space instead of the tab.
+// separated by spaces, followed by a tab and the text. Forgeyard releases before 0.5.0 wrote a space instead of the tab.
 func SplitLogLine(line string) (at, version, process, text string) {
 	head, text, found := strings.Cut(line, "\t")
 	if !found || strings.Count(head, " ") > 2 {

@@ -7,7 +7,7 @@ type Fate string
 
 // These are the values of Fate.
 const (
-	FateNone       Fate = "none"        // no rollout of it has been requested
+	FateNone       Fate = "none"        // no rollout of the version has been requested
 	FateDeploying  Fate = "deploying"   // its rollout is waiting or running, or its hosts are switching
 	FateLive       Fate = "live"        // every connected host serves it
 	FateLagging    Fate = "lagging"     // it went live minutes ago, but a connected host does not serve it yet

@@ -37,7 +37,7 @@ type Service struct {
 	Drain    Duration `json:"drain,omitempty"`   // how long open requests may take to finish, and also the time from SIGTERM to SIGKILL
 	Secrets  []string `json:"secrets,omitempty"` // variables whose values come from stored secrets, or from files on the host
 
-	// Hosts that run release 0.3.0 do not know the following fields. An unset field must be omitted from the hash, so
+	// Hosts that run Forgeyard 0.3.0 do not know the following fields. An unset field must be omitted from the hash, so
 	// that existing revisions keep their ids.
 	Deactivate []string `json:"deactivate,omitempty"` // for a service that consists only of files: undoes Activate when it stops
 	Writable   []string `json:"writable,omitempty"`   // folders of the revision that the service may write to
@@ -196,7 +196,7 @@ func (r Revision) Seal() Revision {
 func FilesDigest(files []File) string { return hashOf(files) }
 
 func hashOf[T any](v T) string {
-	text, _ := json.Marshal(v) // This cannot fail for these types, and it sorts the keys of maps.
+	text, _ := json.Marshal(v) // Marshal cannot fail for these types. It sorts the keys of maps, so the hash is stable.
 	return fmt.Sprintf("%x", sha256.Sum256(text))
 }
 

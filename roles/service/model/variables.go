@@ -55,7 +55,7 @@ func (r VariableRequest) Validate() error {
 	maps.Copy(values, r.Secrets)
 	for i, name := range all {
 		switch {
-		case !runs.ValidSecretName(name): // The name may be a secret's value by mistake.
+		case !runs.ValidSecretName(name): // Do not quote the name in the error, because it may be a secret's value by mistake.
 			return ErrInvalid.Because("a variable's name is not valid").Hinted("write it like LOG_LEVEL, in at most 128 letters, digits and underscores")
 		case i > 0 && all[i-1] == name:
 			return ErrInvalid.Because("%s is named twice", name).Hinted("name each variable once")

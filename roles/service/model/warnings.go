@@ -26,7 +26,7 @@ func (r Revision) Warnings() []string {
 	if len(s.Processes) > 0 { // The top-level fields only repeat those of the process named "web", so avoid warning twice.
 		s.Run, s.Args = nil, nil
 	}
-	_ = s.eachCommand(check) // check never returns an error.
+	_ = s.eachCommand(check) // The error is ignored, because the function check never returns one.
 	_ = check("args", s.Args)
 	for _, name := range names(s.Processes) {
 		_ = check("processes."+name+".args", s.Processes[name].Args)

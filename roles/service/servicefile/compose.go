@@ -66,7 +66,7 @@ func readCompose(service *ron.Value) (ignored []string, err error) {
 func refuseComposeFields(v ron.Value) error {
 	for _, f := range v.Fields {
 		switch key := yamlfile.Key(f); {
-		case yamlfile.IsNull(f.Value): // an empty field is left out, whatever its name
+		case yamlfile.IsNull(f.Value): // Skip a field without a value, whatever its name.
 		case composeAdvice(key) != "":
 			return f.Key.Errorf("unknown field %q, which is Compose's; %s", key, composeAdvice(key))
 		case key == "port" && (f.Value.Kind == ron.List || strings.Contains(f.Value.Text, ":")):
@@ -139,7 +139,7 @@ func readVolumeItem(item ron.Value) (ron.Field, error) {
 // removeMountOptions removes an ending such as :rw,z from a path in an image, if every volume behaves that way anyway.
 func removeMountOptions(v *ron.Value) error {
 	path, options, found := strings.Cut(v.Text, ":")
-	if !found || !strings.HasPrefix(path, "/") { // without an image the path is relative, and may have a colon
+	if !found || !strings.HasPrefix(path, "/") { // Only a path in an image can have options. Without an image the path is relative, and may contain a colon.
 		return nil
 	}
 	for option := range strings.SplitSeq(options, ",") {

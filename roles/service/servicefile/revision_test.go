@@ -23,7 +23,7 @@ func revision(service, environment string) (model.Revision, error) {
 	return model.NewRevision("1.4.0", files, s, settings), err
 }
 
-// The ids were computed by release 0.3.0. Between them, the cases set every field that it has.
+// The ids were computed by Forgeyard 0.3.0. Together, the cases set every field that 0.3.0 knew.
 func TestRevisionsKeepTheirIDs(t *testing.T) {
 	for _, c := range []struct{ service, environment, id string }{
 		{"run: [./shop]", "", "17f091975781fe1fc6ac66cf2f4790b29f24d894ad711df59858443e13ea6051"},

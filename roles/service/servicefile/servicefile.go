@@ -42,11 +42,11 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepa
 	if len(src) > ron.MaxSize {
 		return out, fmt.Errorf("%s: it has more than 1 MiB (%d bytes)", path, ron.MaxSize)
 	}
-	v, err := yamlfile.Parse(path, userinput.Text(src), kind) // JSON is YAML too
+	v, err := yamlfile.Parse(path, userinput.Text(src), kind) // The YAML parser also reads JSON.
 	if err != nil {
 		return out, err
 	}
-	// extension fields are ignored, so that they can hold YAML anchors
+	// Ignore extension fields (x-…), so that they can hold YAML anchors.
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") })
 	var places ron.Places
 	err = prepare(&v)
@@ -70,7 +70,7 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepa
 // checkAsWritten finds the mistakes in an environment's file that decoding would hide.
 func checkAsWritten(environment *ron.Value) error {
 	for _, f := range environment.Fields {
-		if yamlfile.Key(f) == "access" && f.Value.Kind != ron.Map { // an empty field would otherwise leave the site open
+		if yamlfile.Key(f) == "access" && f.Value.Kind != ron.Map { // Refuse an empty `access`, which would otherwise leave the site open to everybody.
 			return f.Value.Errorf("access: write it like access: {password_secret: SITE_PASSWORD, addresses: [203.0.113.7]}, or access: none to open the site")
 		}
 	}
@@ -97,7 +97,7 @@ func loosenService(name string, v *ron.Value) error {
 	if name == "backup" {
 		return loosenBackup(v)
 	}
-	if name == "limits" || name == "uses" { // the user chooses their keys, and their values have no shorthand
+	if name == "limits" || name == "uses" { // In these sections the user chooses the keys, and the values have no shorthand.
 		return nil
 	}
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return name != "env" && f.Value.Kind == ron.Variant && f.Value.Name == "null" })
@@ -109,7 +109,7 @@ func loosenService(name string, v *ron.Value) error {
 	switch text := v.Kind == ron.String; name {
 	case "env":
 		for i, f := range v.Fields {
-			if f.Value.Kind == ron.Variant { // `DEBUG:` is the empty value
+			if f.Value.Kind == ron.Variant { // A key without a value, such as `DEBUG:`, means the empty string.
 				v.Fields[i].Value.Kind, v.Fields[i].Value.Name = ron.String, ""
 			}
 		}
@@ -131,7 +131,7 @@ func loosenService(name string, v *ron.Value) error {
 	case "volumes": // readVolumes has already rewritten the volumes, and their names are not field names
 		return nil
 	case "static":
-		if text { // static: public
+		if text { // This is the shorthand `static: public`.
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("/", *v)}
 		}
 		return nil
@@ -139,7 +139,7 @@ func loosenService(name string, v *ron.Value) error {
 		if text {
 			v.Kind, v.Items = ron.List, []ron.Value{*v}
 		}
-		if v.Kind == ron.Map && name == "hosts" { // hosts: {env: production}
+		if v.Kind == ron.Map && name == "hosts" { // This is the shorthand `hosts: {env: production}`.
 			for _, f := range v.Fields {
 				label := f.Value
 				label.Text = yamlfile.Key(f) + "=" + label.Text
@@ -148,7 +148,7 @@ func loosenService(name string, v *ron.Value) error {
 			v.Kind, v.Fields = ron.List, nil
 		}
 	case "health":
-		if text { // health: /up
+		if text { // This is the shorthand `health: /up`.
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("http", *v)}
 		}
 	case "keep_alive", "single_page", "front_page", "request_log", "compress", "init", "home", "stop", "background":

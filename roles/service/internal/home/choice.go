@@ -1,5 +1,5 @@
-// This file holds the coordinator's rules for which host is the home. That changes only when a person asks for it, or
-// when a host's record shows that the database has lost such a change.
+// This file holds the coordinator's rules for which host is the home. The home changes only when an operator asks for it, or when a host's own record shows
+// that the database has lost such a change.
 
 package home
 
@@ -17,14 +17,14 @@ const numbersPerGeneration = 1000
 // Choice is the column home of forge.environments. It outlasts the deletion of the environment, as the volumes do.
 type Choice struct {
 	Host       string `json:"host,omitempty"`       // "": there is no home
-	Number     uint64 `json:"number,omitempty"`     // The number never decreases.
+	Number     uint64 `json:"number,omitempty"`     // the sequence number of this choice, which never decreases
 	Generation uint64 `json:"generation,omitempty"` // the generation in which the coordinator chose the host
 	Rollout    string `json:"rollout,omitempty"`    // the last restore or move that went live
 	Request    string `json:"request,omitempty"`    // the id of the last request of `env home` that was handled
-	Stored     bool   `json:"stored,omitempty"`     // the host has reported that it has synced this number
-	// Former lists the hosts that may have run the service, and have not confirmed that they have stopped and synced this number.
+	Stored     bool   `json:"stored,omitempty"`     // true once the host has reported that it has written this choice to disk
+	// Former lists the hosts that may have run the service, and have not confirmed that they have stopped it and written this choice to disk.
 	Former []string `json:"former,omitempty"`
-	// Pending says that the home does not start the service yet, because one of Former is connected.
+	// Pending is true while the home must not start the service yet, because one of the hosts in Former is connected.
 	Pending  bool `json:"pending,omitempty"`
 	Restored bool `json:"restored,omitempty"` // see wire.Home
 }
@@ -49,7 +49,7 @@ func (c Choice) trusts(host string, f Fleet) bool {
 	return restored || c.Number <= 1 && f.Selects(host)
 }
 
-// Rival returns another home that a host has recorded under the same number. Nobody can then tell which has the newest data.
+// Rival returns a different home host that some host has recorded under the same sequence number. It is then unknown which of the two has the newest data.
 func (c Choice) Rival(f Fleet) (rival string, found bool) {
 	for _, host := range slices.Sorted(maps.Keys(f.Reports)) {
 		r := f.Reports[host].Home
@@ -88,7 +88,7 @@ func (c Choice) Assign(host string, f Fleet) Choice {
 	}
 }
 
-// AssignFirst is Assign for a home that no person has chosen.
+// AssignFirst is like Assign, for a home that was chosen automatically.
 // The very first home gets the lowest number, so a host's record of an earlier choice that the database has lost still wins.
 func (c Choice) AssignFirst(host string, f Fleet) Choice {
 	if c.Number > 0 {

@@ -1,4 +1,4 @@
-// This file tests each rule in isolation. Package plan explores how they work together.
+// This file tests each rule about the home host in isolation. The tests of package plan explore how the rules work together.
 
 package home
 

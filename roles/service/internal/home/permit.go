@@ -30,9 +30,9 @@ type Host struct {
 
 	Record Record // stored in home.json
 	Stop   Stop   // stored in state.json
-	Swap   string // stored in swap.json: the restore whose volumes are swapped in, and may still be swapped back
+	Swap   string // stored in swap.json: the id of the restore whose volumes have replaced the old ones, while that can still be undone
 
-	Lost        bool // the host was the home, and no longer has what it had stored
+	Lost        bool // true if the host was the home, and has lost the data that it had stored
 	Dismissed   bool // the fleet has revoked the host's certificate, so the host would not hear of a new home
 	SwapUnknown bool // swap.json is damaged
 	Paused      bool // a backup is copying the volumes while the service is stopped
@@ -41,7 +41,7 @@ type Host struct {
 // Activity is what the host is doing. Restore and Undecided are ids of rollouts, or "".
 type Activity struct {
 	Restore string // the rollout whose candidate should run on restored volumes
-	// Undecided is a rollout to which the host has committed without hearing how it ended. The old volumes must not serve then,
+	// Undecided is a rollout to which the host has committed without yet learning its outcome. The old volumes must not serve then,
 	// because their writes would be set aside if the rollout went live.
 	Undecided string
 	Idle      bool // no process uses the volumes
@@ -74,8 +74,8 @@ const (
 	SwapNothing SwapAction = iota
 	SwapWait               // wait for processes to exit, or for the rollout's outcome
 	SwapBegin              // put the fetched volumes in place
-	SwapTry                // let the candidate run on them
-	SwapKeep               // store the record, and then delete the journal
+	SwapTry                // let the candidate run on the restored volumes
+	SwapKeep               // keep the restored volumes: store the record of the home, and then delete the journal (swap.json)
 	SwapUndo               // put the old volumes back
 )
 
@@ -113,7 +113,7 @@ func (h Host) nextSwap(a Activity) SwapAction {
 }
 
 // Follow applies the part of an order that concerns the data.
-// If the host must not run the service on its current volumes, Follow clears the order's live decision and returns true.
+// If the host must not run the service on its current volumes, Follow removes the live revision from the order and returns true.
 func (h *Host) Follow(o *wire.Order, cluster string) (barred bool) {
 	h.Generation, h.Stop = o.Stamp.Generation, h.Stop.follow(o)
 	h.Record, h.Lost = h.Record.In(cluster).follow(o.Home, cluster, h.Swap)

@@ -1,4 +1,4 @@
-// This file defines what a host stores about the home, and how an order changes that.
+// This file defines the record that a host keeps of which host is an environment's home, and how an order changes that record.
 
 package home
 
@@ -26,7 +26,7 @@ func (r Record) In(cluster string) Record {
 	return r
 }
 
-// follow returns the record after an order, and whether the order shows that the host has lost its data. swap is Host.Swap.
+// follow returns the record updated by an order, and whether the order shows that the host has lost its data. The parameter swap is Host.Swap.
 func (r Record) follow(ordered *wire.Home, cluster, swap string) (_ Record, lost bool) {
 	switch {
 	case ordered == nil || ordered.Number <= r.Number:
@@ -57,10 +57,10 @@ func (r Record) Outdates(ordered *wire.Home) bool {
 type Stop struct {
 	Rollout    string `json:"rollout"`
 	Generation uint64 `json:"generation"`
-	Home       uint64 `json:"home"` // the number of the home at that time
+	Home       uint64 `json:"home"` // the sequence number of the home choice when the service was stopped
 }
 
-// follow returns the state after an order. A database that was restored meanwhile does not know whether the new home has
+// follow returns the Stop updated by an order. A database that was restored meanwhile does not know whether the new home has
 // started, so the stop then lasts until a host's record or a person has chosen a home.
 func (s Stop) follow(o *wire.Order) Stop {
 	var home uint64

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Volume is what the home knows about a volume that has had files.
+// Volume is what the home host knows about a volume that has contained files.
 type Volume struct {
 	Inode   uint64 `json:"inode"`             // the inode of its folder, which differs if the disk is not mounted
 	Filled  bool   `json:"filled,omitempty"`  // it had files when the host last looked
@@ -70,8 +70,8 @@ func (r Record) After(s Survey) Record {
 	return r
 }
 
-// Recheck returns the record at the keeper's start, when a disk may be missing or may be back. present has the volumes on the
-// disk, and needed those of the instance that the host ran last.
+// Recheck returns the record at the keeper's start, when a disk may be missing or may be back. The parameter present lists the volumes on the disk, and the
+// parameter needed lists those of the instance that the host ran last.
 func (r Record) Recheck(look func(volume string) Folder, present, needed []string) Record {
 	filled := func(name string) bool { return look(name).Filled }
 	switch lost := r.LostVolumes(); {

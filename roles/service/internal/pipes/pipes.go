@@ -1,4 +1,4 @@
-// Package pipes makes a dump or a load fail if any program in a pipe fails. A shell reports only the last program's exit status, so
+// Package pipes makes a backup's `dump` or `load` command fail if any program in a pipe fails. A shell reports only the last program's exit status, so
 // `pg_dump | gzip` would succeed with an empty file.
 //
 // The command is changed when it runs, and not when its file is read, so that revision ids stay the same.
@@ -43,7 +43,7 @@ func Strict(argv []string) []string {
 	if !isScript(argv) || !slices.ContainsFunc(argv, pipe.MatchString) {
 		return argv
 	}
-	if path.Base(argv[0]) == "bash" { // its long options, such as --login, must come first
+	if path.Base(argv[0]) == "bash" { // bash needs its long options, such as --login, to come first.
 		return slices.Insert(slices.Clone(argv), slices.IndexFunc(argv, scriptFlag.MatchString), "-o", "pipefail")
 	}
 	return append([]string{argv[0], "-c", withPipefail}, argv...)

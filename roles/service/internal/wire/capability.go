@@ -11,16 +11,16 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Capability names a keeper feature that was added after release 0.3.0. Its text is stored and shown, and never changes.
+// Capability names a keeper feature that was added after Forgeyard 0.3.0. Its text is stored and shown, and never changes.
 //
 // A new one needs a constant, a place in the list of a feature version that is not released yet, and a line in Needs if revisions depend on it.
 // The plan, the start of a rollout and the gateway then refuse such revisions for older keepers, and in a fleet below that feature version.
 type Capability string
 
-// These are the capabilities. In their comments, "it" is the keeper.
+// These are the capabilities that a keeper can report.
 const (
-	CanLease      Capability = "before-lease" // it obeys Order.Lease, and reports Before
-	CanCheck      Capability = "secret-check" // it answers a SecretCheck
+	CanLease      Capability = "before-lease" // the keeper obeys Order.Lease, and sets Report.Before
+	CanCheck      Capability = "secret-check" // the keeper answers a SecretCheck
 	CanProbe      Capability = "probe-settings"
 	CanDeactivate Capability = "deactivate"
 	CanWritable   Capability = "writable"
@@ -28,13 +28,13 @@ const (
 	CanStore      Capability = "stored-secrets"
 	CanStopFirst  Capability = "stop-first"
 	CanProcesses  Capability = "processes"
-	CanCommands   Capability = "commands" // tasks and exec
+	CanCommands   Capability = "commands" // the keeper runs tasks and `env exec`
 	CanImage      Capability = "images"
 	CanDomains    Capability = "domains"
 	CanStatic     Capability = "static"
 
-	CanWatchFirst    Capability = "first-watch" // it reports WatchFailure; roles/internal/outcome knows this text too
-	CanCancel        Capability = "cancel"      // it obeys StreamRequest.CancelBy
+	CanWatchFirst    Capability = "first-watch" // the keeper reports WatchFailure; roles/internal/outcome also relies on this string
+	CanCancel        Capability = "cancel"      // the keeper obeys StreamRequest.CancelBy
 	CanProxySettings Capability = "proxy-settings"
 	CanArgs          Capability = "args"
 	CanVolumes       Capability = "volumes"
@@ -42,21 +42,21 @@ const (
 	CanProtocols     Capability = "protocols"
 	CanImageStatic   Capability = "image-static"
 
-	CanContainerSettings Capability = "container-settings" // shm_size, hostname and init
-	CanBackups           Capability = "backups"            // it runs restic, and takes part in restores and moves
-	CanAddresses         Capability = "addresses"          // `uses`, and a listen on the private address
-	CanDormant           Capability = "stopped-commands"   // it obeys Order.Dormant
+	CanContainerSettings Capability = "container-settings" // the keeper supports shm_size, hostname and init
+	CanBackups           Capability = "backups"            // the keeper runs restic, and takes part in restores and moves
+	CanAddresses         Capability = "addresses"          // the keeper supports `uses`, and `listen` on the private address
+	CanDormant           Capability = "stopped-commands"   // the keeper obeys Order.Dormant
 
-	CanVerifyBackups Capability = "verified-backups" // it obeys Repository.Origin and Repository.Doubts
+	CanVerifyBackups Capability = "verified-backups" // the keeper obeys Repository.Origin and Repository.Doubts
 
-	CanOwnCopy  Capability = "own-copy" // it resolves an OwnCopyAddress
+	CanOwnCopy  Capability = "own-copy" // the keeper resolves an OwnCopyAddress
 	CanCompress Capability = "compression"
-	CanRules    Capability = "access-rules" // it obeys Order.Rules
+	CanRules    Capability = "access-rules" // the keeper obeys Order.Rules
 
-	CanPreflight    Capability = "access-origins" // it obeys Access.Origins
-	CanImageHealth  Capability = "image-health"   // health.command and health.front_page
+	CanPreflight    Capability = "access-origins" // the keeper obeys Access.Origins
+	CanImageHealth  Capability = "image-health"   // the keeper supports health.command and health.front_page
 	CanCacheControl Capability = "cache-control"
-	CanConsole      Capability = "console" // it obeys orders for ConsoleSite
+	CanConsole      Capability = "console" // the keeper obeys orders for ConsoleSite
 )
 
 // feature4 lists the capabilities that feature version 4 (0.4.0) added.
@@ -146,7 +146,7 @@ func usesImageHealth(s model.Service) bool {
 	return slices.ContainsFunc(all, func(h model.Health) bool { return h.Command != nil || h.FrontPage != nil })
 }
 
-// Missing returns the needs that are not among a host's capabilities.
+// Missing returns those of the needed capabilities that are not in the list has.
 func Missing(has []string, needs ...Capability) (missing []string) {
 	for _, c := range needs {
 		if !slices.Contains(has, string(c)) {
@@ -159,7 +159,7 @@ func Missing(has []string, needs ...Capability) (missing []string) {
 // Can reports whether a host's keeper has a capability.
 func Can(h model.Host, c Capability) bool { return Missing(h.Capabilities, c) == nil }
 
-// Keeper is the first frame of a keeper's session. Keepers of 0.3.0 send none.
+// Keeper is the first frame of a keeper's session, and lists its capabilities. Keepers of 0.3.0 send none.
 type Keeper struct {
 	Capabilities []Capability `json:"capabilities"`
 }

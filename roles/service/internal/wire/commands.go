@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// claimPrefix is the prefix of the digest of a Fetch that asks for permission to start a command. The answer is a ClaimedCommand.
+// claimPrefix marks a Fetch that asks for permission to start a command, and not for a file. It begins the field Digest. The answer is a ClaimedCommand.
 const claimPrefix = "claim:"
 
 // Claim asks for permission to start a command with an instance. PostgreSQL grants the command to only one Nonce, so an order
@@ -32,18 +32,19 @@ func (f Fetch) ClaimOf() (Claim, bool) {
 
 // ClaimedCommand is what a host needs to run a command that it has claimed.
 type ClaimedCommand struct {
-	Task string `json:"task,omitempty"` // "" for `env exec`
+	Task string `json:"task,omitempty"` // the name of the task; "" for `env exec`
 	model.ExecRequest
 	Repository *Repository `json:"repository,omitempty"` // set for a task that runs restic
 }
 
-// Lease returns how long after its claim the command may still be running. It includes a margin for killed processes and their container to exit.
+// Lease returns how long after it was granted to a host the command may still be running. It includes a margin for killed processes and their container to
+// exit.
 func (c ClaimedCommand) Lease(r model.Revision) time.Duration {
 	const margin = 25 * time.Second
 	return time.Duration(c.Timeout+r.Service.Drain) + margin
 }
 
-// MaxCommandLog bounds the log of a CommandReport, in bytes.
+// MaxCommandLog is the maximum size of the log in a CommandReport, in bytes.
 const MaxCommandLog = 32 << 10
 
 // CommandReport is a command that runs on the host, or has ended there.
@@ -74,5 +75,5 @@ type StreamAnswer struct {
 	Chunks    []model.Chunk `json:"chunks,omitempty"`
 	Next      int64         `json:"next,omitempty"`
 	Dropped   bool          `json:"dropped,omitempty"`
-	End       bool          `json:"end,omitempty"` // no output follows Chunks
+	End       bool          `json:"end,omitempty"` // true if Chunks contains the last of the output
 }

@@ -13,34 +13,34 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Home says which host holds an environment's data. A host stores the one with the highest Number beside its volumes, and
-// reports it. It runs the service only if that record says Here, or names no host.
+// Home says which host holds an environment's data. Each host stores the Home with the highest Number beside its volumes, and reports it. The host runs the
+// service only if that record has Here set, or has no Host.
 type Home struct {
 	Number  uint64 `json:"number"`
 	Host    string `json:"host,omitempty"`    // "": the environment no longer has a home
-	Here    bool   `json:"here,omitempty"`    // Host is the host that receives this message
+	Here    bool   `json:"here,omitempty"`    // true if Host is the host that receives this message
 	Rollout string `json:"rollout,omitempty"` // the last restore or move that went live
 	// Stored is set if the home host has reported this record before. If that host now lacks the record, it has lost its disk.
 	Stored bool `json:"stored,omitempty"`
-	// Restored says that Rollout has made Host the home. A home with neither this record nor that rollout's volumes has lost its
+	// Restored is true if Host became the home through the restore or move in Rollout. A home with neither this record nor that rollout's volumes has lost its
 	// disk. It is set from feature version 7 on.
 	Restored bool `json:"restored,omitempty"`
 }
 
 // Restore makes a rollout replace the host's volumes by those of a snapshot. The host fetches the snapshot in the step
 // Ready. In the step Applied it stops the service, swaps the volumes, starts the candidate with its port closed, and loads a
-// dump. It keeps the new volumes once Home.Rollout names the rollout, and otherwise puts the old ones back.
+// dump. It keeps the new volumes once Home.Rollout is this rollout, and otherwise puts the old ones back.
 type Restore struct {
-	Snapshot string `json:"snapshot,omitempty"` // "": the newest complete one
-	Move     bool   `json:"move,omitempty"`     // the old home takes the snapshot, so Snapshot is empty until the step Ready
+	Snapshot string `json:"snapshot,omitempty"` // the id of the snapshot; "" means the newest complete one
+	Move     bool   `json:"move,omitempty"`     // true for a move, in which the old home host takes the snapshot, so Snapshot is empty until the step Ready
 }
 
 // HandoverStep is the progress of the old home host in handing the data over to another host.
 type HandoverStep string
 
-// The steps, in order.
+// These are the steps of a hand-over, in sequence.
 const (
-	Copied  HandoverStep = "copied"  // the repository has most of the files, and the service still runs
+	Copied  HandoverStep = "copied"  // the backup repository has most of the files, and the service still runs
 	Stopped HandoverStep = "stopped" // the service has ended, and does not start again, even after a reboot, until an order says so
 )
 
@@ -48,14 +48,14 @@ const (
 type Handover struct {
 	Rollout string       `json:"rollout"`
 	Step    HandoverStep `json:"step"`
-	Backup  bool         `json:"backup,omitempty"` // the step Stopped includes a backup of all volumes
+	Backup  bool         `json:"backup,omitempty"` // true if the step Stopped must include a backup of all volumes
 }
 
 // HandoverReport reports the old home host's progress in a restore or a move.
 type HandoverReport struct {
 	Rollout  string       `json:"rollout"`
 	Step     HandoverStep `json:"step,omitempty"`
-	Snapshot string       `json:"snapshot,omitempty"` // taken after the stop
+	Snapshot string       `json:"snapshot,omitempty"` // the snapshot that was taken after the service stopped
 	Failure  string       `json:"failure,omitempty"`
 	Bytes    int64        `json:"bytes,omitempty"` // the disk space of the volumes at the first copy
 }
@@ -69,10 +69,10 @@ type Repository struct {
 	Origin   restic.Origin  `json:"origin,omitzero"`    // the origin to record in a new snapshot
 	Extra    bool           `json:"extra,omitempty"`    // see restic.Snapshot
 	Last     model.Snapshot `json:"last,omitzero"`      // the last snapshot that the fleet has recorded
-	Restored bool           `json:"restored,omitempty"` // the fleet's database was restored since then
+	Restored bool           `json:"restored,omitempty"` // true if the fleet's database has been restored since Last was recorded
 	Doubts
 
-	// Histories says that snapshots record their history, as they do from feature version 8 on. Recorded is then the origin of Last.
+	// Histories is true if each snapshot records which backup history it belongs to, as they do from feature version 8 on. Recorded is then the origin of Last.
 	Histories bool          `json:"histories,omitempty"`
 	Recorded  restic.Origin `json:"recorded,omitzero"`
 	// Overrule is set if an operator has accepted this backup history since the snapshot Last.
@@ -80,7 +80,7 @@ type Repository struct {
 	Overrule bool `json:"overrule,omitempty"`
 }
 
-// Doubts holds the warnings about a repository. No snapshot is deleted until their cause is gone or a user has accepted
+// Doubts holds the warnings about a backup repository. No snapshot is deleted until their cause is gone or a user has accepted
 // them.
 type Doubts struct {
 	Sound  model.Snapshot `json:"sound,omitzero"`   // the last snapshot whose size was not suspicious
@@ -109,28 +109,28 @@ func ForkAdvice(f restic.Fork, environment string) string {
 	return fmt.Sprintf("%s; stop that copy, and if this fleet is the real one, run: forgeyard env backup %s --accept", f.Description, environment)
 }
 
-// repositoryPrefix is the prefix of the digest of a Fetch that asks for the Repository of a restore or a move.
+// repositoryPrefix marks a Fetch that asks for the Repository of a restore or a move, and not for a file. It begins the field Digest.
 const repositoryPrefix = "repository:"
 
-// FetchRepository asks for the repository of a rollout that an order for this host names.
+// FetchRepository returns the request for the backup repository of a rollout. An order for this host must refer to that rollout.
 func FetchRepository(environment, rollout string) Fetch {
 	return Fetch{Environment: environment, Digest: repositoryPrefix + rollout}
 }
 
-// RepositoryOf returns the rollout whose repository is asked for, if one is.
+// RepositoryOf returns the rollout whose backup repository f asks for. ok is false if f asks for something else.
 func (f Fetch) RepositoryOf() (rollout string, ok bool) {
 	return strings.CutPrefix(f.Digest, repositoryPrefix)
 }
 
-// MaxSnapshots bounds the list of a BackupResult, and MaxSetAside that of a Report.
+// MaxSnapshots is the maximum number of snapshots in a BackupResult, and MaxSetAside the maximum number of set-aside folders in a Report.
 const MaxSnapshots, MaxSetAside = 200, 20
 
 // BackupResult is what a backup has stored. A task that fails afterwards, while it deletes old snapshots, reports one too.
 type BackupResult struct {
 	Repository string           `json:"repository"`
 	Taken      model.Snapshot   `json:"taken"`
-	Snapshots  []model.Snapshot `json:"snapshots,omitempty"` // the newest of those that are kept, newest first
-	Older      int              `json:"older,omitempty"`     // how many more are kept
+	Snapshots  []model.Snapshot `json:"snapshots,omitempty"` // the most recent of the snapshots that are kept, newest first
+	Older      int              `json:"older,omitempty"`     // the number of kept snapshots that are not listed in Snapshots
 	Took       time.Duration    `json:"took,omitempty"`
 	Shrunk     string           `json:"shrunk,omitempty"` // see Doubts
 	// Oversized says that the snapshot has volumes which other backups leave out, so later ones are not compared with it.

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// domainsDigest is the digest of a Fetch that asks for an environment's Domains.
+// domainsDigest is the value of Fetch.Digest that asks for an environment's Domains instead of a file.
 const domainsDigest = "domains:"
 
 // FetchDomains asks for the domains of an environment that this host has an order for.
@@ -20,21 +20,20 @@ func FetchDomains(environment string) Fetch {
 	return Fetch{Environment: environment, Digest: domainsDigest}
 }
 
-// AsksForDomains reports whether the answer is a Domains in JSON.
+// AsksForDomains reports whether f asks for an environment's Domains, which are sent as JSON.
 func (f Fetch) AsksForDomains() bool { return f.Digest == domainsDigest }
 
-// Domains is all that a host needs to serve an environment's names. It contains private keys, so an order carries only its digest.
+// Domains is all that a host needs to serve an environment's domain names. It contains private keys, so an order carries only its digest.
 type Domains struct {
 	Digest string   `json:"digest"`
 	List   []Domain `json:"list"`
 }
 
-// Domain is one name, which may begin with "*.".
+// Domain is one domain name, which may begin with "*.".
 type Domain struct {
 	Name string    `json:"name"`
 	TLS  model.TLS `json:"tls"`
-	// Since is when the environment got the name. While a name moves between two environments of one host, the later one
-	// serves it.
+	// Since is when the environment got the domain. While a domain moves between two environments on one host, the environment that got it later serves it.
 	Since      time.Time `json:"since"`
 	Thumbprint string    `json:"thumbprint,omitempty"` // the thumbprint of the ACME account, if challenges are to be answered
 	PEM        string    `json:"pem,omitempty"`        // the certificate's chain and its key
@@ -44,14 +43,14 @@ type Domain struct {
 	StoredAt time.Time `json:"stored_at,omitzero"`
 	// Newer is set only by a host, in its own copy: PEM is newer than what the database has.
 	Newer bool `json:"newer,omitempty"`
-	// Daemons receive the requests for the name of ConsoleSite.
+	// Daemons lists the daemons to which requests are forwarded. It is set only for the console's domain (ConsoleSite).
 	Daemons []Daemon `json:"daemons,omitempty"`
 }
 
 // Ports are where a host serves its domains.
 type Ports struct{ HTTP, HTTPS int }
 
-// UsualPorts returns the ports of a keeper whose flags do not move them.
+// UsualPorts returns the default ports on which a keeper serves domains.
 func UsualPorts() Ports { return Ports{HTTP: 80, HTTPS: 443} }
 
 const portsFormat = "domain-ports=%d,%d"
@@ -64,7 +63,7 @@ func (p Ports) Capabilities() []Capability {
 	return []Capability{Capability(fmt.Sprintf(portsFormat, p.HTTP, p.HTTPS))}
 }
 
-// Takes reports whether the address listen uses one of the two ports.
+// Takes reports whether the given listen address uses the HTTP or the HTTPS port.
 func (p Ports) Takes(listen string) bool {
 	return strings.HasSuffix(listen, ":"+strconv.Itoa(p.HTTP)) || strings.HasSuffix(listen, ":"+strconv.Itoa(p.HTTPS))
 }

@@ -1,4 +1,4 @@
-// This file orders the changes of an environment's rules, so that a host can recognize those of a restored database.
+// This file gives version numbers (editions) to the changes of an environment's rules, so that a host can recognize outdated rules from a restored database.
 
 package wire
 
@@ -23,7 +23,7 @@ type Editions struct {
 	Maintenance Edition `json:"maintenance,omitzero"`
 }
 
-// Including returns the editions, with the lowest edition assigned to each rule that exists but has none. Release 0.9.0 stored rules without editions.
+// Including returns the editions, with the lowest edition assigned to each rule that exists but has none. Forgeyard 0.9.0 stored rules without editions.
 func (e Editions) Including(access, maintenance bool) Editions {
 	if access {
 		e.Access = cmp.Or(e.Access, Edition{Number: 1})

@@ -37,7 +37,7 @@ var (
 	hostWord    = regexp.MustCompile(`HOST(NAME)?|SERVER`)
 )
 
-// CheckPorts fails if a variable or a secret names one of the ports. The error has the variable's name, and never its value.
+// CheckPorts fails if a variable or a secret refers to one of the other environments' ports. The error has the variable's name, and never its value.
 func CheckPorts(others []OtherPort, r model.Revision, secrets map[string]string) error {
 	all := r.UsedVariables()
 	maps.Copy(all, r.Env)
@@ -58,17 +58,17 @@ func (o OtherPort) namedBy(variable string, all map[string]string) bool {
 		return regexp.MustCompile(`(?i)` + before + regexp.QuoteMeta(o.Name) + after).FindStringSubmatch(value)
 	}
 	isDefault := slices.Contains(slices.Collect(maps.Values(defaultPorts)), o.Port)
-	if find(`(?:^|[^\w.-])`, `[:,]`+regexp.QuoteMeta(o.Port)+`(?:$|[^\w@])`) != nil { // db:5432
+	if find(`(?:^|[^\w.-])`, `[:,]`+regexp.QuoteMeta(o.Port)+`(?:$|[^\w@])`) != nil { // This matches a value such as db:5432.
 		return true
 	}
-	if value == o.Name && hostWord.MatchString(variable) { // PGHOST=db, with or without PGPORT
+	if value == o.Name && hostWord.MatchString(variable) { // This matches a variable such as PGHOST=db, with or without PGPORT.
 		if port, set := all[hostWord.ReplaceAllString(variable, "PORT")]; set {
 			return port == o.Port
 		}
 		return variable == "PGHOST" && o.Port == defaultPorts["postg"]
 	}
-	url := find(`([a-z0-9+:]+)://(?:[^/]*@)?`, `(?:$|[/?;])`)                   // postgres://db/shop
-	keyword := find(`\b(?:host|server)["']?\s*[=:]\s*["']?`, `(?:$|[^\w.:,-])`) // host=db port=5432
+	url := find(`([a-z0-9+:]+)://(?:[^/]*@)?`, `(?:$|[/?;])`)                   // This matches a URL such as postgres://db/shop.
+	keyword := find(`\b(?:host|server)["']?\s*[=:]\s*["']?`, `(?:$|[^\w.:,-])`) // This matches a value such as "host=db port=5432".
 	switch port := portKeyword.FindStringSubmatch(value); {
 	case url == nil && keyword == nil:
 		return false

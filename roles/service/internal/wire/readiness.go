@@ -7,7 +7,7 @@ import "time"
 // CopyState is the state of an environment on one host. It applies to environments that have a domain and should be running.
 type CopyState string
 
-// The states of a copy. A reader treats a state that it does not know like CopyBroken.
+// These are the values of CopyState. A reader treats a state that it does not know like CopyBroken.
 const (
 	CopyServing  CopyState = "serving"
 	CopyOutdated CopyState = "outdated" // it answers, but with an instance that is no longer live
@@ -36,9 +36,9 @@ func (r Readiness) NeedsPeers() bool {
 	return false
 }
 
-// Peers is one committed snapshot of what the hosts have told the daemons.
+// Peers is a consistent snapshot, from the database, of the readiness that the hosts have reported.
 type Peers struct {
-	// Claim is the receiving host's own claim in the snapshot.
+	// Claim is the receiving host's own announcement that it intends to leave the load balancer (Readiness.Claim), as the snapshot has it.
 	Claim string `json:"claim,omitempty"`
 	// Others lists the hosts that share an environment with the receiving one.
 	Others []Peer `json:"others,omitempty"`
@@ -52,7 +52,7 @@ type Peer struct {
 }
 
 const (
-	// PeersEvery is how often a daemon repeats Peers that have not changed.
+	// PeersEvery is how often a daemon sends Peers again although it has not changed.
 	PeersEvery = 2 * time.Second
 	// PeersTTL is how long a host relies on Peers. It is longer than the host needs to reconnect to another daemon.
 	PeersTTL = 10 * time.Second

@@ -1,4 +1,4 @@
-// This file defines the requests that a daemon sends to a host, and their answers. Release 0.3.0 had only requests for
+// This file defines the requests that a daemon sends to a host, and their answers. Forgeyard 0.3.0 had only requests for
 // logs, so all kinds share one encoding, under the key "logs".
 
 package wire
@@ -16,7 +16,7 @@ type LogRequest struct {
 	Lines int
 	// After is the Next of an earlier answer. It asks for the lines that follow that answer.
 	After string
-	// Query, if set, asks for one page of the last Lines matching lines, or of all matching lines if Lines is 0.
+	// Query, if set, asks for one page of the matching lines. The field Lines limits them to the last so many, and 0 means all.
 	Query *model.LogQuery
 }
 
@@ -27,7 +27,7 @@ func (r LogRequest) Encode(environment string) EncodedRequest {
 
 // SecretCheck asks which secrets the host could not give to the service. The answer's text has one line for each.
 type SecretCheck struct {
-	Names []string // at least one
+	Names []string // the names of the secrets; there is at least one
 }
 
 // Encode implements Request.
@@ -40,7 +40,7 @@ func (r StreamRequest) Encode(environment string) EncodedRequest {
 	return EncodedRequest{Environment: environment, Stream: &r}
 }
 
-// EncodedRequest is the released form of a Request: JSON for a host, and CBOR between daemons.
+// EncodedRequest is the wire format of a Request, which released versions of Forgeyard depend on: JSON for a host, and CBOR between daemons.
 type EncodedRequest struct {
 	Environment string          `json:"environment" cbor:"Environment"`
 	Lines       int             `json:"lines" cbor:"Lines"`

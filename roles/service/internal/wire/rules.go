@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// rulesDigest is the digest of a Fetch that asks for an environment's Rules.
+// rulesDigest is the value of Fetch.Digest that asks for an environment's Rules instead of a file.
 const rulesDigest = "rules:"
 
 // FetchRules asks for the rules of an environment that this host has an order for.
@@ -18,7 +18,7 @@ func FetchRules(environment string) Fetch {
 	return Fetch{Environment: environment, Digest: rulesDigest}
 }
 
-// AsksForRules reports whether the answer is a Rules in JSON.
+// AsksForRules reports whether f asks for an environment's Rules, which are sent as JSON.
 func (f Fetch) AsksForRules() bool { return f.Digest == rulesDigest }
 
 // Rules says which requests reach an environment. The zero value admits all.
@@ -26,7 +26,7 @@ type Rules struct {
 	Digest      string       `json:"digest,omitempty"`
 	Access      *Access      `json:"access,omitempty"`
 	Maintenance *Maintenance `json:"maintenance,omitempty"`
-	// Unknown is set only by a host. It lacks the rules that its order names, and so admits nobody.
+	// Unknown is set only by a host, when it has not fetched the rules that its order refers to. It then admits nobody.
 	Unknown bool `json:"unknown,omitempty"`
 }
 

@@ -20,10 +20,10 @@ import (
 type Transfer struct {
 	Environment string `json:"environment"`
 	Command     string `json:"command"`
-	// Size bytes of input follow, which begin at Offset of the whole input. The keeper answers with a Transferred.
+	// Size is the number of input bytes that follow, and Offset is their position in the whole input. The keeper answers with a Transferred.
 	Size   int64 `json:"size,omitempty"`
 	Offset int64 `json:"offset,omitempty"`
-	// Without Size, the keeper sends the chunks of output from the number After on, as model.Chunk.WriteTo writes them.
+	// If Size is 0, the keeper sends the output chunks starting with the sequence number After, in the format of model.Chunk.WriteTo.
 	After int64 `json:"after,omitempty"`
 }
 
@@ -32,7 +32,7 @@ type Transferred struct {
 	Offset int64 `json:"offset"`
 }
 
-// TransferTimeout ends a transfer whose other side has stopped.
+// TransferTimeout is the time after which a transfer is aborted if its other side has stopped responding.
 const TransferTimeout = 30 * time.Second
 
 const transferFrame = 256 << 10
@@ -69,7 +69,7 @@ func (b *ByteStream) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Copy is io.Copy in pieces of the size of a transfer's frames.
+// Copy is like io.Copy, with a buffer of the size of a transfer's frames.
 func Copy(to io.Writer, from io.Reader) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, transferFrame))
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Warning is something that an operator should know. Programs decide by its code, and only people read its text.
+// Warning is something that an operator should know. Programs must check its Code; its Text is only for people.
 type Warning struct {
 	Code WarningCode `json:"code"`
 	Text string      `json:"text"`
@@ -71,7 +71,7 @@ func (r *Report) Warn(code WarningCode, text string) {
 	r.Warnings = append(r.Warnings, Warning{code, text})
 }
 
-// WarningOf returns the text of the warning with the first of the codes that the report has.
+// WarningOf looks for the given codes in turn, and returns the text of the first one that the report has a warning for.
 func (r Report) WarningOf(codes ...WarningCode) (text string, found bool) {
 	for _, code := range codes {
 		if i := slices.IndexFunc(r.Warnings, func(w Warning) bool { return w.Code == code }); i >= 0 {

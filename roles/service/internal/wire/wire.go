@@ -30,7 +30,7 @@ type Hello struct {
 	Build string `json:"build"`
 }
 
-// Fetch asks for a file of a revision that an order for this host names.
+// Fetch asks for a file of a revision that an order for this host refers to.
 type Fetch struct {
 	Environment string `json:"environment"`
 	Digest      string `json:"digest"`
@@ -45,10 +45,10 @@ type FetchAnswer struct {
 	NoKey bool `json:"no_key,omitempty"`
 }
 
-// ToHost is a frame of a link.
+// ToHost is a frame that a daemon sends to a host over the link.
 type ToHost struct {
 	Order *Order `json:"order,omitempty"`
-	// Complete follows the orders that the daemon has at the start of the link. An environment without an order keeps running unchanged.
+	// Complete is set once the daemon has sent all the orders that it had when the link connected. An environment without an order keeps running unchanged.
 	Complete bool      `json:"complete,omitempty"`
 	Question *Question `json:"logs,omitempty"`
 	// Forget names an environment that has no order for this host any more. A host that has left it deletes its state.
@@ -59,7 +59,7 @@ type ToHost struct {
 	Peers *Peers `json:"peers,omitempty"`
 }
 
-// FromHost is a frame of a link.
+// FromHost is a frame that a host sends to a daemon over the link.
 type FromHost struct {
 	Keeper *Keeper `json:"keeper,omitempty"`
 	Report *Report `json:"report,omitempty"`
@@ -67,11 +67,11 @@ type FromHost struct {
 	// KeeperError says why the keeper cannot be reached. A pointer to "" means that it is reachable again. The host counts as absent in between.
 	KeeperError *string            `json:"keeper_error,omitempty"`
 	Traffic     map[string]Traffic `json:"traffic,omitempty"` // by environment
-	// Disks replaces the last list. A keeper sends it when its session begins, and after each change.
+	// Disks replaces the previously reported list of disks. A keeper sends it when its session begins, and after each change.
 	Disks []model.Disk `json:"disks,omitempty"`
-	// Readiness replaces the last one. A keeper sends it when its session begins, and after each change.
+	// Readiness replaces the previously reported readiness. A keeper sends it when its session begins, and after each change.
 	Readiness *Readiness `json:"readiness,omitempty"`
-	// Usage replaces the last one. A keeper sends it when its session begins, and then every 15 seconds.
+	// Usage replaces the previously reported CPU and memory usage. A keeper sends it when its session begins, and then every 15 seconds.
 	Usage *model.Usage `json:"usage,omitempty"`
 }
 
@@ -103,8 +103,8 @@ type Order struct {
 	// Rollout is the rollout in progress on this host. If it is nil or differs from the previous order's, the earlier rollout has finished.
 	// If that rollout's candidate is now Live.Instance, the host makes it live. Otherwise the host reverts at once, even if it had committed.
 	Rollout *Rollout `json:"rollout,omitempty"`
-	// Leave tells the host to stop the service and delete the environment's revisions and output, unless it holds a
-	// decision that the database has lost (see Decision).
+	// Leave tells the host to stop the service and delete the environment's revisions and output, unless it runs a rollout that a restored database has lost
+	// (see Decision).
 	Leave bool `json:"leave,omitempty"`
 	// Lease names a rollout whose `before` command, once started, may run to completion even if that rollout has failed or finished.
 	// The coordinator starts no other `before` meanwhile.
@@ -121,13 +121,13 @@ type Order struct {
 	// Dormant is the instance that was live last. It is set while a stopped environment has Commands, which run with it.
 	Dormant *Instance `json:"dormant,omitempty"`
 
-	Home     *Home     `json:"home,omitempty"` // nil: the environment has never had one
+	Home     *Home     `json:"home,omitempty"` // the host that holds the data; nil if the environment has never had a home
 	Handover *Handover `json:"handover,omitempty"`
 	// TrackVolumes lets the home record which of its volumes have had files.
 	TrackVolumes bool `json:"track_volumes,omitempty"`
 }
 
-// Decision is what PostgreSQL has stored as live.
+// Decision identifies the rollout that PostgreSQL has stored as live, with the instance that hosts should run.
 //
 // A host adopts a decision whose Number is above that of its own. Given a lower Number, or the same under another ID,
 // the database has lost what the host runs: the host HOLDS. It keeps its own decision, also as the prior instance of a
@@ -137,28 +137,28 @@ type Order struct {
 // and switches, without `before`, and retries with backoff while the old instance keeps serving. If a working instance
 // must be stopped for the attempt, the host tries once, and then reports GaveUp until the next decision.
 type Decision struct {
-	ID       string    `json:"id,omitempty"` // the id of the rollout that made the decision; "" with Number 0 means that nothing was ever live
+	ID       string    `json:"id,omitempty"` // the id of the rollout that went live; "" with Number 0 means that nothing was ever live
 	Number   uint64    `json:"number"`
 	Instance *Instance `json:"instance,omitempty"` // nil: the service is stopped
 	// Watch is how long a host monitors the new instance after switching to it. An old HTTP process keeps running for that time. If the new instance dies or
 	// exceeds MaxErrors meanwhile, the host switches back and reports Rejected. It does not adopt the decision again. Without a prior instance it keeps
-	// serving, and reports WatchFailure. The watch ends with its time or with a newer decision; a rollout that has not been decided does not end it.
+	// serving, and reports WatchFailure. The watch ends with its time or with a newer decision; a rollout that has not gone live does not end it.
 	Watch     time.Duration `json:"watch,omitempty"`
-	MaxErrors float64       `json:"max_errors,omitempty"` // share of 5xx, from 0 to 1, among at least MinRequests
-	// LeftOut says that the host does not take part in the watch. If it has switched back meanwhile, it converges again.
+	MaxErrors float64       `json:"max_errors,omitempty"` // the tolerated fraction of 5xx responses, from 0 to 1, once there are at least MinRequests
+	// LeftOut is true if the host is excluded from the watch period. If it has already switched back to the prior instance, it switches to the live one again.
 	LeftOut bool `json:"left_out,omitempty"`
 }
 
 // MinRequests is the minimum number of requests from which an error rate is evaluated.
 const MinRequests = 20
 
-// Rollout is a host's part in a rollout. A host that has failed a step, or whose token has expired, reverts, reports
+// Rollout is a host's part in a rollout. A host that has failed a step, or whose token has expired (see TokenTTL), reverts, reports
 // the failure, and never goes forward in that rollout again. So does one that has rebooted after Prepared and before
-// Committed. One that has rebooted after Committed serves the prior instance until it learns the decision.
+// Committed. One that has rebooted after Committed serves the prior instance until it learns whether the rollout went live.
 type Rollout struct {
 	ID        string     `json:"id"`
-	Candidate Instance   `json:"candidate"` // may be an instance that the host runs, or serves, already
-	Step      model.Step `json:"step"`      // go this far, and no further
+	Candidate Instance   `json:"candidate"` // the instance to roll out; the host may already run or serve it
+	Step      model.Step `json:"step"`      // the step that the host must reach, and not go beyond
 	Before    bool       `json:"before,omitempty"`
 	// Traffic means that an HTTP candidate gets the requests as soon as it is Applied, and fails if it exceeds MaxErrors.
 	// Otherwise the candidate gets no requests until it is live. Workers and files always switch in the step Applied.
@@ -177,8 +177,8 @@ type Report struct {
 	Environment string `json:"environment"`
 	Stamp       Stamp  `json:"stamp"` // the highest stamp that the host has accepted; the rest of the report reflects that order
 
-	Decision string `json:"decision,omitempty"` // the ID of the last adopted decision
-	Number   uint64 `json:"number,omitempty"`   // the Number of that decision
+	Decision string `json:"decision,omitempty"` // the ID of the last live rollout (Decision) that the host has adopted
+	Number   uint64 `json:"number,omitempty"`   // the Number of that Decision
 	Holds    bool   `json:"holds,omitempty"`
 	// Serving is the instance that gets the requests, or runs as the worker, or is `current`; "" if there is none.
 	Serving  string `json:"serving,omitempty"`
@@ -186,7 +186,7 @@ type Report struct {
 	Version  string `json:"version,omitempty"`  // the version of Serving
 	Healthy  bool   `json:"healthy,omitempty"`  // whether Serving is healthy
 	Restarts int    `json:"restarts,omitempty"` // how often Serving was restarted after a crash in the last ten minutes
-	Problem  string `json:"problem,omitempty"`  // why Serving is not healthy, or why the host has not converged or reverted
+	Problem  string `json:"problem,omitempty"`  // why Serving is not healthy, or why the host has not switched to the live instance or reverted
 	Watching bool   `json:"watching,omitempty"`
 	Rejected string `json:"rejected,omitempty"` // why the host has switched back from Decision during the watch
 	Left     bool   `json:"left,omitempty"`     // the host has carried out Order.Leave
@@ -197,16 +197,16 @@ type Report struct {
 	Warnings []Warning `json:"warnings,omitempty"`
 	// WatchFailure says why Decision failed its watch period, if the host keeps serving it because there is no earlier instance to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
-	// GaveUp says that the host no longer tries to adopt the order's decision. Problem says why.
+	// GaveUp is true if the host no longer tries to switch to the order's live instance. Problem says why.
 	GaveUp bool `json:"gave_up,omitempty"`
-	// CatchingUp says that the host is on its first attempt to adopt the order's decision, and is not overdue.
+	// CatchingUp is true while the host makes its first attempt to switch to the order's live instance, and that attempt is not overdue.
 	CatchingUp bool `json:"catching_up,omitempty"`
 	// While Decision is a stop, either Exited is set, or Remains says what still runs. Keepers of 0.9.0 set neither.
 	Exited  bool   `json:"exited,omitempty"`
 	Remains string `json:"remains,omitempty"`
 
 	Processes string          `json:"processes,omitempty"` // see model.HostStatus
-	Switching bool            `json:"switching,omitempty"` // the workers of Serving have not all been steady yet
+	Switching bool            `json:"switching,omitempty"` // true until all workers of the serving instance have been steady
 	Commands  []CommandReport `json:"commands,omitempty"`
 
 	ProcessRestarts map[string]int `json:"process_restarts,omitempty"` // by the name of a process, like web or worker.2
@@ -220,7 +220,7 @@ type Report struct {
 	// NewerCertificates lists the space-separated domains for which the host keeps a certificate that a restored database lacks.
 	NewerCertificates string `json:"newer_certificates,omitempty"`
 
-	Home         *Home            `json:"home,omitempty"` // the record that the host has synced to disk
+	Home         *Home            `json:"home,omitempty"` // the record of the home host that this host has written to disk
 	Handover     *HandoverReport  `json:"handover,omitempty"`
 	VolumesSince time.Time        `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
 	SetAside     []model.SetAside `json:"set_aside,omitempty"`
@@ -229,12 +229,12 @@ type Report struct {
 	Rollout string     `json:"rollout,omitempty"`
 	Step    model.Step `json:"step,omitempty"`    // the step reached; NoStep once the host has reverted and the prior instance serves again
 	Failure string     `json:"failure,omitempty"` // why the rollout failed on this host, possibly after Step was reached
-	Files   string     `json:"files,omitempty"`   // model.FilesDigest of the candidate, from Verified on
-	Log     []string   `json:"log,omitempty"`     // with Failure or Rejected: the candidate's last 20 lines, masked
-	Image   string     `json:"image,omitempty"`   // the digest of the candidate's image in its registry, from Staged on
-	// CandidateWarning is what the host has found out about the candidate, from Staged on.
+	Files   string     `json:"files,omitempty"`   // model.FilesDigest of the candidate; set from the step Verified on
+	Log     []string   `json:"log,omitempty"`     // the candidate's last 20 output lines, with secrets masked; set with Failure or Rejected
+	Image   string     `json:"image,omitempty"`   // the digest of the candidate's image in its registry; set from the step Staged on
+	// CandidateWarning is the host's warning about the candidate, if any. It is set from the step Staged on.
 	CandidateWarning string `json:"candidate_warning,omitempty"`
-	// Snapshot describes what a restore has fetched, from Ready on.
+	// Snapshot describes the backup snapshot that a restore has downloaded. It is set from the step Ready on.
 	Snapshot string `json:"snapshot,omitempty"`
 	// Refusal says why the host may not use its volumes until a person decides.
 	Refusal string `json:"refusal,omitempty"`

@@ -34,13 +34,13 @@ type API struct {
 	Releases record.Releases
 	Node     string // this daemon's id
 	Logger   *slog.Logger
-	Runnable bool         // this daemon's configuration has the DeploymentCoordinator
-	ACME     bool         // this daemon's configuration also has an ACME account
+	Runnable bool         // true if this daemon is configured to run the DeploymentCoordinator role
+	ACME     bool         // true if this daemon's configuration also has an ACME account
 	Vault    *vault.Vault // nil: no certificate can be stored
 	Console  string       // the console's public name in this daemon's configuration, or ""
 	ReadLog  func(ctx context.Context, host model.Host, environment string, query *model.LogQuery, lines int, after string) model.HostLog
 	Stream   func(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error)
-	// Transfer calls use with a connection to the keeper.
+	// Transfer connects to the host's keeper, and calls the function use with that connection.
 	Transfer func(ctx context.Context, host model.Host, t wire.Transfer, use func(keeper io.ReadWriter) error) error
 	// CheckSecrets returns a line for each secret that the host cannot give to the environment.
 	CheckSecrets func(ctx context.Context, host model.Host, environment string, names []string) model.HostLog

@@ -53,7 +53,7 @@ func (a API) cancelTask(_ http.ResponseWriter, r *http.Request) (int, model.Comm
 // cancel answers once the host has begun to stop the command, or if the command has ended.
 // If the command is just starting, cancel briefly waits for it to start.
 func (a API) cancel(r *http.Request, p place, id string) (int, model.Command, error) {
-	ctx, stop := context.WithTimeout(r.Context(), 2*time.Second) // a client tries another daemon after 3 s
+	ctx, stop := context.WithTimeout(r.Context(), 2*time.Second) // Answer within 2 s, because a client tries another daemon after 3 s.
 	defer stop()
 	access.Describe(r.Context(), "environment/"+p.Name, "command "+id)
 	for {

@@ -1,4 +1,4 @@
-// This file serves the routes of domains: listing them, and storing and removing certificates of the team's own.
+// This file serves the routes of domains: listing them, and storing and removing certificates that users supply themselves (`tls: own`).
 
 package api
 
@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// maxCertificate bounds a chain with its key, in bytes.
+// maxCertificate is the maximum size of a certificate chain together with its private key, in bytes.
 const maxCertificate = 64 << 10
 
 func (a API) domainRoutes() []access.Route {
@@ -132,7 +132,7 @@ func (a API) certificateName(r *http.Request) (string, error) {
 
 func (a API) setCertificate(w http.ResponseWriter, r *http.Request) (_ int, list model.DomainList, err error) {
 	var in model.CertificateRequest
-	if access.ReadJSON(w, r, &in) != nil { // the decoder's error could quote the key
+	if access.ReadJSON(w, r, &in) != nil { // Do not pass on the JSON decoder's error, because it could quote the private key.
 		return 0, list, access.ErrBadRequest.Because("the body is not the expected JSON document").Hinted("its fields are in /v1/openapi.json")
 	}
 	name, err := a.certificateName(r)
@@ -158,7 +158,7 @@ func (a API) setCertificate(w http.ResponseWriter, r *http.Request) (_ int, list
 	return a.usersOf(r.Context(), name)
 }
 
-// readCertificate returns a chain and its key as hosts get them. The leaf may be anywhere in the chain.
+// readCertificate validates an uploaded certificate chain and its key, and returns them in the form that hosts get. The leaf may be anywhere in the chain.
 func readCertificate(name string, in model.CertificateRequest, now time.Time) (string, model.Certificate, error) {
 	refuse := func(format string, args ...any) (string, model.Certificate, error) {
 		return "", model.Certificate{}, model.ErrCertificate.Because(format, args...)
@@ -179,7 +179,7 @@ func readCertificate(name string, in model.CertificateRequest, now time.Time) (s
 		return refuse("the key has a password; remove it with: openssl pkey -in KEY -out PLAIN")
 	}
 	for i, text := range chain {
-		block, _ := pem.Decode([]byte(text)) // blocksOf has encoded it
+		block, _ := pem.Decode([]byte(text)) // Decode cannot fail, because blocksOf has encoded this text.
 		if _, err := x509.ParseCertificate(block.Bytes); err != nil {
 			return refuse("certificate %d of the chain is damaged: %v", i+1, err)
 		}
@@ -203,7 +203,7 @@ func readCertificate(name string, in model.CertificateRequest, now time.Time) (s
 	return refuse("the key belongs to no certificate of the chain")
 }
 
-// certificatesBegun counts the certificates that a PEM text begins, including damaged ones, which pem.Decode skips without an error.
+// certificatesBegun counts the certificates in a PEM text by their BEGIN lines, including damaged ones, which pem.Decode skips without an error.
 func certificatesBegun(text string) int {
 	text = string(userinput.Text([]byte(text)))
 	return max(strings.Count(text, "BEGIN CERTIFICATE-"), strings.Count(text, "END CERTIFICATE-"))

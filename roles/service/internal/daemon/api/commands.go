@@ -29,7 +29,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// maxExecs is how many commands of `env exec` one environment may have at a time.
+// maxExecs is how many `env exec` commands one environment may have at a time.
 const maxExecs = 16
 
 func (a API) commandRoutes(environment string) []access.Route {
@@ -71,7 +71,7 @@ const requestCommandSQL = `
 INSERT INTO forge.commands (id, environment, task, request, host, requested_by, idempotency_key)
   VALUES ($1, $2, $3, $4, $5, $6, nullif($7, '')) ON CONFLICT DO NOTHING`
 
-// requestCommand stores a command, or returns the command that was stored under the caller's idempotency key. choose returns
+// requestCommand stores a command, or returns the command that was stored under the caller's idempotency key. The function choose returns
 // the host for the command, or an error that refuses it.
 func (a API) requestCommand(r *http.Request, task string, in record.CommandRequest, choose func(place) (string, error)) (int, model.Command, error) {
 	ctx, id := r.Context(), ulid.Make().String()
@@ -215,7 +215,7 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 			return in.Host, nil
 		}
 		var host string
-		if host, note = p.execHost(able); !slices.Contains(able, host) { // another host would show other files
+		if host, note = p.execHost(able); !slices.Contains(able, host) { // Do not fall back to another host, because its volumes hold different files.
 			return "", model.ErrState.Because("%s has the oldest volumes of %s, and cannot run a command now", host, p.Name).
 				Hinted("wait for it, or name another host with --host")
 		}
@@ -306,7 +306,7 @@ type streamAnswer struct {
 // stream sends a request to the host that runs the caller's exec. If the host cannot be reached, the answer is empty and not
 // an error, because the command keeps running.
 func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command, streamAnswer, error) {
-	const pause, limit = 25 * time.Millisecond, 2 * time.Second // a client tries another daemon after 3 s
+	const pause, limit = 25 * time.Millisecond, 2 * time.Second // Give up after 2 s, because a client tries another daemon after 3 s.
 	c, host, err := a.ownExec(r)
 	if err != nil {
 		return c, streamAnswer{}, err
@@ -363,7 +363,7 @@ func (a API) commandInput(w http.ResponseWriter, r *http.Request) (int, model.Co
 func (p place) taskStatuses() (tasks []model.TaskStatus) {
 	live := p.Tasks()
 	for _, name := range slices.Sorted(maps.Keys(live)) {
-		if name == model.BackupInitTask || name == model.BackupAcceptTask { // only the flags of `env backup` start these
+		if name == model.BackupInitTask || name == model.BackupAcceptTask { // Do not list these tasks, because only the flags of `env backup` start them.
 			continue
 		}
 		var s record.Schedule

@@ -31,7 +31,7 @@ func noBackupNote(s model.Service) string {
 }
 
 // portNotes returns warnings about ports of other environments, which the service could reach by mistake through the host names under `uses`.
-// Once a rollout has checked the variables and secrets for a name, the warning remains only if a variable contains such a port.
+// Once a rollout has checked the variables and secrets for one of those host names, the warning remains only if a variable contains such a port.
 func (p place) portNotes(uses map[string]string) (notes []string) {
 	_, likely := p.OtherPorts(p.Name, uses)
 	for _, port := range likely {
@@ -115,7 +115,7 @@ func (p place) newVolumesWarning(h model.Host) string {
 	return fmt.Sprintf("it started on new volumes, which lack the files that were written on %s", oldest)
 }
 
-// execHost chooses among the hosts that could run a command of `env exec`. note is shown to a caller who has named no host.
+// execHost chooses the host for an `env exec` command from those that are able to run it. The result note is shown to a caller who did not specify a host.
 func (p place) execHost(able []string) (host, note string) {
 	all := slices.Concat(p.Place(p.Environment, p.Live.Selector))
 	if len(p.Served.Revision.Service.Volumes) == 0 || len(all) < 2 {
@@ -182,7 +182,7 @@ func (p place) planData(revision model.Revision, labels, hosts []string, feature
 	return slices.DeleteFunc(problems, func(problem string) bool { return problem == "" }), notes
 }
 
-// checkDataSettings checks the settings uses, home and backup, and a listen on the private address.
+// checkDataSettings validates the settings `uses`, `home` and `backup`, and a `listen` on the host's private address.
 func (a API) checkDataSettings(ctx context.Context, settings model.Settings) error {
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature6, "backup, home, uses or a private listen"); err != nil {
 		if settings.Backup == nil && settings.Home == nil && len(settings.Uses) == 0 && !model.ListensPrivately(settings.Listen) {

@@ -18,8 +18,8 @@ import (
 // CodeDockerAccess is the code of the finding.
 const CodeDockerAccess = "FY-SVC-029"
 
-// The query matches agents to hosts by name. `forgeyard fleet` gives the agent and the host of one
-// machine the same name, and adds a suffix for its trusted agent.
+// The query matches agents to hosts by name. `forgeyard fleet` gives the agent and the host on one machine the same name, and adds a suffix for its trusted
+// agent.
 const dockerNeighboursSQL = `
 SELECT a.id FROM forge.agents a
  WHERE $1 = ANY (a.labels) AND a.link IS NOT NULL AND NOT EXISTS (SELECT FROM forge.trusted_agents t WHERE t.agent_id = a.id)

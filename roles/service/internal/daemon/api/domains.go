@@ -1,4 +1,4 @@
-// This file decides which environment may use a name, and exports the expiry of certificates as a metric.
+// This file decides which environment may use a domain name, and exports the expiry of certificates as a metric.
 
 package api
 
@@ -34,12 +34,12 @@ func nameFor(ctx context.Context, environment string) string {
 	return "another environment"
 }
 
-// consoleState describes the console's public name. The snapshot has all environments.
+// consoleState returns the status of the console's public domain name. The snapshot s must contain all environments.
 func (a API) consoleState(s record.Snapshot) model.Domain {
 	return judge.Console(s, a.Console, a.View().Feature >= fsm.Feature10)
 }
 
-// checkDomains refuses settings whose domains could not be served, or whose listen has a port of domains.
+// checkDomains refuses settings whose domains could not be served, or whose `listen` takes the HTTP or HTTPS port on which domains are served.
 func (a API) checkDomains(ctx context.Context, settings model.Settings) error {
 	if !settings.Public() {
 		return nil

@@ -209,7 +209,7 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 	return a.environment(r.Context(), settings.Name)
 }
 
-// If a rollout request commits just after this deletion, the coordinator refuses it.
+// A rollout request may commit just after this deletion. That is harmless, because the coordinator then refuses the request.
 const deleteSQL = `
 UPDATE forge.environments e SET deleted = true, maintenance = NULL, maintenance_page = NULL WHERE name = $1 AND NOT EXISTS (
   SELECT FROM forge.rollouts r WHERE r.environment = e.name AND (r.finished_at IS NULL OR r.id = e.live AND r.action <> 'stop'))`

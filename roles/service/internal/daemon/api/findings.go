@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// CodeInactive is the code of the finding that the database contains work which the cluster's feature version does not allow yet.
+// CodeInactive is the code of doctor's finding that the database contains work which needs a higher feature version than the cluster has.
 const CodeInactive = "FY-SVC-027"
 
 // readWithErrors reads all environments, and the request counts of those that had errors.
@@ -50,7 +50,7 @@ func (a API) state(ctx context.Context) (s record.Snapshot, problems judge.Summa
 	return s, problems, true
 }
 
-// inactiveFeatures finds work that the database has and that the feature version does not allow, as after a recovery from the database alone.
+// inactiveFeatures finds stored work that needs a higher feature version than the cluster has. That can happen after a recovery from the database alone.
 func (a API) inactiveFeatures(ctx context.Context) []health.Finding {
 	active := a.View().Feature
 	if writable, _ := a.Store.Writable(); !writable || active >= fsm.Feature4 {
@@ -79,7 +79,8 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	if !ok {
 		return found
 	}
-	if len(a.View().Members) >= 3 { // a smaller fleet is not meant to survive the loss of a machine
+	// Report single points of failure only with three or more daemons. A smaller fleet is not meant to survive the loss of a machine.
+	if len(a.View().Members) >= 3 {
 		found = append(found, judge.SinglePoints(s)...)
 	}
 	return slices.Concat(found, problems.Findings(), a.dockerFindings(ctx))
@@ -113,7 +114,7 @@ var (
 		"Number of current problems of services, by the code of their finding; only on the coordinator.", []string{"code"}, nil)
 )
 
-// Gauges reads the metrics from PostgreSQL when this daemon is scraped, but only if this daemon, named by self, owns the coordinator's role.
+// Gauges reads the metrics from PostgreSQL when this daemon is scraped, but only if this daemon, whose id is Self, owns the coordinator's role.
 type Gauges struct {
 	API
 	Self fsm.NodeID

@@ -23,7 +23,7 @@ func (a API) hosts(ctx context.Context, p access.Permission) ([]model.Host, erro
 	s, err := a.read(ctx, "")
 	if who := access.CallerOf(ctx); !who.May(p) {
 		foreign := func(environment string) bool { return !who.MayOn(p, environment) }
-		for i, h := range s.Hosts { // a volume's path would reveal the name of an environment
+		for i, h := range s.Hosts { // Hide the details of the disks, because a volume's path would reveal the name of an environment.
 			s.Hosts[i].Disks = slices.DeleteFunc(withoutContents(h.Disks), func(d model.Disk) bool { return slices.ContainsFunc(d.Environments, foreign) })
 			s.Hosts[i].Usage = h.Usage.Only(func(environment string) bool { return !foreign(environment) })
 		}
@@ -124,7 +124,7 @@ func (a API) remove(_ http.ResponseWriter, r *http.Request) (int, model.Host, er
 	return http.StatusOK, h, err
 }
 
-// withoutContents returns the disks without the lists of what uses them, which name other environments.
+// withoutContents returns the disks without the lists of what takes up their space, because those lists reveal the names of other environments.
 func withoutContents(disks []model.Disk) []model.Disk {
 	disks = slices.Clone(disks)
 	for i := range disks {

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Bounds of one request for logs.
+// These are the limits of one request for logs.
 const (
 	maxLogHosts = 10
 	// logTimeout is below the 3 s after which a client tries another daemon, so that a silent host is reported as such.

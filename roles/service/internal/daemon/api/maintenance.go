@@ -36,8 +36,7 @@ func (a API) maintenanceRoutes(environment string) []access.Route {
 	}
 }
 
-// checkEnforceable refuses a rule that a host with an older keeper would ignore, or for which it would stop the
-// service.
+// checkEnforceable refuses an access rule or a maintenance page if a host's keeper is too old for it. Such a keeper would ignore the rule, or stop the service.
 func (a API) checkEnforceable(ctx context.Context, settings model.Settings, need wire.Capability, what string) error {
 	if err := cluster.RequireFeature(a.View().View, need.Feature(), what); err != nil {
 		return err

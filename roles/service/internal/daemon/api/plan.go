@@ -55,7 +55,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	present, absent := p.PlaceRollout(p.Environment, selector)
 	plan.Hosts, plan.Absent = append([]string{}, present...), absent
 	obstacle := record.Obstacle(selector, present, p.MarkStopping(absent), plan.Policy.Absent)
-	if obstacle != "" && back == nil { // a rollback never waits for a host
+	if obstacle != "" && back == nil { // The obstacle does not apply to a rollback, which never waits for a host.
 		plan.Problems = append(plan.Problems, cmp.Or(p.HomeObstacle(p.Environment, selector), obstacle))
 	}
 	if access.Deployment.BlockedBy(a.View().Maintenance) {
@@ -114,8 +114,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	return http.StatusOK, plan, err
 }
 
-// notesOn lists what may surprise the operator of a revision on the given number of hosts. declared has the volumes of
-// its image.
+// notesOn returns warnings about a revision that is to run on the given number of hosts. The parameter declared holds the volumes that its image declares.
 func notesOn(revision model.Revision, declared map[string]struct{}, hosts int) (notes []string) {
 	s, notes := revision.Service, revision.Warnings()
 	if warning := s.UnkeptVolumes(declared); warning != "" {
@@ -147,7 +146,7 @@ func (a API) misfits(ctx context.Context, p place, revision model.Revision, host
 		if a.Vault != nil { // if this daemon cannot read the secrets, the hosts still check them
 			secrets, _ = a.Vault.Newest(ctx, vault.Scope{Kind: vault.Environment, Name: p.Name}, revision.Service.Secrets)
 		}
-		revision.Addresses, _ = p.Addresses(revision.Uses) // planData reports a missing address
+		revision.Addresses, _ = p.Addresses(revision.Uses) // The problem is ignored here, because planData reports a missing address.
 		if err := wire.CheckPorts(others, revision, secrets); err != nil {
 			problems = append(problems, err.Error())
 		}
@@ -202,7 +201,7 @@ func protocolOf(r model.Revision) model.Protocol {
 	return cmp.Or(r.Service.Processes[model.Web].Protocol, r.Service.Protocol, model.ProtocolHTTP)
 }
 
-// kindOf names the kind of a service for a person.
+// kindOf returns the kind of a service in the form that is shown to users.
 func kindOf(r model.Revision) string { return cmp.Or(string(protocolOf(r)), string(r.Kind())) }
 
 func changes(from, to model.Revision) []string {

@@ -1,4 +1,4 @@
-// This file serves the routes that change where an environment's data is: restores, moves, and the choice of a home.
+// This file serves the routes that change where an environment's data is: restores from a backup, moves to another host, and the choice of the home host.
 
 package api
 
@@ -98,7 +98,7 @@ func (a API) move(w http.ResponseWriter, r *http.Request) (int, model.Rollout, e
 	})
 }
 
-// backupSource returns the environment whose repository a request uses. That environment always has backup settings.
+// backupSource returns the environment whose backup repository a request uses. That environment always has backup settings.
 func (a API) backupSource(ctx context.Context, p place, from string) (_ place, err error) {
 	if from != "" && from != p.Name {
 		if !access.CallerOf(ctx).MayOn(access.EnvExec, from) {
@@ -138,7 +138,8 @@ func (a API) mayChangeHome(p place, what string) error {
 	case p.Settings.HomeIsOff():
 		return model.ErrState.Because("%s has home: false, so each host has volumes of its own", p.Name).
 			Hinted("remove that line, and set the environment again")
-	case p.Running != nil && p.Running.RequestedBy != record.ByAddress, // a restart for a new address only delays the change
+	// A restart that passes on a dependency's new address does not block the change, but only delays it.
+	case p.Running != nil && p.Running.RequestedBy != record.ByAddress,
 		slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool { return r.Restore != nil }):
 		return model.ErrState.Because("%s has a rollout in flight", p.Name).Hinted("wait for it, or: forgeyard env abort %s", p.Name)
 	}
@@ -192,7 +193,7 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 	return request, p.requireOldHomeOff(t.To, t.OldHomeIsOff)
 }
 
-// lacksAddress reports whether ip is the address of one machine, and a host has another private address.
+// lacksAddress reports whether ip belongs to one specific machine and differs from the host's private address.
 func (p place) lacksAddress(host, ip string) bool {
 	parsed, own := net.ParseIP(ip), wire.PrivateAddressOf(p.Host(host))
 	return parsed != nil && !parsed.IsUnspecified() && !parsed.IsLoopback() && own != "" && own != ip
@@ -207,7 +208,8 @@ func (p place) refuseAbandoned() error {
 	return nil
 }
 
-// chooseTarget returns the host of a restore or a move. named is "" if there is no home, and the caller has named no host.
+// chooseTarget returns the destination host of a restore or a move. The parameter named is "" if the environment has no home host and the caller has specified
+// none.
 func (p place) chooseTarget(named string, labels []string) (string, error) {
 	hosts := slices.Concat(p.Select(labels))
 	if named == "" && len(hosts) != 1 {
@@ -226,7 +228,7 @@ func (p place) chooseTarget(named string, labels []string) (string, error) {
 	return target, nil
 }
 
-// requireOldHomeOff refuses a new home while the old one is absent, unless the caller has confirmed that it is off.
+// requireOldHomeOff refuses to change the home host while the old home is disconnected, unless the caller has confirmed that the old home is powered off.
 func (p place) requireOldHomeOff(to string, confirmed bool) error {
 	if old := p.Home.Host; p.Waits(to) && !p.Host(old).Present && !confirmed {
 		return model.ErrOldHome.Because("%s is absent, and may still run %s", old, p.Name)
@@ -279,7 +281,7 @@ func (a API) snapshots(_ http.ResponseWriter, r *http.Request) (int, model.Snaps
 			query.Row(b, &list.Snapshots, `SELECT coalesce(snapshots, '[]') FROM forge.environments WHERE name = $1`, p.Name)
 		})
 		for i, s := range list.Snapshots {
-			if s.ID == p.LastBackup.Taken.ID { // restic 0.14 lists no sizes
+			if s.ID == p.LastBackup.Taken.ID { // Use the recorded size of the last backup, because restic 0.14 lists no snapshot sizes.
 				list.Snapshots[i].Bytes = p.LastBackup.Taken.Bytes
 			}
 		}

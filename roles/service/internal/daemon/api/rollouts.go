@@ -271,7 +271,8 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 		_, absent := p.Place(p.Environment, r.Selector)
 		doc.Hosts = slices.DeleteFunc(p.hostStatuses(&r), func(h model.HostStatus) bool {
 			leftOut := slices.Contains(r.Progress.Absent, h.Name) || slices.Contains(absent, h.Name)
-			return !slices.Contains(r.Progress.Hosts, h.Name) && !(r.Wins() && leftOut) // a rollback or a stop is for every host
+			// A rollback or a stop applies to every host, including those that were left out.
+			return !slices.Contains(r.Progress.Hosts, h.Name) && !(r.Wins() && leftOut)
 		})
 	}
 	return doc, nil

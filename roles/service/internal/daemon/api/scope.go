@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// scopeOf returns how to find the environment that a route is about.
+// scopeOf returns the access.Scope that finds the environment that a route is about.
 // It returns nil if the route needs a permission for all environments, as those that change hosts do.
 func (a API) scopeOf(method, pattern string) *access.Scope {
 	const of = "environment"

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// newestSecrets returns the newest versions of the stored secrets that a revision names.
+// newestSecrets returns the newest versions of the stored secrets that a revision refers to.
 func (a API) newestSecrets(ctx context.Context, environment string, r model.Revision) (versions map[string]int64, err error) {
 	if len(r.Service.Secrets) == 0 {
 		return nil, nil
@@ -50,8 +50,7 @@ func (a API) withStoredSecrets(ctx context.Context, p place, r model.Revision) (
 	return r, err
 }
 
-// judgeSecrets turns a host's report of its secret files into a plan's problems, and into notes about files that override a
-// stored secret.
+// judgeSecrets converts a host's report about its secret files into the problems that a plan shows, and into notes about files that override a stored secret.
 func judgeSecrets(answer model.HostLog, stored map[string]int64) (problems, notes []string) {
 	if answer.Host == "" || answer.Error != "" {
 		return nil, nil

@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// usageSQL selects the resource usage of the hosts that are present. They are not part of record.Read, because no decision needs them.
+// usageSQL selects the resource usage of the hosts that are present. record.Read does not load it, because the coordinator does not need it.
 const usageSQL = `SELECT name, usage FROM forge.hosts h WHERE usage_link = link AND forge.host_present(h)`
 
 type usageRow struct {

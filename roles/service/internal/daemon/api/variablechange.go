@@ -150,7 +150,7 @@ func (e *variableEdit) prepareSecrets(ctx context.Context) (err error) {
 	return nil
 }
 
-// isLive reports whether the request would leave the live instance as it is.
+// isLive reports whether the running service already has the requested variables and secret versions, so that no restart is needed.
 func (e *variableEdit) isLive() bool {
 	live := e.place.Live
 	for name, version := range e.versions {
@@ -161,8 +161,8 @@ func (e *variableEdit) isLive() bool {
 	return maps.Equal(live.Overlay.Variables, live.Overlay.Variables.With(e.in))
 }
 
-// rollOut requests the restart. It starts from the live revision, with its hosts, its image and its versions of secrets, so
-// nothing else that waits for a deployment takes effect.
+// rollOut requests the restart. The restart reuses the live revision, with its hosts, its image and its versions of secrets, so other pending changes do not
+// take effect with it.
 func (e *variableEdit) rollOut(ctx context.Context) (model.Rollout, error) {
 	p := e.place
 	var live model.Revision // The revision in p.Live lacks its list of files, so read the complete one.
@@ -197,8 +197,8 @@ func (e *variableEdit) rollOut(ctx context.Context) (model.Rollout, error) {
 	return e.api.rollout(ctx, request.ID)
 }
 
-// refuseLoss refuses a restart that would delete the files in a VOLUME of the image, unless the request accepts that. Only the
-// hosts know a registry's image, and they report nothing about the named processes of a service, so both sources are needed.
+// refuseLoss refuses a restart that would delete the files in a VOLUME of the image, unless the request accepts that. It checks both the hosts' reports and the
+// release's image: only the hosts know a registry's image, but they report nothing about the named processes of a service.
 func (e *variableEdit) refuseLoss(ctx context.Context, live model.Revision) error {
 	if e.in.DiscardUnkept {
 		return nil
@@ -214,7 +214,7 @@ func (e *variableEdit) refuseLoss(ctx context.Context, live model.Revision) erro
 	return nil
 }
 
-// commit stores the proposed secrets and the statements that the function fill queues, unless the environment has changed since it was read.
+// commit stores the proposed secrets and runs the SQL statements that the function fill queues, unless the environment has changed since it was read.
 func (e *variableEdit) commit(ctx context.Context, fill func(*pgx.Batch)) error {
 	err := e.api.Store.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(`SELECT forge.lock_variables($1, $2, $3)`, e.place.Name, e.place.LastOrdinal(), e.place.Variables)

@@ -49,7 +49,7 @@ func (p place) checkSecretVariables(who access.Caller, in model.VariableRequest)
 	return nil
 }
 
-// checkVariables compares a request with the variables that exist.
+// checkVariables validates a requested change against the environment's existing variables, and returns any warnings.
 func (p place) checkVariables(in model.VariableRequest) (warnings []string, err error) {
 	existing := map[string]model.Variable{}
 	for _, v := range p.variables(nil) {
@@ -74,7 +74,8 @@ func (p place) checkVariables(in model.VariableRequest) (warnings []string, err 
 			warnings = append(warnings, fmt.Sprintf("%s still defines %s", files[v.Overrides], name))
 		}
 	}
-	if len(in.Unset) == len(in.Names()) { // A variable that later settings forbid must remain removable.
+	// A request that only unsets variables needs no further checks, so that a variable can be removed even if newer settings forbid it.
+	if len(in.Unset) == len(in.Names()) {
 		return warnings, nil
 	}
 	return warnings, p.checkVariablesFit(in)

@@ -51,7 +51,7 @@ func (a API) awaitRollout(ctx context.Context, id string, wait time.Duration) (m
 				return doc, err
 			}
 		}
-		_ = backoff.Sleep(waiting, waitRest) // the loop's condition sees the end of the wait
+		_ = backoff.Sleep(waiting, waitRest) // The error is ignored, because the loop's condition notices that the wait is over.
 		select {
 		case <-reported:
 		case <-waiting.Done():

@@ -39,14 +39,14 @@ type alarm struct {
 	disk     judge.Disk // set only for judge.TopicDisks
 	topic    judge.Topic
 	problems []judge.Problem // the topic's problems, the most urgent first
-	// told holds the words that are stored in forge.conditions: the kind of the last message, and from feature version
+	// told records what has been announced, as it is stored in forge.conditions: the kind of the last message, and from feature version
 	// 8 each cause that was announced since the alarm opened. It is empty while the alarm is closed.
 	told []string
 }
 
 const (
 	causeDown = "down"
-	// These are the changes of an alarm other than a new cause.
+	// These are the ways in which an alarm can change, apart from getting a new cause.
 	opens       = "opens"
 	closes      = "closes"
 	servesAgain = "serves again"
@@ -65,7 +65,7 @@ func (a alarm) knows(p judge.Problem) bool {
 	return wasFull || slices.Contains(a.told, causeOf(p))
 }
 
-// alarmsOf returns the alarms that are open or have a problem, by the subjects of their conditions.
+// alarmsOf returns the alarms that are open or have a problem, keyed by their subjects in forge.conditions.
 // It leaves out an open alarm whose subject was stopped or removed.
 func alarmsOf(s record.Snapshot, counts []record.RequestCount, told map[string]string) map[string]alarm {
 	all := diskAlarms(s, told)
@@ -143,7 +143,7 @@ func (a alarm) patience(change string) time.Duration {
 	return newsAfter
 }
 
-// trouble returns the value to store in forge.conditions after m has been sent.
+// trouble returns the alarm's state to store in forge.conditions after the message m has been sent.
 func (a alarm) trouble(m message, byCause bool) string {
 	if len(a.problems) == 0 {
 		return ""
@@ -168,9 +168,10 @@ type alarms struct {
 	since    map[change]time.Time
 }
 
-// news returns the subjects with a change that has lasted long enough.
+// news returns the subjects of the alarms whose change has lasted long enough to be announced.
 func (a *alarms) news(all map[string]alarm, byCause bool, now time.Time) (subjects []string) {
-	if now.Sub(a.judgedAt).Abs() > 3*judgeEvery { // the database was unavailable, and the hosts could not report meanwhile
+	// A long gap since the last evaluation means that the database was unavailable, so the hosts could not report meanwhile.
+	if now.Sub(a.judgedAt).Abs() > 3*judgeEvery {
 		a.since = nil
 	}
 	since := map[change]time.Time{}

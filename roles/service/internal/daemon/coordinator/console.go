@@ -1,4 +1,4 @@
-// This file keeps the console's public name in line with the coordinator's settings and with the cluster's members.
+// This file updates the console's stored domain name when the coordinator's settings or the cluster's members change.
 
 package coordinator
 
@@ -16,13 +16,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// planConsole returns the work that stores the name or the hosts' orders, or nil if they are current. s has all environments.
+// planConsole returns the work that stores the console's domain name or the hosts' orders to serve it, or nil if both are current. s must contain all
+// environments.
 func (r *run) planConsole(g cluster.RoleGuard, view cluster.View, s record.Snapshot) loop.Work {
 	if view.Feature < fsm.Feature10 || s.Console == nil && r.ConsoleName == "" {
 		return nil
 	}
 	name := r.ConsoleName
-	if owner := s.OwnerOf(name); owner != "" && owner != wire.ConsoleSite { // Doctor reports this.
+	if owner := s.OwnerOf(name); owner != "" && owner != wire.ConsoleSite { // An environment already owns the domain name. Doctor reports this conflict.
 		name = ""
 	}
 	var members []string

@@ -1,5 +1,5 @@
-// This file chooses the environments that a step reads. A rollout takes many steps in quick succession, which must not
-// each read all the idle environments.
+// This file chooses the environments that one iteration of the rollout loop reads. A rollout takes many iterations in quick succession, and these must not each
+// read all the idle environments.
 
 package coordinator
 

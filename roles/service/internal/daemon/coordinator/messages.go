@@ -70,14 +70,14 @@ func (m message) queue(b *pgx.Batch) {
 		VALUES (gen_random_uuid(), jsonb_strip_nulls(forge.commit_facts(forge.release_build($1, $2))) || $3)`, m.Project, m.Version, m)
 }
 
-// message announces the alarm's problems, or its end if it has none.
+// message builds the notification that announces the alarm's problems or, if it has none, that the alarm is over.
 func (a alarm) message(s record.Snapshot) message {
 	m := messageAbout(a.Name)
 	var raised, ended newsKind
 	switch a.topic {
 	case judge.TopicService:
 		raised, ended = serviceFailing, serviceMended
-		if a.State != "" { // the other topics are unrelated to a commit
+		if a.State != "" { // Only this topic gets a version, because the other alarm topics are unrelated to a commit.
 			m.Version = a.Environment.Live.Revision.Version
 		}
 	case judge.TopicHosts:

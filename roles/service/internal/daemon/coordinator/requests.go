@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// rollBack requests the rollback of all hosts, after one has switched back by itself.
+// rollBack requests a rollback on all hosts, after one host has switched back to the previous revision by itself.
 func (r *run) rollBack(ctx context.Context, g cluster.RoleGuard, e *record.Environment) error {
 	var prior []record.Rollout
 	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
@@ -59,8 +59,8 @@ SELECT coalesce((
 const wasLiveSQL = record.RolloutsSQL + `
  WHERE r.environment = $1 AND r.version = $2 AND r.ordinal > $3 AND r.state = 'live' AND ` + record.SameReleaseSQL + ` ORDER BY r.number DESC LIMIT 1`
 
-// follow requests a rollout of the channel's release, in the same transaction that marks the publication as handled. seen is
-// the ordinal of the newest rollout in e.
+// follow requests a rollout of the release that the followed channel points to, and marks that release as handled in the same transaction. The parameter seen
+// is the ordinal of the newest rollout in e.
 func (r *run) follow(ctx context.Context, g cluster.RoleGuard, e record.Environment, seen int64) error {
 	request, err := r.followRequest(ctx, g, &e)
 	if err != nil {

@@ -27,7 +27,8 @@ DELETE FROM forge.host_reports WHERE (host, environment) IN (
   SELECT host, environment FROM forge.host_reports r
    WHERE environment = $1 AND host = ANY ($2) AND NOT report ? 'serving' AND NOT report ? 'number' FOR UPDATE SKIP LOCKED)`
 
-// pruneSQL keeps the last decision even of a deleted environment, because the next decision must get a higher number.
+// pruneSQL deletes old rollouts. It keeps the last one that went live, even for a deleted environment, because the next one to go live must get a higher
+// number.
 const pruneSQL = `
 WITH old AS (
   SELECT r.id FROM forge.environments e, LATERAL (
@@ -56,7 +57,8 @@ func (r *run) prune(ctx context.Context, g cluster.RoleGuard, s record.Snapshot)
 				}
 			}
 		}
-		if r.Retention > 0 && r.View().Feature >= fsm.Feature4 { // a release before 0.4.0 cannot find a receipt without its rollout
+		// Delete rollouts only from feature version 4 on, because Forgeyard before 0.4.0 cannot find a receipt whose rollout is gone.
+		if r.Retention > 0 && r.View().Feature >= fsm.Feature4 {
 			query.Row(b, &deleted, pruneSQL, r.Retention, keptRollouts, keptDecisions, pruneBatch)
 		}
 		if r.View().Feature >= fsm.Feature4 {

@@ -26,7 +26,7 @@ type run struct {
 	workers *workers
 	clock   loop.Clock
 	focus   focus
-	used    bool // the loop has seen an environment, or a public name of the console
+	used    bool // true once the loop has seen an environment or a public domain name for the console
 
 	// While a worker runs, only that worker may use its fields below.
 	prunedAt time.Time
@@ -70,7 +70,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 		}
 	}
 	r.workers.storeFailures(ctx, g)
-	if !all { // the wake-up may have been for another environment
+	if !all { // This iteration read only some environments, but the wake-up may have been meant for another one.
 		return busyPoll, nil
 	}
 	s := snapshots[0]
@@ -100,7 +100,7 @@ func (r *run) plan(ctx context.Context, g cluster.RoleGuard, p *plan.Planner) (_
 			return r.Store.Fenced(ctx, g, restart.Queue)
 		}, false
 	}
-	r.workers.Plan(ctx, key{environment: e.Name, job: "follow"}, false, func() loop.Work { // reading a release can be slow
+	r.workers.Plan(ctx, key{environment: e.Name, job: "follow"}, false, func() loop.Work { // Use a separate worker, because reading a release can be slow.
 		if !p.WantsToFollow() {
 			return nil
 		}
@@ -137,7 +137,8 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 	}
 	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		query.PlanOnce(b)
-		if step.Receipt != nil && step.Receipt.Outcome == model.Live { // lock this row first, in the same order as a request does
+		// Lock the environment's row first, so that locks are taken in the same order as when a rollout is requested.
+		if step.Receipt != nil && step.Receipt.Outcome == model.Live {
 			b.Queue(`UPDATE forge.environments SET live = $2 WHERE name = $1`, e.Name, e.LiveID)
 		}
 		if step.Variables != nil {
@@ -158,7 +159,7 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 				restoredMessage(*step.Receipt, e.Home.Host).queue(b)
 			}
 		}
-		for _, x := range step.Backups { // Extra snapshots count separately, so that a busy CI cannot push out the scheduled ones.
+		for _, x := range step.Backups { // Retention counts extra snapshots separately, so that frequent deployments cannot push out the scheduled ones.
 			b.Queue(requestBackupSQL, x.Command, x.Environment, x.Task, record.CommandRequest{Extra: x.Task == model.BackupTask}, e.Running.RequestedBy)
 		}
 		if step.Orders != nil {
@@ -174,10 +175,10 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 	}
 	r.Bus.Notify(events.HostOrders)
 	if step.HomeChanged {
-		r.rolloutsWake.Notify() // other environments may use its address
+		r.rolloutsWake.Notify() // Wake the rollout loop, because other environments may depend on this environment's address.
 	}
 	if step.Receipt != nil || step.Backups != nil {
-		r.tasksWake.Notify() // The live revision may have other tasks, or a backup needs a host.
+		r.tasksWake.Notify() // Wake the task loop, because the live revision may have different tasks, or a backup may need a host.
 	}
 	for _, x := range step.Rollouts {
 		if x.State.Final() {

@@ -1,5 +1,5 @@
-// This file implements the loop of tasks. It stores what package plan decides, and the loop of rollouts then names the
-// commands in the hosts' orders.
+// This file implements the loop that schedules tasks. It stores what package plan decides, and the rollout loop then lists the resulting commands in the hosts'
+// orders.
 
 package coordinator
 
@@ -32,7 +32,7 @@ type taskRun struct {
 type taskOutline struct {
 	Name    string
 	Version string // identifies the live rollout and the backup settings, which determine the tasks
-	Due     bool   // a command is open, or a task's time has come
+	Due     bool   // true if a command is unfinished, or a scheduled task is due
 }
 
 const taskOutlinesSQL = `
@@ -65,7 +65,7 @@ func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Dura
 	if r.clock.Observe(now) && len(outlines) > 0 {
 		r.settled = nil // every schedule is planned again
 		if err := fenced(func(b *pgx.Batch) { b.Queue(seenInFutureSQL) }); err != nil {
-			r.clock = loop.Clock{} // the next step tries again
+			r.clock = loop.Clock{} // Reset the clock, so that the next iteration tries again.
 			return 0, err
 		}
 	}
@@ -138,7 +138,7 @@ DELETE FROM forge.commands WHERE id IN (
   SELECT id FROM (SELECT id, due_at, finished_at, row_number() OVER (PARTITION BY environment, task ORDER BY ordinal DESC) AS place FROM forge.commands) c
    WHERE finished_at IS NOT NULL AND NOT coalesce(due_at > coordination.clock() - interval '10 min', false)
      AND (place > $2 OR place > 1 AND $1::interval > interval '0' AND finished_at < coordination.clock() - $1::interval) LIMIT 5000)`
-	keptCommands = 200 // for each task
+	keptCommands = 200 // how many finished runs are kept for each task
 )
 
 func queueCommands(b *pgx.Batch, environment string, c plan.CommandChanges) {

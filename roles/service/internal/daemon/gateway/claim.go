@@ -1,4 +1,5 @@
-// This file grants a host's claim of a command. PostgreSQL grants each command to one claim, which begins its lease.
+// This file handles a host's claim, which is its request for the right to run a one-off command. PostgreSQL grants only one claim for each command, and the
+// command's lease begins then.
 
 package gateway
 
@@ -94,7 +95,8 @@ func storableCommands(reports []wire.CommandReport) []wire.CommandReport {
 	for i := range reports {
 		r := &reports[i]
 		r.ID, r.Task, r.State = store.Text(r.ID, 64), store.Text(r.Task, 64), model.CommandState(store.Text(string(r.State), 64))
-		r.Reason, r.Log = store.Text(r.Reason, maxText), store.Text(r.Log, 3*wire.MaxCommandLog) // a byte that is not UTF-8 becomes three
+		// Allow three times the size for the log, because each invalid UTF-8 byte is replaced by a three-byte character.
+		r.Reason, r.Log = store.Text(r.Reason, maxText), store.Text(r.Log, 3*wire.MaxCommandLog)
 		if r.ExitCode != nil {
 			r.ExitCode = new(*r.ExitCode & 0xff)
 		}

@@ -9,7 +9,7 @@ import (
 
 const maxDisks = 64
 
-// storableDisks bounds a host's list, and drops the values that cannot be true. A metric must not have one path twice.
+// storableDisks limits the number of disks that a host has reported, and drops impossible values. It also drops duplicate paths, which a metric must not have.
 func storableDisks(reported []model.Disk) (disks []model.Disk) {
 	seen := map[string]bool{}
 	for _, d := range reported[:min(len(reported), maxDisks)] {

@@ -1,4 +1,4 @@
-// This file serves domains with their keys, but only to the hosts of their environment.
+// This file sends an environment's domains, with their certificates' private keys, but only to the hosts of that environment.
 
 package gateway
 

@@ -21,8 +21,9 @@ import (
 )
 
 const (
-	poll      = time.Second
-	seenEvery = 3 * time.Second // well within the 10 s for which forge.host_present counts a link as alive
+	poll = time.Second
+	// seenEvery is how often a link is recorded as alive. It is well below the 10 s after which forge.host_present considers a link dead.
+	seenEvery = 3 * time.Second
 	// outage is how long a daemon keeps its hosts' links while it cannot reach PostgreSQL. The hosts then try another daemon,
 	// which may reach it.
 	outage = 5 * time.Second
@@ -36,13 +37,14 @@ type exchanger struct {
 	seenAt   time.Time
 	forgotAt time.Time
 	savedAt  time.Time                        // when the request counts were last saved
-	rollouts map[string]record.OrderedRollout // the rollouts that the last orders named
+	rollouts map[string]record.OrderedRollout // the rollouts that the most recently read orders refer to
 	suspects suspects
 	// These are the last errors of side tasks, whose failure does not block the main transaction.
 	refused, withheld, unsavedCounts, staleCounts error
 }
 
-// Run keeps PostgreSQL and the links in step until ctx ends. Without a host it does nothing.
+// Run synchronizes the hosts' links with PostgreSQL until ctx is cancelled: it stores their reports and sends their orders. Without a connected host it does
+// nothing.
 func (g *Gateway) Run(ctx context.Context) error {
 	entry := actors.EntryOf(ctx)
 	g.entry.Store(&entry)
@@ -160,7 +162,7 @@ type batch struct {
 	news    bool // the batch has changes that concern the coordinator
 
 	needsPeers   bool // a host reports a service that is not serving there
-	newReadiness bool // a host's readiness has changed, and the host waits to see that in a snapshot of its peers
+	newReadiness bool // true if a host's readiness has changed, and the host waits for the next list of its peers to confirm that
 }
 
 func (x *exchanger) take() batch {
@@ -178,7 +180,7 @@ func (x *exchanger) take() batch {
 		readiness, newReadiness := l.readiness.take(feature)
 		if changed || renew || newReadiness {
 			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires, readiness, l.usage})
-			l.usage = nil // If this transaction fails, the next measurement follows soon.
+			l.usage = nil // The usage is not queued again if this transaction fails, because the next measurement follows soon.
 		}
 		if readiness != nil && readiness.NeedsPeers() {
 			b.needsPeers, b.newReadiness = true, b.newReadiness || newReadiness
@@ -197,7 +199,8 @@ func (x *exchanger) giveBack(b batch) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.ended, x.seenAt = append(x.ended, b.ended...), time.Time{}
-	x.ended = x.ended[max(0, len(x.ended)-4096):] // older links that are dropped here expire in the database by themselves
+	// Limit the list of closed links. The older ones that are dropped here expire in the database by themselves.
+	x.ended = x.ended[max(0, len(x.ended)-4096):]
 	for _, r := range b.reports {
 		if _, newer := b.links[r.Host].unsaved[r.Report.Environment]; !newer {
 			b.links[r.Host].unsaved[r.Report.Environment] = r.Report
@@ -284,10 +287,10 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	return true, err
 }
 
-// readRollouts reads the rollouts that the orders name and that are not in memory, and forgets the others. It adds the
+// readRollouts reads the rollouts that the orders refer to and that are not in memory, and forgets the others. It adds the
 // environments of the rollouts that cannot be decoded to unreadable.
 func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order, unreadable map[string]error) error {
-	needed, missing := map[string]record.OrderedRollout{}, map[string]string{} // missing has the environment of each id
+	needed, missing := map[string]record.OrderedRollout{}, map[string]string{} // missing maps the id of each rollout that must be read to its environment
 	for _, o := range orders {
 		for _, id := range []string{o.Wanted.Live, o.Wanted.Rollout, o.Wanted.Dormant} {
 			if _, seen := needed[id]; id != "" && !seen {
@@ -357,7 +360,7 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unrea
 // The check at the start of the rollout did not cover a host that was absent during the rollout, or that got its labels later.
 func (l *link) understands(o *wire.Order) bool {
 	if o.Rules != "" && wire.Missing(l.capabilities, wire.CanRules) != nil {
-		return true // the order makes such a keeper stop the service, which it would otherwise keep serving unprotected
+		return true // Send the order anyway. It makes a keeper without support for rules stop the service, which it would otherwise keep serving unprotected.
 	}
 	var needs []wire.Capability
 	if o.Live.Instance != nil {

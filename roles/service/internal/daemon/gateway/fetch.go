@@ -1,4 +1,4 @@
-// This file serves downloads. A host gets only the files of the revisions that its own orders name.
+// This file serves downloads. A host gets only the files of the revisions that its own orders refer to.
 
 package gateway
 
@@ -17,7 +17,7 @@ import (
 
 const chunkSize = 256 << 10
 
-// orderedRolloutsSQL joins each order o with the rollouts r whose instances it names.
+// orderedRolloutsSQL joins each host order o with the rollouts r whose instances that order refers to.
 const orderedRolloutsSQL = `
 forge.host_orders o JOIN forge.rollouts r ON r.id IN (o.wanted->>'rollout', o.wanted->>'dormant') OR r.id = o.wanted->>'live' AND o.wanted ? 'runs'`
 

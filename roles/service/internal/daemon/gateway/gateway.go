@@ -54,7 +54,7 @@ type Gateway struct {
 	Traffic   Traffic
 	wake      *loop.Wake
 	entry     atomic.Pointer[actors.Entry] // the status entry of Run, whose workers are the links
-	transfers sync.Map                     // maps a host and an id to an awaitedTransfer
+	transfers sync.Map                     // maps a host name and a transfer id to an awaitedTransfer
 
 	mu    sync.Mutex
 	links map[string]*link // by host
@@ -86,12 +86,12 @@ type link struct {
 	introduced   bool // the keeper has sent its capabilities in its current session
 	capabilities []string
 	disks        []model.Disk
-	usage        *model.Usage           // nil once it has been taken to be stored
+	usage        *model.Usage           // the latest CPU and memory usage; nil once it has been handed over for storing
 	answered     bool                   // a keeper has answered on this link, so its capabilities are known
 	unsaved      map[string]wire.Report // by environment
 	reported     map[string]bool        // the environments that the host has reported
 	idle         map[string]bool        // the environments that the host may forget once they have no order
-	stamps       map[string]wire.Stamp  // the stamps of the orders that have been queued
+	stamps       map[string]wire.Stamp  // the version stamp of the last order queued for each environment
 	queue        []wire.ToHost
 	greeted      bool
 	complete     bool
@@ -100,7 +100,7 @@ type link struct {
 	readiness    linkReadiness
 }
 
-// send queues a frame. A newer order or snapshot replaces one that still waits, so a slow host costs no memory.
+// send queues a frame. A newer order or list of peers replaces one that is still queued, so the queue of a slow host does not grow.
 func (l *link) send(frame wire.ToHost) {
 	defer l.sending.Notify()
 	for i, waiting := range l.queue {
@@ -226,7 +226,7 @@ func (l *link) receive(frame wire.FromHost) error {
 			l.capabilities = append(l.capabilities, store.Text(string(c), 64))
 		}
 	}
-	if frame.Disks != nil || frame.Keeper != nil { // they are stored with the next renewal of the link
+	if frame.Disks != nil || frame.Keeper != nil { // The disks and the keeper's details are stored the next time that the link is recorded as alive.
 		l.disks = storableDisks(frame.Disks)
 	}
 	if frame.Usage != nil {
@@ -241,7 +241,7 @@ func (l *link) receive(frame wire.FromHost) error {
 	}
 	l.readiness.receive(frame)
 	if answer := frame.Answer; answer != nil && l.asked[answer.ID] != nil {
-		l.asked[answer.ID] <- *answer // the channel has a buffer of one
+		l.asked[answer.ID] <- *answer // This send cannot block, because the channel has a buffer of one.
 		delete(l.asked, answer.ID)
 	}
 	if frame.Report != nil {
@@ -274,9 +274,9 @@ func (l *link) receiveReport(r wire.Report) error {
 
 // Limits of what is stored for one host.
 const (
-	maxText      = 1000 // bytes
+	maxText      = 1000 // the maximum length of a text, in bytes
 	maxLogLines  = 20
-	maxRestarted = 64 // processes
+	maxRestarted = 64 // the maximum number of restarted processes in a report
 )
 
 // storable truncates a report's texts and removes the bytes that PostgreSQL refuses. The texts quote a service's own output.
@@ -307,8 +307,9 @@ func storable(r wire.Report) wire.Report {
 	for _, text := range texts {
 		*text = store.Text(*text, maxText)
 	}
-	r.NewerCertificates = store.Text(r.NewerCertificates, 32<<10) // enough for a hundred names
-	r.Number = min(r.Number, 1<<53)                               // the next decision's number must still fit into its column
+	r.NewerCertificates = store.Text(r.NewerCertificates, 32<<10) // 32 KiB is enough for a hundred domain names.
+	// Cap the number, because the next rollout that goes live gets a higher one, which must still fit into its column.
+	r.Number = min(r.Number, 1<<53)
 	return r
 }
 

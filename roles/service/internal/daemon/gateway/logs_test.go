@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// releasedRequest is hostRequest as release 0.5.0 declares it.
+// releasedRequest is hostRequest as Forgeyard 0.5.0 declares it.
 type releasedRequest struct {
 	Host, Environment string
 	Lines             int

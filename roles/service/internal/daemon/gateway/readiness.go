@@ -18,7 +18,7 @@ const maxPeers, maxPeerCopies = 64, 16 * maxEnvironments
 
 // linkReadiness is the part of a link that concerns readiness.
 type linkReadiness struct {
-	reported *wire.Readiness // nil until the keeper's present session has sent one
+	reported *wire.Readiness // nil until the keeper has reported its readiness in its current session
 	unsaved  bool
 	sent     wire.Peers
 	sentAt   time.Time
@@ -64,7 +64,7 @@ const peersSQL = `
 SELECT name, readiness, NOT (forge.host_present(h) AND readiness_link IS NOT DISTINCT FROM link) AS absent
   FROM forge.hosts h WHERE readiness ? 'copies' ORDER BY absent, name`
 
-// deliverPeers queues a snapshot for each host that needs one. The caller holds the mutex.
+// deliverPeers queues the readiness of its peers for each host that needs one. The caller holds the mutex.
 func deliverPeers(links map[string]*link, rows []peerRow) {
 	for _, l := range links {
 		r := &l.readiness

@@ -1,5 +1,5 @@
-// This file serves the repository of a backup with its secrets. A host gets it only for a backup that it has claimed,
-// or for a restore or a move that its own order names.
+// This file sends a host the location and the secrets of a backup repository. A host gets them only for a backup that it has been granted to run, or for a
+// restore or a move in its own order.
 
 package gateway
 
@@ -57,7 +57,8 @@ func (g *Gateway) repository(ctx context.Context, environment string, backup mod
 	return r, err
 }
 
-// historySQL numbers the next snapshot. It uses the sequence that also stamps orders, because that sequence never goes back within a generation.
+// historySQL gives the next backup snapshot its sequence number. It uses the sequence that also numbers the hosts' orders, because that sequence never goes
+// back within a generation.
 const historySQL = `SELECT coalesce((SELECT last_backup FROM forge.environments WHERE name = $1), '{}'), nextval('forge.order_stamps')`
 
 // addHistory adds what the fleet knows about its snapshots, and the position of the next snapshot in their history.
@@ -75,11 +76,12 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	}
 	r.Histories = view.Feature >= fsm.Feature8
 	r.Recorded = last.Origin
-	r.Overrule = last.Overrule && !r.Restored // a restored copy of the fleet does not inherit the operator's acceptance
+	// A fleet that was restored from a backup does not inherit the operator's decision to accept the repository's history.
+	r.Overrule = last.Overrule && !r.Restored
 	return nil
 }
 
-// storableData limits the parts of a report that concern the data, and returns their texts.
+// storableData truncates the parts of a report that concern the environment's data. It returns pointers to their text fields, for the caller to sanitize.
 func storableData(r *wire.Report) (texts []*string) {
 	if h := r.Home; h != nil {
 		h.Number, texts = min(h.Number, 1<<53), append(texts, &h.Host, &h.Rollout)

@@ -45,7 +45,8 @@ func (g *Gateway) openRules(ctx context.Context, host, environment string) (io.R
 		rules.Access = &wire.Access{Addresses: access.Addresses, User: access.User, Origins: access.Origins}
 	}
 	if access != nil && access.PasswordSecret != "" {
-		verifier, err := g.verifierOf(ctx, environment, access.PasswordSecret) // the password is read after the digest, so it is at least as new
+		// The password is read after the digest is computed, so it is at least as new as the digest.
+		verifier, err := g.verifierOf(ctx, environment, access.PasswordSecret)
 		if err != nil {
 			return nil, err
 		}

@@ -1,4 +1,4 @@
-// This file serves stored secrets. A host gets only those of the instances that its own orders name.
+// This file serves stored secrets. A host gets only those of the instances that its own orders refer to.
 
 package gateway
 

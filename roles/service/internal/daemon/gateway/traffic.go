@@ -30,7 +30,7 @@ var (
 type Traffic struct {
 	mu      sync.Mutex
 	sum     map[string]wire.Traffic // by environment
-	unsaved map[string]wire.Traffic // the part of sum that PostgreSQL lacks
+	unsaved map[string]wire.Traffic // the part of sum that has not been stored in PostgreSQL yet
 }
 
 // add adds a host's request counts, except for environments for which the host has no order. The caller holds the gateway's mutex.
@@ -59,7 +59,7 @@ const (
 	lockNotAvailable = "55P03"
 )
 
-// saveCounts adds the new counts to the last hour's statistics. Without a request it does nothing. Counts whose
+// saveCounts adds the new counts to the last hour's statistics. It does nothing if no HTTP request has been counted. Counts whose
 // transaction may have committed are dropped, so that none is counted twice.
 func (x *exchanger) saveCounts(ctx context.Context) {
 	if time.Since(x.savedAt) < saveCountsEvery {

@@ -1,4 +1,4 @@
-// This file bounds what is stored of a host's report about CPU and memory.
+// This file limits and sanitizes a host's report about CPU and memory before it is stored.
 
 package gateway
 
@@ -9,7 +9,7 @@ import (
 
 const maxMeasuredProcesses = 512
 
-// storableUsage keeps the largest processes, and drops the values that cannot be true. A metric must not have one process twice.
+// storableUsage keeps only the largest processes, and drops impossible values. It also drops duplicate processes, which a metric must not have.
 func storableUsage(reported model.Usage) *model.Usage {
 	u := model.Usage{MemorySize: max(0, reported.MemorySize), FreeMemory: max(0, reported.FreeMemory), Processes: []model.ProcessUsage{}}
 	seen := map[[2]string]bool{}

@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Config configures an Issuer. Without an ACME Directory, the issuer signs only the names below localhost.
+// Config configures an Issuer. Without an ACME Directory, the issuer signs only the subdomains of localhost.
 type Config struct {
 	Store     *store.Store
 	Vault     *vault.Vault
@@ -32,7 +32,7 @@ type Config struct {
 	Bus       *events.Bus
 	Email     string
 	Directory string
-	Transport http.RoundTripper // the connection to the authority
+	Transport http.RoundTripper // the HTTP transport to the certificate authority
 	Logger    *slog.Logger
 }
 
@@ -41,14 +41,14 @@ type Issuer struct {
 	Config
 	wake *loop.Wake
 
-	keys slowLock // held while one of the issuer's own keys is made
+	keys slowLock // held while one of the issuer's own private keys is generated
 
 	registering slowLock
-	accounts    map[string]string // URLs by thumbprint
+	accounts    map[string]string // ACME account URLs, by the thumbprint of the account's key
 }
 
-// slowLock is a mutex that is held across requests. Waiting for a sync.Mutex would stop the virtual time of a test, and
-// so the request of its holder would never end.
+// slowLock is a mutex that may be held during HTTP requests. It is a channel, because waiting for a sync.Mutex would stop a test's virtual time, and the
+// holder's request would then never finish.
 type slowLock chan struct{}
 
 func (l slowLock) Lock()   { l <- struct{}{} }
@@ -64,7 +64,7 @@ func New(cfg Config) *Issuer {
 const (
 	// atOnce is how many domain names the issuer works on concurrently.
 	atOnce = 16
-	// attemptLimit ends an attempt if the authority does not finish. The next attempt resumes the same order.
+	// attemptLimit is the timeout of one attempt to get a certificate. The next attempt resumes the same ACME order.
 	attemptLimit = 2 * time.Minute
 	// localDirectory replaces the ACME directory URL for certificates that the fleet's own authority signs.
 	localDirectory = "localhost"
@@ -77,8 +77,8 @@ type attempt struct {
 	guard     cluster.RoleGuard
 	ahead     time.Duration // the offset of the database's clock, which all stored times use
 	work      loop.Work
-	notBefore time.Time // what the authority's Retry-After has asked for
-	absent    []string  // the absent hosts of the name's environment
+	notBefore time.Time // the earliest time for the next request, from the certificate authority's Retry-After header
+	absent    []string  // the disconnected hosts of the domain's environment
 }
 
 func (i *Issuer) attemptOn(g cluster.RoleGuard, d record.Domain, now time.Time) *attempt {
@@ -87,7 +87,7 @@ func (i *Issuer) attemptOn(g cluster.RoleGuard, d record.Domain, now time.Time) 
 	if model.IsLocal(d.Name) {
 		directory = localDirectory
 	}
-	if a.Issuance.Directory != directory { // the stored order and failures do not apply to a different certificate authority
+	if a.Issuance.Directory != directory { // The stored ACME order and its failures do not apply to a different certificate authority.
 		a.clear()
 		a.Issuance.Directory = directory
 	}
@@ -101,7 +101,7 @@ func (a *attempt) clear() {
 	s.Order, s.Refusals, s.Failures, s.RetryAt, s.Error, s.Alarm = "", 0, 0, time.Time{}, "", false
 }
 
-// choose returns the work that is due; nil if none is. answered says that the name's hosts answer its challenges.
+// choose returns the certificate work that is due, or nil. The parameter answered is true if the domain's hosts are ready to answer its ACME challenges.
 func (a *attempt) choose(answered bool) loop.Work {
 	s, now := a.Issuance, a.now()
 	needed := a.Certificate == nil || s.IssuedBy != s.Directory || s.Order != "" || !now.Before(s.RenewAt)
@@ -120,16 +120,17 @@ func (a *attempt) choose(answered bool) loop.Work {
 	return nil
 }
 
-// pausedUntil reports whether a pause still lasts. No pause is longer than a week, so a later end comes from a wrong clock.
+// pausedUntil reports whether a pause that lasts until the time end is still in effect. No pause exceeds a week, so a more distant end is ignored as the result
+// of a wrong clock.
 func pausedUntil(end, now time.Time) bool { return now.Before(end) && end.Sub(now) < 8*24*time.Hour }
 
-// refusal is an error with which the authority has rejected an order permanently.
+// refusal is an error with which the certificate authority has rejected an ACME order permanently.
 type refusal struct{ error }
 
 func (r refusal) Unwrap() error { return r.error }
 
-// refusalPause limits a name to four failed validations an hour; Let's Encrypt allows five. After a day the pause grows,
-// because the authority suspends accounts that keep failing.
+// refusalPause returns the delay before the next ACME order. It limits a domain to four failed validations an hour; Let's Encrypt allows five. After a day the
+// pause grows, because the authority suspends accounts that keep failing.
 func refusalPause(refusals int) time.Duration {
 	switch {
 	case refusals == 1:

@@ -1,4 +1,4 @@
-// This file tests when a failure is announced, and how often a challenge is posted.
+// This file tests when a failure to get a certificate causes a notification, and how often the validation of an ACME challenge is requested.
 
 package issuer
 

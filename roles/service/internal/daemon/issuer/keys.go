@@ -1,5 +1,4 @@
-// This file generates keys, stores certificates, and implements the fleet's own authority for the names below
-// localhost.
+// This file generates keys, stores certificates, and implements the fleet's own certificate authority for the subdomains of localhost.
 
 package issuer
 
@@ -42,7 +41,7 @@ func certificatePEM(der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
-// keep stores a certificate and finishes its order. info is nil if the authority gives no renewal information.
+// keep stores a certificate and finishes its ACME order. info is nil if the authority gives no renewal information.
 func (a *attempt) keep(ctx context.Context, chain, key string, info *acme.RenewalInfo) error {
 	pair, err := tls.X509KeyPair([]byte(chain), []byte(key))
 	if err == nil {
@@ -59,7 +58,7 @@ func (a *attempt) keep(ctx context.Context, chain, key string, info *acme.Renewa
 	if info != nil {
 		a.applyRenewalInfo(&next, *info)
 	}
-	// Pause before the next order. Otherwise a wrong clock or renewal window could use up the limit of five certificates per domain and week.
+	// Pause before the next ACME order. Otherwise a wrong clock or renewal window could use up the limit of five certificates per domain and week.
 	next.RetryAt = a.now().Add(leaf.NotAfter.Sub(leaf.NotBefore) / 100)
 	if err := a.save(ctx, next, map[string]string{string(model.TLSAuto): chain + "\n" + key}); err != nil {
 		return err

@@ -1,4 +1,4 @@
-// This file implements the certificate loop, which starts a worker for each name that needs work.
+// This file implements the certificate loop, which starts a worker for each domain name that needs work.
 
 package issuer
 
@@ -31,7 +31,7 @@ func (i *Issuer) Loop() actors.Loop {
 	})
 }
 
-// step reads the domains, and then only those environments in which a name may need work.
+// step reads the domains, and then only those environments in which a domain may need a new certificate.
 func (i *Issuer) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[string]) (time.Duration, error) {
 	if i.Vault == nil || i.View().Feature < fsm.Feature4 {
 		return idlePoll, nil
@@ -42,7 +42,7 @@ func (i *Issuer) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[
 	var now time.Time
 	err := fenced(func(b *pgx.Batch) {
 		query.PlanOnce(b)
-		// The loop of rollouts reads the same rows, and reports one that cannot be decoded as a failure of its environment.
+		// Decoding errors are discarded here, because the rollout loop reads the same rows and reports such an error as a failure of the environment.
 		record.QueueReadable(b, map[string]error{}, "a domain", &domains, record.DomainsSQL, "")
 		b.Queue(`SELECT count(*), coordination.clock() FROM forge.environments WHERE NOT deleted`).
 			QueryRow(func(row pgx.Row) error { return row.Scan(&environments, &now) })
@@ -66,7 +66,7 @@ func (i *Issuer) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[
 	return poll, nil
 }
 
-// start begins the work that is due in a snapshot's environments.
+// start begins the certificate work that is due for the environments in s.
 func (i *Issuer) start(ctx context.Context, g cluster.RoleGuard, s record.Snapshot, pool *loop.Pool[string]) {
 	busy := pool.Running()
 	for _, e := range s.Sites() {

@@ -60,7 +60,7 @@ func (a *attempt) client() *acme.Client {
 	}
 }
 
-// reasonOf returns the text of an error, and prefers the authority's own description.
+// reasonOf returns the text of an error, and prefers the certificate authority's own description.
 func reasonOf(err error) string {
 	if p := (acme.Problem{}); errors.As(err, &p) && p.Detail != "" {
 		return strings.TrimPrefix(p.Type, acme.ProblemTypeNamespace) + ": " + p.Detail
@@ -68,7 +68,7 @@ func reasonOf(err error) string {
 	return err.Error()
 }
 
-// isFinal reports whether the same request would be refused again.
+// isFinal reports whether an ACME error is permanent, so that the same request would be refused again.
 func isFinal(err error) bool {
 	var p acme.Problem
 	return errors.As(err, &p) && p.Status/100 == 4 && p.Status != http.StatusTooManyRequests && p.Type != acme.ProblemTypeBadNonce
@@ -119,7 +119,7 @@ func (a *attempt) order(ctx, calls context.Context) (err error) {
 	if isFinal(err) && !errors.As(err, new(refusal)) {
 		a.registering.Lock()
 		defer a.registering.Unlock()
-		clear(a.accounts) // the authority may have lost the account
+		clear(a.accounts) // Clear the cached accounts, because the certificate authority may have lost this one.
 		return refusal{err}
 	}
 	return err
@@ -165,7 +165,7 @@ func (s session) complete(ctx, calls context.Context) error {
 	}
 }
 
-// begin creates an order and stores it with its key. A crash before that loses nothing, because no validation has been
+// begin creates an ACME order and stores it with its key. A crash before that loses nothing, because no validation has been
 // requested yet.
 func (s session) begin(ctx, calls context.Context) (key string, err error) {
 	wanted := acme.Order{Identifiers: []acme.Identifier{{Type: "dns", Value: s.Name}}}
@@ -173,7 +173,8 @@ func (s session) begin(ctx, calls context.Context) (key string, err error) {
 		wanted.Replaces = s.Issuance.Replaces
 	}
 	o, err := s.client.NewOrder(calls, s.account, wanted)
-	if wanted.Replaces != "" && err != nil && calls.Err() == nil && s.notBefore.IsZero() { // a lost earlier order may already have replaced that certificate
+	// Retry without Replaces, because an earlier ACME order that was never stored may already have replaced that certificate.
+	if wanted.Replaces != "" && err != nil && calls.Err() == nil && s.notBefore.IsZero() {
 		wanted.Replaces = ""
 		o, err = s.client.NewOrder(calls, s.account, wanted)
 	}
@@ -190,7 +191,7 @@ func (s session) begin(ctx, calls context.Context) (key string, err error) {
 // The challenge's status does not show whether it was asked: Let's Encrypt leaves it pending while it validates.
 func (s session) validate(ctx context.Context, o acme.Order) (posted string, err error) {
 	posted = s.Issuance.Posted
-	for _, url := range o.Authorizations { // an order has one name
+	for _, url := range o.Authorizations { // Each ACME order here is for a single domain name.
 		z, err := s.client.GetAuthorization(ctx, s.account, url)
 		if err != nil {
 			return posted, err
@@ -201,7 +202,7 @@ func (s session) validate(ctx context.Context, o acme.Order) (posted string, err
 		case i < 0:
 			return posted, refusal{errors.New("the authority does not offer to validate this name over HTTP; use tls: own")}
 		case z.Challenges[i].Status == acme.StatusPending && z.Challenges[i].URL != posted:
-			// A refusal means that the previous coordinator has already posted the challenge. The order's state shows the
+			// A refusal means that the previous coordinator has already posted the challenge. The ACME order's state shows the
 			// result.
 			if _, err := s.client.InitiateChallenge(ctx, s.account, z.Challenges[i]); err != nil && !isFinal(err) {
 				return posted, err
@@ -214,7 +215,7 @@ func (s session) validate(ctx context.Context, o acme.Order) (posted string, err
 
 func (s session) whyInvalid(ctx context.Context, o acme.Order) error {
 	for _, url := range o.Authorizations {
-		z, _ := s.client.GetAuthorization(ctx, s.account, url) // the order is invalid either way
+		z, _ := s.client.GetAuthorization(ctx, s.account, url) // The error is ignored, because the ACME order is invalid either way.
 		for _, c := range z.Challenges {
 			if c.Error != nil {
 				return *c.Error
@@ -237,7 +238,7 @@ func (s session) finalize(ctx context.Context, o acme.Order, text string) (acme.
 		return o, err
 	}
 	o, err = s.client.FinalizeOrder(ctx, s.account, o, request)
-	if isFinal(err) { // the previous coordinator may have sent the same request first, and then the order must be kept
+	if isFinal(err) { // The previous coordinator may have sent the same request first. In that case the ACME order must be kept despite the refusal.
 		if now, unread := s.client.GetOrder(ctx, s.account, acme.Order{Location: s.Issuance.Order}); unread != nil || now.Status != acme.StatusReady {
 			return o, fmt.Errorf("the order was not finalized: %s", reasonOf(err))
 		}
@@ -253,7 +254,7 @@ func (s session) download(ctx, calls context.Context, o acme.Order, key string) 
 	return s.keep(ctx, string(chains[0].ChainPEM), key, chains[0].RenewalInfo)
 }
 
-// askEvery is how often the authority is asked when to renew, unless it says so itself.
+// askEvery is how often the certificate authority is asked when to renew a certificate, unless the authority specifies another interval.
 const askEvery = 6 * time.Hour
 
 // applyRenewalInfo applies the authority's renewal information, which may be empty.
@@ -285,7 +286,7 @@ func (a *attempt) askForRenewal(ctx, calls context.Context) error {
 	if err == nil {
 		info, err = a.client().GetRenewalInfo(calls, pair.Leaf)
 	}
-	if err != nil { // the stored time stays valid
+	if err != nil { // If the request fails, the stored renewal time stays valid.
 		a.Logger.Warn("cannot get a certificate's renewal time from the ACME authority", "domain", a.Name, "err", err)
 	}
 	next := a.Issuance

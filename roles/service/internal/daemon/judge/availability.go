@@ -124,7 +124,7 @@ func namesOf(hosts []model.Host) (names []string) {
 	return names
 }
 
-// regainHost returns the advice for an environment whose hosts are all absent. The advised commands name only hosts that are present.
+// regainHost returns the advice for an environment whose hosts are all absent. The advised commands mention only hosts that are present.
 func (p Place) regainHost(absent []model.Host) string {
 	label := func(host string) string {
 		return "forgeyard host label " + host + " " + strings.Join(p.Live.Selector, " ")
@@ -166,7 +166,7 @@ func (p Place) judgeRequests(j *Judgement, counts []record.RequestCount) {
 	}
 	switch requests, errors := latestRequests(counts, since, p.Now); {
 	case j.Changing:
-	case p.Now.Sub(since) < time.Minute: // the first minute that counts has not begun
+	case p.Now.Sub(since) < time.Minute: // No full minute of request counts has begun since then, so there is nothing to evaluate yet.
 		j.Unsettled[TopicService] = true
 	case requests >= wire.MinRequests && errors*2 > requests:
 		j.add(serviceFailure(CodeRequests, "%d of its last %d requests got no answer, or one of 500 or above", errors, requests))

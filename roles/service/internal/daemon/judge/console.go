@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Console describes the public name that a daemon's settings give the console. The snapshot has all environments. active says
-// whether the feature version allows such a name.
+// Console returns the status of the console's public domain name, as a daemon's settings configure it. The snapshot must contain all environments. The
+// parameter active is true if the feature version allows such a name.
 func Console(s record.Snapshot, name string, active bool) model.Domain {
 	doc := model.Domain{Name: name, TLS: model.TLSAuto, State: model.DomainFailing}
 	switch owner := s.OwnerOf(name); {

@@ -49,7 +49,7 @@ func (p Place) WaitingNote(h model.Host) string {
 	return note
 }
 
-// BackupProblems lists the reasons why the environment's backups do not happen. service is the one that is to be backed up.
+// BackupProblems lists the reasons why the environment's backups do not happen. The parameter service is the service to back up.
 func (p Place) BackupProblems(service model.Service, hosts []string) (problems []string) {
 	if p.Settings.Backup == nil {
 		return nil
@@ -78,7 +78,7 @@ func (p Place) LiveBackupProblems() (problems []string) {
 	}
 	hosts, _ := p.Place(p.Environment, p.Labels())
 	possibleHomes, _ := p.Select(p.Labels())
-	for _, h := range p.Hosts { // a spare host gets its labels only when it is needed
+	for _, h := range p.Hosts { // Check all hosts, because a spare host gets the environment's labels only when it is needed.
 		if h.Present && wire.Can(h, wire.HasOldRestic) && !slices.Contains(possibleHomes, h.Name) {
 			possibleHomes = append(possibleHomes, h.Name)
 		}
@@ -113,7 +113,7 @@ func (p Place) judgeData(j *Judgement) {
 	p.judgeBackups(j)
 	if problem := p.HomeProblem(); problem != "" {
 		topic := TopicService
-		if len(p.members()) == 0 { // the message about the outage covers it
+		if len(p.members()) == 0 { // No separate problem is added, because the notification about the outage covers this case.
 			topic = TopicHosts
 		}
 		j.add(Problem{Code: CodeHomeBlocked, Topic: topic, Detail: problem})

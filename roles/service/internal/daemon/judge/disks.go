@@ -1,4 +1,4 @@
-// This file judges the disks of hosts, says what uses one that is low, and advises how to free space on it.
+// This file evaluates the disks of hosts. For a disk that is low on space, it says what uses the space and how to free it.
 
 package judge
 
@@ -152,7 +152,7 @@ var plainPath = regexp.MustCompile(`^(/[\w.@+-]+)+$`)
 
 // stepFor returns how an operator can free the space that c uses, or "" if the fleet limits that space by itself.
 func (d Disk) stepFor(c model.DiskContent, s record.Snapshot) string {
-	if c.Kind == model.ContentVolumes && strings.HasPrefix(d.Path, c.Path+"/") { // The volume is a disk of its own.
+	if c.Kind == model.ContentVolumes && strings.HasPrefix(d.Path, c.Path+"/") { // The volume is mounted as a separate file system.
 		c.Path = d.Path
 	}
 	switch {
@@ -180,7 +180,7 @@ func isRestoring(s record.Snapshot, environment string) bool {
 	})
 }
 
-// search returns the advice to look at the whole file system.
+// search returns advice on how to find what takes up the space in the whole file system.
 func (d Disk) search() string {
 	root := d.Path // An older host does not say where the file system is mounted.
 	if i := slices.IndexFunc(d.Contents, func(c model.DiskContent) bool { return c.Kind == model.ContentOther }); i >= 0 {

@@ -20,7 +20,7 @@ const (
 	timeLayout     = "2006-01-02 15:04 UTC"
 )
 
-// DomainStates describes the environment's names.
+// DomainStates returns the status of each of the environment's domains.
 func (p Place) DomainStates() (list []model.Domain) {
 	for _, d := range p.Domains {
 		doc := model.Domain{Name: d.Name, Environment: p.Name, TLS: d.TLS, Certificate: d.Certificate, NextOrder: d.Issuance.RenewAt}
@@ -78,7 +78,7 @@ func (p Place) domainState(d record.Domain) (model.DomainState, string) {
 	return model.DomainReady, ""
 }
 
-// keepNewer returns the hosts that serve a name with a newer certificate than the one in a restored database.
+// keepNewer returns the hosts that serve a domain with a newer certificate than the one in a restored database.
 func (p Place) keepNewer(name string, hosts []string) []string {
 	return slices.DeleteFunc(slices.Clone(hosts), func(host string) bool {
 		return !slices.Contains(strings.Fields(p.Reports[host].NewerCertificates), name)

@@ -116,7 +116,7 @@ func (s Summary) Findings() (found []health.Finding) {
 		f := kinds[rank(p.Code)]
 		if p.Down {
 			f.Summary = "environments that are down"
-			cases = s.down() // the code also covers environments that lack only a worker
+			cases = s.down() // Count only the environments that are down, because this finding's code also covers those that lack only a worker.
 		} else if p.Recovered {
 			f.Severity = warning
 			f.Summary = "services that were restarted, and are healthy again"

@@ -84,7 +84,7 @@ func (p Place) hostProblem(h model.Host) Problem {
 	return Problem{}
 }
 
-// isCatchingUp reports whether a host that is new, or has returned, is on its way to the live revision without any failure.
+// isCatchingUp reports whether a host that is new, or has returned, is still switching to the live revision without any failure.
 func (p Place) isCatchingUp(host string) bool {
 	r, order := p.Reports[host], p.Orders[host]
 	isNew := r.Number == 0 && r.Serving == "" && r.Problem == "" && (order.StampedAt.IsZero() || p.Now.Sub(order.StampedAt).Abs() <= patience)

@@ -25,7 +25,8 @@ type Place struct {
 // Topic groups the problems of an environment that share one alarm. The values are stored.
 type Topic string
 
-// The topics. A certificate's name follows TopicCertificate. The alarms of TopicDisks belong to disks, and not to environments.
+// These are the alarm topics. TopicCertificate is a prefix, to which a certificate's name is appended. The alarms of TopicDisks belong to disks, not to
+// environments.
 const (
 	TopicService     Topic = "service"
 	TopicHosts       Topic = "hosts"
@@ -66,7 +67,7 @@ func (j *Judgement) add(p Problem) {
 	j.Problems = append(j.Problems, p)
 }
 
-// Fleet judges every environment. counts are ordered by their minute.
+// Fleet evaluates the health of every environment. The request counts must be sorted by minute.
 func Fleet(s record.Snapshot, counts []record.RequestCount) (all []Judgement) {
 	countsOf := map[string][]record.RequestCount{}
 	for _, c := range counts {
@@ -89,7 +90,7 @@ func Fleet(s record.Snapshot, counts []record.RequestCount) (all []Judgement) {
 	return all
 }
 
-// Judge judges the environment. counts are its own, ordered by their minute.
+// Judge evaluates the health of the environment. The request counts must be those of this environment, sorted by minute.
 func (p Place) Judge(counts []record.RequestCount) Judgement {
 	j := Judgement{Name: p.Name, Environment: p.Environment, Unsettled: map[Topic]bool{}}
 	p.judgeHosts(&j)
@@ -119,8 +120,8 @@ func (p Problem) urgency() int {
 	return rank(p.Code)
 }
 
-// judgeCopies finds the hosts that do not run an environment on which this one depends locally through `uses`.
-// A plan refuses that, but labels can change afterwards.
+// judgeCopies finds the hosts that lack a local copy of an environment that this one depends on through `uses`. A deployment to such hosts is refused, but
+// labels can change afterwards.
 func (p Place) judgeCopies(j *Judgement) {
 	for _, missing := range p.MissingCopies(p.Live, namesOf(p.members())) {
 		j.add(Problem{Code: CodeMissingCopy, Detail: missing, Topic: TopicService})
@@ -157,7 +158,7 @@ func (j Judgement) Document() *model.EnvironmentHealth {
 	const most = 20
 	doc := &model.EnvironmentHealth{State: j.State}
 	for _, p := range j.Problems[:min(len(j.Problems), most)] {
-		if p.Code == CodeTask && p.About == model.BackupTask { // a problem with CodeNoBackup says the same
+		if p.Code == CodeTask && p.About == model.BackupTask { // Skip the failed backup task, because a problem with CodeNoBackup already reports it.
 			continue
 		}
 		doc.Problems = append(doc.Problems, model.Problem{Code: p.Code, Detail: p.Detail, Fix: p.Fix})

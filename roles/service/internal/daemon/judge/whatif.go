@@ -1,5 +1,4 @@
-// This file predicts what the loss of hosts would do. The forecast is the judgement of a fleet in which those hosts are
-// absent.
+// This file predicts what the loss of hosts would do. It does so by evaluating the fleet's health as if those hosts were disconnected.
 
 package judge
 
@@ -71,7 +70,7 @@ func (p Place) effectOfLosing(gone []string) (effect diagnosis.EnvironmentEffect
 	default:
 		effect.Reason = cmp.Or(outage.Detail, "it goes on serving on "+record.Names(present))
 	}
-	present, absent := p.Place(p.Environment, p.Settings.Hosts) // the next rollout takes the labels of the settings
+	present, absent := p.Place(p.Environment, p.Settings.Hosts) // Use the host labels from the settings, because the next rollout will use those.
 	effect.Obstacle = cmp.Or(record.Obstacle(p.Settings.Hosts, present, absent, p.Settings.Rollout.Absent), p.Unplaced(present, p.Live.Revision.Service))
 	return effect
 }
@@ -97,7 +96,7 @@ func (p Place) lacksWorkingCopy() string {
 	return ""
 }
 
-// failUsers marks the environments that use a broken one, directly or through others.
+// failUsers marks as affected the environments that depend on a broken environment through `uses`, directly or indirectly.
 func failUsers(s record.Snapshot, broken string, byName map[string]diagnosis.EnvironmentEffect) {
 	for _, e := range s.Environments {
 		effect := byName[e.Name]
@@ -116,7 +115,7 @@ const (
 	CodeNeedsAllHosts = "FY-SVC-034"
 )
 
-// SinglePoints returns notes about the environments that the loss of one host stops, or keeps from being deployed to.
+// SinglePoints returns notes about the environments for which the loss of a single host would stop the service or block deployments.
 func SinglePoints(s record.Snapshot) (notes []health.Finding) {
 	var single, strict []string
 	firstHost := ""

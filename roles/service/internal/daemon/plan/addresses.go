@@ -18,7 +18,7 @@ import (
 // readdressPause is the delay before a failed restart for new addresses is requested again.
 const readdressPause = 2 * time.Minute
 
-// presentAddresses returns the addresses that the hosts of a rollout would get now.
+// presentAddresses returns the current addresses of the environments that a rollout depends on through `uses`, as its hosts would get them.
 func (p *Planner) presentAddresses(r *record.Rollout) (addresses map[string]string, problem string) {
 	hosts := slices.Concat(p.snapshot.Place(p.Environment, r.Selector))
 	if r.Restore != nil && r != p.Live {
@@ -27,7 +27,7 @@ func (p *Planner) presentAddresses(r *record.Rollout) (addresses map[string]stri
 	return p.snapshot.AddressesOn(r.Revision.Uses, hosts, p.term.Feature)
 }
 
-// addresses returns the addresses for a rollout. A restore or a rollback keeps the last address of an environment that has
+// addresses returns the addresses of the environments that a rollout depends on. A restore or a rollback keeps the last address of an environment that has
 // none now, because two environments that use each other may have lost their host together.
 func (p *Planner) addresses(r *record.Rollout) (addresses map[string]string, problem string) {
 	addresses, problem = p.presentAddresses(r)

@@ -1,6 +1,7 @@
 // This file implements the phase in which a rollout backs up data before its migration.
 //
-// The rollout stores the ids of the backup runs when it begins. In this phase it requests each one as soon as no other run of its task is open.
+// The rollout chooses and stores the ids of the backup runs when it begins. In this phase it requests each run once no other run of the same task is
+// unfinished.
 // A new coordinator therefore continues with the same runs, and a run that began before the phase never counts.
 
 package plan

@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// leaseMargin allows for the time that an order takes to reach its keeper, and that killed processes take to exit.
+// leaseMargin is added to the lease of the `before` command. It covers the time that an order takes to reach the keeper, and the time that killed processes
+// take to exit.
 const leaseMargin = 25 * time.Second
 
 // runsBefore reports whether the rollout runs the service's `before`, which happens only when it deploys a revision that is
@@ -33,7 +34,7 @@ func hasRunNothing(r *record.Rollout) bool {
 }
 
 // lease is how long `before` may run after its order was stored. A host that receives the order late can still start the
-// command until its token expires.
+// command until the order times out (record.TokenTTL).
 func lease(r *record.Rollout) time.Duration {
 	return record.TokenTTL + time.Duration(r.Revision.Service.Timeout+r.Revision.Service.Drain) + leaseMargin
 }

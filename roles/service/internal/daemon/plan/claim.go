@@ -1,5 +1,5 @@
-// This file chooses the waiting request that begins next. A rollback or a stop has priority: it is decided at once, and
-// each host converges by itself.
+// This file chooses which waiting rollout request begins next. A rollback or a stop has priority: it goes live in the database at once, and each host then
+// applies it by itself.
 
 package plan
 
@@ -16,7 +16,7 @@ import (
 // admission decides which waiting rollout request begins next.
 type admission struct{ *rolloutPlanner }
 
-// begin starts or refuses waiting requests, and reports whether it has changed one.
+// begin starts or refuses waiting rollout requests, and reports whether it has changed one.
 func (p admission) begin() bool {
 	var open []*record.Rollout
 	for i := range p.Waiting {
@@ -47,7 +47,7 @@ func (p admission) begin() bool {
 	return false
 }
 
-// start begins a request other than a rollback or a stop, if nothing prevents it.
+// start begins a rollout other than a rollback or a stop, if nothing prevents it.
 func (p admission) start(r *record.Rollout) bool {
 	if p.Running != nil || !p.admit(r) {
 		return false
@@ -58,7 +58,7 @@ func (p admission) start(r *record.Rollout) bool {
 	return true
 }
 
-// obstacle returns why a request other than a rollback or a stop cannot begin, or "" if it can. absent is true if an absent host may be the reason.
+// obstacle returns why a rollout other than a rollback or a stop cannot begin, or "" if it can. The result absent is true if an absent host may be the reason.
 func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 	_, unknownAddress := p.addresses(r)
 	if t := r.Restore; t != nil {
@@ -74,7 +74,7 @@ func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 	), len(away) > 0
 }
 
-// admit reports whether a request may begin now. Otherwise it refuses the request, or records what the request is waiting for.
+// admit reports whether a requested rollout may begin now. Otherwise it refuses the request, or records what the request is waiting for.
 func (p admission) admit(r *record.Rollout) bool {
 	obstacle, absent := "", false
 	if !r.Wins() {
@@ -164,7 +164,7 @@ func (p admission) claim(r *record.Rollout) {
 	}
 }
 
-// overrule makes a rollback or a stop live at once. A running rollout then reverts its hosts to that new state, and finishes afterwards.
+// overrule makes a rollback or a stop live at once. If another rollout is running, it then reverts its hosts to that new live state before it finishes.
 func (p admission) overrule(r *record.Rollout) {
 	p.claim(r)
 	if running := p.Running; running == nil {
@@ -182,7 +182,7 @@ func (p admission) overrule(r *record.Rollout) {
 	p.decide(r)
 }
 
-// WantsRollback reports whether an automatic rollback must be requested now, because the live revision failed during its watch period.
+// WantsRollback reports whether an automatic rollback must be requested now, because the live revision failed during its post-deployment watch period.
 func (p *Planner) WantsRollback() bool {
 	if reason, _ := p.rejection(); reason == "" || p.term.Gated || p.Deleted {
 		return false
@@ -191,7 +191,7 @@ func (p *Planner) WantsRollback() bool {
 	return reversible && !slices.ContainsFunc(p.Waiting, record.Rollout.Wins)
 }
 
-// rejection returns the reason why a host of the live rollout has switched back during the watch, or "" if no host has.
+// rejection returns the reason why a host has switched back from the live revision during the post-deployment watch period, or "" if no host has.
 func (p *Planner) rejection() (reason string, log []string) {
 	for _, h := range p.snapshot.Hosts {
 		if r := p.Reports[h.Name]; r.Rejected != "" && p.Live != nil && r.Decision == p.Live.ID && p.Member(h) && !p.isLeftOut(h.Name) {

@@ -24,11 +24,11 @@ import (
 const (
 	// taskPatience and execPatience are how long after its request a task or an exec may still start.
 	taskPatience, execPatience = 10 * time.Minute, 30 * time.Second
-	// offerTime is how long a host may take to claim a task before the next one is asked.
+	// offerTime is how long a host may take to accept a task that is offered to it, before the task is offered to the next host.
 	offerTime = 10 * time.Second
 	// execOfferTime is how long a host may take to acknowledge the order with an exec. A person is waiting for it.
 	execOfferTime = 3 * time.Second
-	// dueAtOnce limits how many due times of one task a single step records.
+	// dueAtOnce limits how many scheduled starts of one task are recorded in a single planning step.
 	dueAtOnce = 200
 	// maxCatchUp is how far back missed starts of a task are recorded one by one. All older ones are recorded as a single missed start.
 	maxCatchUp = 24 * time.Hour
@@ -43,7 +43,7 @@ type CommandChanges struct {
 	Rewound   []record.Schedule
 	Removed   []string // the names of removed tasks
 	Backup    *record.LastBackup
-	Snapshots []model.Snapshot // replace the stored list, unless they are nil
+	Snapshots []model.Snapshot // if not nil, replaces the stored list of backup snapshots
 }
 
 // CommandUpdate is a change of a command's row.

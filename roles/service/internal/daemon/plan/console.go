@@ -10,14 +10,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ConsoleStep plans the orders about the console's public name. The snapshot has all environments, and a Console.
+// ConsoleStep plans the orders that make hosts serve the console's public domain name. The snapshot must contain all environments, and its Console must be set.
 func ConsoleStep(s record.Snapshot, term Term) Step {
 	step := Step{After: s.Console}
 	step.Orders, step.Done = orderPlanner{&Planner{Environment: s.Console, term: term, snapshot: s, hosts: hostsByName(s)}}.orders()
 	return step
 }
 
-// servesConsole reports whether a host is to serve the name. It does not if an environment's `listen` has a port that domains need.
+// servesConsole reports whether a host should serve the console's domain name. It should not if an environment's `listen` takes the host's HTTP or HTTPS port.
 func (p orderPlanner) servesConsole(h model.Host) bool {
 	ports := wire.PortsOf(h)
 	takesPort := func(e *record.Environment) bool {

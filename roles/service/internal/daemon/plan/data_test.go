@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// newUserPlanner returns a planner whose live rollout has used db/production at 10.0.0.1. The database is now at listen.
+// newUserPlanner returns a planner whose live rollout has used db/production at 10.0.0.1. The parameter listen is the database's new address.
 func newUserPlanner(listen string) *planner {
 	p := newTestPlanner()
 	p.Served, p.Newest, p.Live.FinishedAt, p.Live.Policy.Watch = p.Live, p.Live, &noon, new(model.Duration(time.Minute))

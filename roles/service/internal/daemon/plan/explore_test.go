@@ -1,4 +1,4 @@
-// This file tests every order in which two hosts and the coordinator can take the steps of a move, a restore or a
+// This file tests every sequence in which two hosts and the coordinator can take the steps of a move, a restore or a
 // change of the home, with faults.
 //
 // The planner, the orders and package home are the real ones. Any message may wait for ever, which is the same as its
@@ -64,7 +64,7 @@ func (e *event) String() string {
 	return e.before.String() + "\n" + e.host + " " + e.what
 }
 
-// key returns a hash that identifies the state. It renumbers the stamps first, because only their order matters.
+// key returns a hash that identifies the state. It first renumbers the version stamps of the orders, because only their relative sequence matters.
 func (w world) key() [sha256.Size]byte {
 	for i := range w.Hosts {
 		h := &w.Hosts[i]
@@ -160,7 +160,7 @@ func (w *world) serve() {
 // bounds limit the faults of an exploration, so that the number of states stays manageable.
 type bounds struct {
 	faults         int
-	dumpsAtAnyStep bool // otherwise the database is restored to the first state only, though at any step
+	dumpsAtAnyStep bool // if false, the database is backed up only in the initial state, but may still be restored at any step
 }
 
 // exploration is a breadth-first search, so the path to a violation is a shortest one.
@@ -188,7 +188,8 @@ func (x *exploration) add(w world) {
 		x.t.Fatalf("%s after:%s", w.violation, w.trail)
 	}
 	for i := range w.Late {
-		if w.Late[i].Stamp.Compare(w.Hosts[i].Stamp) < 0 || w.Faults == 0 { // the host would refuse it
+		// Skip a delayed order that is older than the host's current one, because the host would refuse it.
+		if w.Late[i].Stamp.Compare(w.Hosts[i].Stamp) < 0 || w.Faults == 0 {
 			w.Late[i] = record.Order{}
 		}
 	}
@@ -197,7 +198,7 @@ func (x *exploration) add(w world) {
 	}
 }
 
-// pass lets host i take its quick steps. It also explores a crash after each step that changes the disk or starts a process.
+// pass explores the steps that host i takes in one pass of its keeper. It also explores a crash after each step that changes the disk or starts a process.
 func (x *exploration) pass(w world, i int) {
 	for taken, lasting := w.Hosts[i].quickStep(); taken; taken, lasting = w.Hosts[i].quickStep() {
 		if w.serve(); lasting && w.Faults > 0 {
@@ -217,7 +218,7 @@ func (x *exploration) deliver(w world, i int, o record.Order) {
 	x.pass(w, i)
 }
 
-// progress adds the states that follow without a fault, and reports whether there are any.
+// progress adds the successor states that need no fault to the search, and reports whether there are any.
 func (x *exploration) progress(w world) (moves bool) {
 	if next := w; next.plan() {
 		moves = true
@@ -246,7 +247,7 @@ func (x *exploration) progress(w world) (moves bool) {
 	return moves
 }
 
-// strike adds the states that follow a fault.
+// strike injects each possible fault, and adds the resulting states to the search.
 func (x *exploration) strike(w world) {
 	for i, name := range exploredHosts {
 		x.reboot(x.afterFault(w, "reboots", name), i)
@@ -281,7 +282,7 @@ func (x *exploration) strike(w world) {
 	if w.Dump == nil && w.Generation == 1 && (x.dumpsAtAnyStep || w.trail == nil) {
 		next := x.afterFault(w, "is dumped", "the database")
 		next.Dump = new(w.DB)
-		for i := range next.Dump.Orders { // after a restore, the new generation never compares these stamps
+		for i := range next.Dump.Orders { // These stamps do not matter, because the new generation after a database restore never compares them.
 			next.Dump.Orders[i].Seq, next.Dump.Reports[i].Stamp.Seq = 0, 0
 		}
 		x.add(next)

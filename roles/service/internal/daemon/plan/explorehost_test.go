@@ -1,5 +1,5 @@
-// This file models the host of the exploration. Package home makes all its decisions about the data. Its files, its
-// processes and the steps of its rollout are a model of the keeper's.
+// This file models a host for the state exploration in explore_test.go. The real package home makes all decisions about the data, while the keeper's files,
+// processes and rollout steps are simulated.
 
 package plan
 
@@ -18,9 +18,9 @@ type content int
 
 const (
 	empty    content = iota
-	outdated         // another copy has taken writes since
+	outdated         // another copy of the volumes has received writes since this copy was made
 	current
-	requested // a person has asked to serve from it, whatever it holds
+	requested // an operator has asked to serve from this copy, whatever it contains
 )
 
 // keeperState models the contents of state.json, except for home.Stop.
@@ -49,14 +49,14 @@ type modelHost struct {
 	// A crash loses the following fields.
 	keeperState
 	Rules     home.Host
-	Order     record.Order // zero until one has come
+	Order     record.Order // the last order received; zero until one has arrived
 	order     *wire.Order
 	Suspended bool
 	Running   home.Runs
 	Handover  wire.HandoverReport
 
 	Absent bool
-	// Abandoned says that the fleet has gone on without the host while it was absent, which a person has confirmed.
+	// Abandoned is true if an operator has confirmed that the fleet should continue without the host while it was disconnected.
 	Abandoned bool
 }
 
@@ -122,7 +122,7 @@ func (h *modelHost) wanted() home.Runs {
 	return home.Nothing
 }
 
-// quickStep takes the next of the steps that the keeper takes in one pass, and in the keeper's order: processes start before the
+// quickStep takes the next step of one pass of the keeper, in the same sequence as the real keeper: processes start before the
 // state is synced. It reports whether there was a step, and whether that step has changed the disk or started a process.
 func (h *modelHost) quickStep() (taken, lasting bool) {
 	d := &h.Disk
@@ -134,7 +134,7 @@ func (h *modelHost) quickStep() (taken, lasting bool) {
 		h.Rules.Record = h.Rules.Record.After(survey)
 	}
 	switch p, unsynced := h.permit(), !reflect.DeepEqual(d.Record, h.Rules.Record); {
-	case p.Swap == home.SwapBegin: // package volumes tests a crash within a swap
+	case p.Swap == home.SwapBegin: // The volumes are swapped in one step here, because package volumes tests a crash in the middle of a swap.
 		h.Rules.Swap, d.Swap, d.Aside, d.Volumes, d.Fetched = h.Rollout, h.Rollout, d.Volumes, d.Fetched, empty
 	case p.Swap == home.SwapKeep && unsynced:
 		d.Record = h.Rules.Record
@@ -160,7 +160,8 @@ func (h *modelHost) quickStep() (taken, lasting bool) {
 	return true, true
 }
 
-// slowStep ends the next piece of work that takes time, and reports whether there was one. snapshot is that of a move.
+// slowStep finishes the host's next long-running operation, and reports whether there was one. The parameter snapshot is the backup snapshot through which a
+// move copies the data.
 func (h *modelHost) slowStep(snapshot *content) bool {
 	steps := []model.Step{model.NoStep, model.Staged, model.Prepared, model.Ready, model.Applied, model.Verified, model.Committed}
 	switch o := h.order; {

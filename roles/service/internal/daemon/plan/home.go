@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// homePlanner changes the home of its planner's environment in place.
+// homePlanner decides which host is an environment's home, and updates the planner's environment in place.
 type homePlanner struct{ *Planner }
 
 // update changes the home host according to the hosts' reports and the operator's request.
@@ -39,7 +39,7 @@ func (p homePlanner) update() {
 	}
 }
 
-// startsWithoutData reports whether a new environment under an old name is about to run a service that needs no home.
+// startsWithoutData reports whether a new environment that reuses a deleted one's name is about to run a service that needs no home host.
 func (p homePlanner) startsWithoutData() bool {
 	isNew := !p.Deleted && (p.Live == nil || p.Live.Ordinal <= p.Since)
 	return isNew && p.Settings.Backup == nil && slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool {

@@ -1,5 +1,5 @@
-// This file leaves absent hosts out of a rollout that has begun, and out of its watch. A host that is left out moves from the
-// rollout's Hosts to its Absent. The gate, the CLI and the record of failed watches read only that result.
+// This file drops disconnected hosts from a rollout that has begun, and from its post-deployment watch period. A dropped host moves from the rollout's list
+// Hosts to its list Absent. The gate, the CLI and the record of failed watches read only those lists.
 
 package plan
 
@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// silentAfter is twice the interval at which a daemon records that it still sees a host.
+	// silentAfter is how long a host may go unseen before it counts as silent. It is twice the interval at which a daemon records that it still sees a host.
 	silentAfter = 6 * time.Second
 	// watchPatience is how long the coordinator waits for an absent host after the watch period ends. The host may only be reconnecting to another daemon.
 	watchPatience = 10 * time.Second
@@ -50,7 +50,7 @@ func (p *Planner) stoppingBeforeStart(r *record.Rollout) string {
 	return r.Progress.Hosts[i]
 }
 
-// leaveOut moves the hosts that are silent or stopping to the absent ones, if the policy allows that many, and reports whether it
+// leaveOut moves the hosts that are silent or stopping to the rollout's list of absent hosts, if the policy allows that many, and reports whether it
 // has done so. It keeps a silent canary, and the host that is running `before`, because nobody knows how far that command has come.
 func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	if r.Restore != nil || p.age(p.term.Since) < reconnectTime {

@@ -38,7 +38,7 @@ func (o oldHome) takesSnapshot() bool {
 	return o.r.Action == model.Move && o.r.Progress.Phase == model.Handover
 }
 
-// behind reports whether the rollout must still wait for the old home host to take its step. Once that host has stopped the service, it may go absent,
+// behind reports whether the rollout must still wait for the old home host to take its step. Once that host has stopped the service, it may disconnect,
 // because the stop survives a reboot. A host that the operator has declared off is awaited only while it is in fact connected.
 func (o oldHome) behind() bool {
 	progress, report := o.r.Progress, o.said()
@@ -54,7 +54,7 @@ func (o oldHome) behind() bool {
 	}
 }
 
-// failure says why the old home makes the rollout revert; "" if it does not.
+// failure returns the reason why the rollout must revert because of the old home host, or "" if it need not.
 func (o oldHome) failure() string {
 	switch old := o.r.Progress.OldHome; {
 	case !o.behind():

@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// renewEvery is how often the hosts' tokens are renewed. It is short, so that most of a token's lifetime is left for a
-// failover.
+// renewEvery is how often the orders of a running rollout are renewed. It is much shorter than their lifetime (record.TokenTTL), so that they outlast a
+// failover of the coordinator.
 const renewEvery = record.TokenTTL / 6
 
 // orderPlanner derives the orders.
@@ -25,7 +25,7 @@ type Order struct {
 	Wanted record.Wanted `json:"wanted"`
 }
 
-// orders returns the orders that need a new stamp, and the hosts whose order is no longer needed.
+// orders returns the orders that must be stored with a new version stamp, and the hosts whose order is no longer needed.
 func (p orderPlanner) orders() (stamp []Order, done []string) {
 	domains, rules := record.DigestOf(p.Domains), p.RulesDigest()
 	for _, h := range p.snapshot.Hosts {
@@ -102,8 +102,8 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 	}
 	w.Leave = !member
 	if member && !w.Runs {
-		// The host is new to the environment. If it were sent the live decision without an instance, it would adopt that
-		// decision as "stopped", and would not start the service when it gets the labels later.
+		// The host is new to the environment. If it were sent the live rollout's id and number without an instance, it would record that rollout as "stopped",
+		// and would not start the service when it gets the labels later.
 		w.Live, w.Number = "", 0
 	}
 	return w, member

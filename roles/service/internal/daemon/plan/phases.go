@@ -26,7 +26,7 @@ type phase struct {
 	step    model.Step                  // the step that the hosts must reach
 	hosts   func(r *record.Rollout) int // how many hosts must reach step while the others stay prepared; nil means all
 	oldHome wire.HandoverStep           // the step that the old home must reach
-	slow    bool                        // restic or `load` runs, so the backup's time limit is added
+	slow    bool                        // true if restic or `load` runs in this phase, so that the backup's time limit is added to the timeout
 
 	needed  func(r *record.Rollout) bool // reports whether the phase applies; nil means always
 	repeats bool                         // the phase is repeated for as long as it is needed
@@ -177,7 +177,7 @@ func timeout(r *record.Rollout) time.Duration {
 		if r.Progress.Phase != model.Revert {
 			limit += time.Duration(s.FirstStartWithin() - s.Health.Within)
 		}
-		var slowest model.Duration // the slowest of the workers, which start after web
+		var slowest model.Duration // the longest startup time among the workers, which start after the web process
 		for _, p := range s.Processes {
 			slowest = max(slowest, p.Health.Within+*cmp.Or(p.Health.Steady, new(model.Duration)))
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// reconnectTime is how long a host may be absent before a rollout is refused. The host may only be moving to another daemon.
+// reconnectTime is how long a host may be absent before a rollout is refused. The host may only be reconnecting to another daemon.
 const reconnectTime = 5 * time.Second
 
 // Term describes the coordinator that plans.
@@ -55,7 +55,7 @@ func hostsByName(s record.Snapshot) map[string]model.Host {
 	return hosts
 }
 
-// Step is what the coordinator must store in one transaction.
+// Step is the result of one planning step for an environment. The coordinator must store it in one transaction.
 type Step struct {
 	After       *record.Environment // the environment after the step is stored, apart from its orders
 	Rollouts    []record.Rollout    // the rows that change, in order
@@ -64,7 +64,7 @@ type Step struct {
 	Variables   *record.VariableUpdate // set only together with the receipt of a live rollout
 	// Narrowed is the updated live rollout, if hosts have just been left out of its watch period. Only its Progress changes.
 	Narrowed *record.Rollout
-	Orders   []Order  // the orders that need a new stamp
+	Orders   []Order  // the orders that must be stored with a new version stamp
 	Done     []string // the hosts whose order is no longer needed
 	// Backups lists the running rollout's backups whose runs must be requested now.
 	Backups []model.MigrationBackup
@@ -75,7 +75,7 @@ func (s Step) Empty() bool {
 	return len(s.Rollouts)+len(s.Orders)+len(s.Done)+len(s.Backups) == 0 && !s.HomeChanged && s.Narrowed == nil
 }
 
-// MayContinue reports whether the next step may be due at once. Otherwise the hosts' reports will wake the coordinator.
+// MayContinue reports whether another planning step may have work to do right away. Otherwise the hosts' reports will wake the coordinator.
 func (s Step) MayContinue() bool {
 	awaitsHosts := s.Orders != nil && s.After.Running != nil && s.After.Running.Progress.Phase != model.Revert
 	return s.Rollouts != nil && !awaitsHosts
@@ -98,7 +98,7 @@ func (p *Planner) Step() Step {
 	if !(admission{next}).begin() {
 		next.advance()
 	}
-	homes.chooseFirst() // a first rollout and the choice of its host are stored together
+	homes.chooseFirst() // Choose the first home now, so that it is stored in the same transaction as the first rollout.
 	step := Step{After: next.Environment, Rollouts: next.changed, Receipt: next.receipt, HomeChanged: !reflect.DeepEqual(next.Home, p.Home)}
 	step.Narrowed, step.Variables, step.Backups = narrowed, next.variables, next.backups
 	step.Orders, step.Done = orderPlanner{next.Planner}.orders()
@@ -111,7 +111,7 @@ func (p *Planner) WantsToFollow() bool {
 	return due && !p.term.Gated
 }
 
-// leases reports whether every daemon supports the lease of `before`, which 0.4.0 introduced.
+// leases reports whether every daemon supports the lease (time limit) on the `before` command, which Forgeyard 0.4.0 introduced.
 func (p *Planner) leases() bool { return p.term.Feature >= fsm.Feature4 }
 
 func (p *Planner) now() time.Time { return p.snapshot.Now }
@@ -134,7 +134,7 @@ func (p *Planner) report(r *record.Rollout, host string) (wire.Report, bool) {
 	return report, report.Rollout == r.ID && report.Stamp.Generation == p.term.Generation && report.Stamp.Epoch == p.term.Epoch
 }
 
-// lost reports whether this coordinator has seen a host absent for the whole lifetime of its token.
+// lost reports whether this coordinator has seen a host disconnected for as long as a host stays in a rollout without a new order (record.TokenTTL).
 func (p *Planner) lost(host string) bool {
 	h, known := p.hosts[host]
 	return !known || !h.Present && h.LastSeen != nil && p.now().Sub(later(*h.LastSeen, p.term.Since)) > record.TokenTTL
@@ -147,7 +147,7 @@ func (p *Planner) removed(host string) bool {
 	return !h.Present && h.LastSeen == nil
 }
 
-// answered reports whether a host's report takes this coordinator's last order into account.
+// answered reports whether a host's report was made after the host received this coordinator's last order.
 func (p *Planner) answered(host string) bool {
 	order := p.Orders[host]
 	return order.Epoch == p.term.Epoch && order.Generation == p.term.Generation && p.Reports[host].Stamp.Compare(order.Stamp) >= 0

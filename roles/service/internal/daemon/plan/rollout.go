@@ -2,7 +2,7 @@
 // revert.
 //
 // A rollout goes live only when every one of its hosts reports, under this epoch, that it has committed. One that has
-// begun to revert never goes forward again. A rollback or a stop has no phases: it is decided at once (claim.go).
+// begun to revert never goes forward again. A rollback or a stop has no phases: it goes live at once (claim.go).
 
 package plan
 
@@ -38,7 +38,8 @@ func (p *rolloutPlanner) advance() {
 	case r == nil:
 	case r.Progress.Phase == model.Revert:
 		p.awaitRevert(r)
-	case r.Wins() && r.AbortedBy == "" && r.Progress.Generation == p.term.Generation: // only a coordinator of 0.3.0 leaves a rollback or a stop in this state
+	// Only a coordinator of Forgeyard 0.3.0 leaves a rollback or a stop running instead of making it live at once.
+	case r.Wins() && r.AbortedBy == "" && r.Progress.Generation == p.term.Generation:
 		p.decide(r)
 	default:
 		p.forward(r)
@@ -63,7 +64,8 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 	for i, h := range r.Progress.Hosts {
 		if report, fresh := p.report(r, h); !fresh || !report.Step.Reaches(stepOf(r, i)) || p.isSilentCanary(r, i) {
 			behind = append(behind, h)
-		} else if r.Progress.Phase == model.Prepare && runsBefore(r) && report.Before != "" { // a restored database may lack this lease
+			// The host reports that `before` is running, but a restored database may have lost the lease for it.
+		} else if r.Progress.Phase == model.Prepare && runsBefore(r) && report.Before != "" {
 			behind = append(behind, h)
 		}
 	}
@@ -109,7 +111,8 @@ type failure struct {
 
 func (p *rolloutPlanner) revert(r *record.Rollout, f failure) {
 	if advice := r.Overlay.RemovedSecretsAdvice(r.Environment, r.Revision.Stored); advice != "" && r.Progress.Phase == model.Stage {
-		f.reason += "; " + advice // Hosts check secrets in this phase, but cannot tell that `env var` named them, so the advice is added here.
+		// Hosts check the secrets in this phase, but do not know that a secret was added with `env var`. So the advice about that is added here.
+		f.reason += "; " + advice
 	}
 	r.Progress.Reason, r.Progress.Log, r.Progress.Blameless = f.reason, f.log, f.blameless || r.Restore != nil
 	p.enter(r, model.Revert)
@@ -156,7 +159,7 @@ func (p *rolloutPlanner) describeHold(host string) string {
 		host, cmp.Or(p.Reports[host].Version, "nothing"), p.Name)
 }
 
-// chosen reports whether a person has requested this version, and the request did not come back with a restored database.
+// chosen reports whether a person has requested this version, and the request is not an old one that a database restore has brought back.
 func (p *rolloutPlanner) chosen(r *record.Rollout) bool {
 	automatic := r.RequestedBy == record.ByFollow || r.RequestedBy == record.ByWatch
 	return !automatic && r.Action != model.Restart && !r.RequestedAt.Before(p.term.Since)
@@ -172,7 +175,7 @@ func (p *rolloutPlanner) downgrades(r *record.Rollout, host string) bool {
 	return hasJustAnswered && runsNewer && !p.chosen(r)
 }
 
-// next ends the present phase.
+// next finishes the rollout's current phase, and moves on to what follows it.
 func (p *rolloutPlanner) next(r *record.Rollout) {
 	progress := &r.Progress
 	progress.BeforeUntil = time.Time{} // if `before` ran, its host has reported success, so the lease ends
@@ -201,7 +204,8 @@ func (p *rolloutPlanner) passedAhead(r *record.Rollout) bool {
 }
 
 // decide makes the rollout live.
-// The decision's number is higher than any that the hosts have seen, so even a host that runs a revision which a restored database has lost adopts it.
+// It gives the rollout a higher number than any that the hosts have seen. So every host adopts it, even one that runs a revision which a restored database has
+// lost.
 func (p *rolloutPlanner) decide(r *record.Rollout) {
 	if p.Live != nil {
 		r.Number = p.Live.Number

@@ -19,7 +19,7 @@ var noon = time.Date(2030, time.March, 4, 12, 0, 0, 0, time.UTC)
 
 const testGeneration, testEpoch = 2, 7
 
-// planner plans in place, so that a test can follow one rollout through its steps.
+// planner is a rollout planner that modifies its environment in place, so that a test can follow one rollout through its steps.
 type planner struct{ rolloutPlanner }
 
 func (p *planner) step() {

@@ -1,4 +1,4 @@
-// This file decides when a change of variables is stored, and when it is taken back.
+// This file decides when a change made with `env var` is stored, and when it is undone.
 
 package plan
 

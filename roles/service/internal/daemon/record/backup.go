@@ -22,10 +22,10 @@ type LastBackup struct {
 	Generation uint64        `json:"generation,omitempty"` // the generation in which Taken was recorded
 	At         time.Time     `json:"at,omitzero"`          // when Taken was requested, by the database's clock; the host's may be wrong
 	Took       time.Duration `json:"took,omitempty"`
-	Older      int           `json:"older,omitempty"` // the number of snapshots that the column snapshots leaves out
+	Older      int           `json:"older,omitempty"` // the number of older snapshots that are omitted from the list in the column `snapshots`
 
 	// The following are stored from feature version 8 on.
-	Origin   restic.Origin `json:"origin,omitzero"` // the origin of Taken
+	Origin   restic.Origin `json:"origin,omitzero"` // the position of the snapshot Taken in the repository's history
 	Fork     restic.Fork   `json:"fork,omitzero"`
 	Overrule bool          `json:"overrule,omitempty"` // see wire.Repository
 }
@@ -50,7 +50,7 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 	b.At = requested
 	b.Origin, b.Fork = r.Origin, r.Fork
 	b.Overrule = false
-	plausible := 2*r.Taken.Bytes >= b.Sound.Bytes // a keeper before 0.7.0 does not compare sizes
+	plausible := 2*r.Taken.Bytes >= b.Sound.Bytes // Compare the sizes here, because a keeper before 0.7.0 does not check whether a snapshot has shrunk.
 	switch {
 	case r.Shrunk != "":
 		b.Shrunk = r.Shrunk
@@ -62,8 +62,8 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 	return b
 }
 
-// Accepted returns the record with its warnings and its fork cleared. The last snapshot becomes the baseline for the
-// next one.
+// Accepted returns the record after an operator has accepted the backup: its warnings and its forked history are cleared. The last snapshot becomes the
+// baseline for the next one.
 func (b LastBackup) Accepted() LastBackup {
 	if b.Shrunk != "" {
 		b.Sound = b.Taken
@@ -86,7 +86,7 @@ func (e *Environment) NewestBackup() *model.Snapshot {
 	return nil
 }
 
-// BackupOverdue says how an environment that serves has missed its schedule; "" if it has not.
+// BackupOverdue describes how a running environment has missed its backup schedule, or returns "" if it has not.
 func (e *Environment) BackupOverdue(now time.Time) string {
 	if e.Settings.Backup == nil || e.Deleted || !e.Serves() {
 		return ""
@@ -97,7 +97,8 @@ func (e *Environment) BackupOverdue(now time.Time) string {
 	}
 	due, err := e.Settings.Backup.Tasks()[model.BackupTask].Next(since)
 	patience := overdueAfter
-	if open := e.OpenStart(model.BackupTask); open != nil && open.State == model.CommandRunning { // it may be large, or it may hang
+	// A backup is still running. It may be a large one, or it may hang.
+	if open := e.OpenStart(model.BackupTask); open != nil && open.State == model.CommandRunning {
 		patience += 2 * e.LastBackup.Took
 	}
 	if err != nil || now.Sub(due) < patience {

@@ -13,7 +13,7 @@ import (
 
 // BackupSource is the state of one backup that a rollout waits for.
 type BackupSource struct {
-	Environment *Environment // nil if it does not exist, or cannot be read
+	Environment *Environment // the environment to back up; nil if it does not exist or cannot be read
 	Run         *Command     // nil until the run has been requested
 }
 
@@ -26,7 +26,7 @@ func (s *Snapshot) readBackupSources(batch func(func(*pgx.Batch)) error) error {
 		}
 		for _, backup := range e.Running.Progress.Backups {
 			var source BackupSource
-			// Read the run first. If it has succeeded, the environment's row then has its snapshot.
+			// Read the backup's run before the environment. If the run has succeeded, the environment's row is then sure to contain its snapshot.
 			err := batch(func(b *pgx.Batch) {
 				query.Row(b, &source.Run, `SELECT (SELECT `+CommandJSON+` FROM forge.commands c WHERE id = $1)`, backup.Command)
 			})

@@ -78,8 +78,8 @@ func (r *commandRows) addTo(environments map[string]*Environment) {
 	}
 }
 
-// Tasks returns the tasks of the revision that is live or was live last, and those of the backup. In a stopped environment they
-// have no schedule, and with `background: false` only those of the backup have one.
+// Tasks returns the tasks of the revision that is live or was live last, and the backup's tasks. In a stopped environment they
+// have no schedule, and with `background: false` only the backup's tasks have a schedule.
 func (e *Environment) Tasks() map[string]model.Task {
 	if e.Deleted || e.Served == nil {
 		return nil

@@ -21,7 +21,7 @@ func (s Snapshot) ConsoleName() string {
 	return s.Console.Domains[0].Name
 }
 
-// Sites returns everything that can have domains: the environments, and the console.
+// Sites returns all possible owners of a domain: the environments, and the console.
 func (s Snapshot) Sites() []*Environment {
 	if s.Console == nil {
 		return s.Environments
@@ -29,7 +29,7 @@ func (s Snapshot) Sites() []*Environment {
 	return append(slices.Clip(s.Environments), s.Console)
 }
 
-// OwnerOf returns the name of the site that has a domain, or "".
+// OwnerOf returns the name of the environment, or of the console, that owns a domain. It returns "" if the domain has no owner.
 func (s Snapshot) OwnerOf(domain string) string {
 	for _, e := range s.Sites() {
 		for _, d := range e.Domains {
@@ -52,8 +52,8 @@ INSERT INTO forge.console_daemons SELECT $1::text, $2::text, $3::jsonb
  WHERE NOT EXISTS (SELECT FROM forge.console_daemons WHERE (node, name, daemon) = ($1, $2, $3))
 ON CONFLICT (node) DO UPDATE SET name = excluded.name, daemon = excluded.daemon`
 
-// QueueConsoleName gives the console a name, or none if name is "". It never takes a name from an environment. It also
-// deletes the daemons that are not among members.
+// QueueConsoleName sets the console's public domain name, or removes it if name is "". It never takes a domain away from an environment. It also unregisters
+// the console's backend daemons that are not in the list members.
 func QueueConsoleName(b *pgx.Batch, name string, members []string) {
 	b.Queue(`DELETE FROM forge.domains WHERE environment = $1 AND name <> $2`, wire.ConsoleSite, name)
 	b.Queue(`INSERT INTO forge.domains (name, environment, tls) SELECT $2::text, $1::text, 'auto' WHERE $2 <> '' ON CONFLICT DO NOTHING`,

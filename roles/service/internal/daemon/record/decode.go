@@ -20,7 +20,7 @@ type reader struct {
 }
 
 // queueRows queues a query that has a column named environment, and that selects the environment $1, or all. It leaves out
-// the rows that cannot be decoded, and records their errors. what names such a row in the error.
+// the rows that cannot be decoded, and records their errors. The parameter what describes such a row in the error.
 func queueRows[T any](r reader, what string, list *[]T, scan pgx.RowToFunc[T], sql string) {
 	if r.environment != "" { // use a separate statement for one environment, so that its cached plan can use the index on the name
 		sql = strings.ReplaceAll(sql, "$1 IN ('', ", "$1 IN (")
@@ -29,7 +29,7 @@ func queueRows[T any](r reader, what string, list *[]T, scan pgx.RowToFunc[T], s
 }
 
 // QueueReadable is query.Structs for a query that has a column named environment. It leaves out the rows that cannot be
-// decoded, and records their errors in unreadable, by environment. what names such a row in the error.
+// decoded, and records their errors in unreadable, by environment. The parameter what describes such a row in the error.
 func QueueReadable[T any](b *pgx.Batch, unreadable map[string]error, what string, list *[]T, sql string, args ...any) {
 	b.Queue(sql, args...).Query(decodeRows(unreadable, what, list, pgx.RowToStructByPos[T]))
 }

@@ -28,21 +28,21 @@ const (
 	LocalKey   = "localhost"
 )
 
-// Issuance is what the coordinator stores about getting one name's certificate.
+// Issuance is what the coordinator stores about getting one domain's certificate.
 type Issuance struct {
 	Certificate model.Certificate `json:"certificate,omitzero"`
 	IssuedBy    string            `json:"issued_by,omitempty"` // the ACME directory of the authority that issued the certificate
 	RenewAt     time.Time         `json:"renew_at,omitzero"`
 	AskAt       time.Time         `json:"ask_at,omitzero"`    // when to request renewal information; zero if the authority offers none
 	Window      time.Time         `json:"window,omitzero"`    // the start of the renewal window in which RenewAt was chosen
-	Replaces    string            `json:"replaces,omitempty"` // Certificate's id in renewal information
+	Replaces    string            `json:"replaces,omitempty"` // the id of Certificate in the ACME renewal information (ARI)
 
-	// The remaining fields describe the order for the next certificate, at the authority of Directory.
+	// The remaining fields describe the ACME order for the next certificate. Directory identifies its certificate authority.
 	Directory string    `json:"directory,omitempty"`
-	Order     string    `json:"order,omitempty"`    // the order's URL
+	Order     string    `json:"order,omitempty"`    // the URL of the ACME order
 	Posted    string    `json:"posted,omitempty"`   // the URL of the challenge that the authority has been asked to validate
-	Refusals  int       `json:"refusals,omitempty"` // orders in a row that the authority has refused
-	Failures  int       `json:"mishaps,omitempty"`  // other failures in a row
+	Refusals  int       `json:"refusals,omitempty"` // the number of consecutive ACME orders that the certificate authority has refused
+	Failures  int       `json:"mishaps,omitempty"`  // the number of consecutive failures other than refusals
 	RetryAt   time.Time `json:"retry_at,omitzero"`
 	Error     string    `json:"error,omitempty"`
 	Alarm     bool      `json:"alarm,omitempty"` // the failure is serious enough for a notification
@@ -53,7 +53,7 @@ type Domain struct {
 	Name, Environment string
 	TLS               model.TLS
 	Since             time.Time
-	Thumbprint        string             // the ACME account's thumbprint; "" unless hosts should answer the name's challenges
+	Thumbprint        string             // the ACME account's thumbprint; "" unless hosts should answer the domain's ACME challenges
 	Certificate       *model.Certificate // nil unless the vault has it
 	Issuance          Issuance
 	StoredAt          time.Time     // when Certificate was stored
@@ -84,7 +84,8 @@ SELECT d.name, d.environment, d.tls, d.since, coalesce(a.public, ''),
         AND EXISTS (SELECT FROM forge.secrets k WHERE (k.kind, k.name) = ('issuer', 'account') AND NOT k.removed)
  WHERE $1 IN ('', d.environment) ORDER BY d.name`
 
-// expiredKeysSQL removes the keys that no domain uses, once their certificates have expired. An order ends within a week.
+// expiredKeysSQL removes the keys that no domain uses, once their certificates have expired. It waits a week for the key of an ACME order, because such an
+// order expires within that time.
 const expiredKeysSQL = `
 WITH own AS (
   DELETE FROM forge.own_certificates o WHERE (o.certificate->>'not_after')::timestamptz < coordination.clock()
@@ -139,8 +140,8 @@ func (s Snapshot) DomainHosts(e *Environment) (serving, behind []string) {
 		case e.Reports[h.Name].Domains == digest:
 			serving = append(serving, h.Name)
 		case e.IsConsole() && e.Reports[h.Name].DomainProblem != "" && s.servedByAny(e, digest):
-			// Every host is asked to serve the console, even if another program has its ports.
-			// Such a host does not count as behind, because DNS does not point to it.
+			// Every host is asked to serve the console, even if another program occupies its HTTP ports. A host with occupied ports is not listed in behind,
+			// because DNS does not point to it.
 		default:
 			behind = append(behind, h.Name)
 		}

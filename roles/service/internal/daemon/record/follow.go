@@ -23,9 +23,9 @@ type Publication struct {
 	Last   Attempt      `json:"last"`
 }
 
-// Attempt is the latest rollout that follow has requested for a publication.
+// Attempt is the latest rollout that the setting `follow` has requested for the release that the channel last published.
 type Attempt struct {
-	Number    int         `json:"number"` // 0: there is none
+	Number    int         `json:"number"` // the number of the attempt; 0 if there has been none
 	State     model.State `json:"state"`
 	Reason    string      `json:"reason"`
 	Blameless bool        `json:"blameless"`
@@ -49,7 +49,7 @@ const publicationSQL = `CASE WHEN c.version IS NULL THEN '{}' ELSE jsonb_build_o
             ORDER BY r.ordinal DESC LIMIT 1)) END`
 
 const (
-	// The pause before follow tries again doubles from firstRetry to lastRetry.
+	// The pause before a failed automatic deployment (`follow`) is retried doubles from firstRetry to lastRetry.
 	firstRetry, lastRetry = 5 * time.Second, 30 * time.Minute
 	// quietAttempts is how many rollouts may fail through a fault of the fleet before the environment is reported as behind.
 	quietAttempts = 2
@@ -64,7 +64,7 @@ func (e *Environment) Stopped() bool {
 	return e.Live != nil && stop(*e.Live) || slices.ContainsFunc(e.Waiting, stop)
 }
 
-// Course reports whether `follow` must request a rollout now. behind is the reason why the environment does not run its
+// Course reports whether `follow` must request a rollout now. The result behind is the reason why the environment does not run its
 // channel's release and is not deploying it either.
 func (e *Environment) Course(now time.Time) (due bool, behind string) {
 	switch {

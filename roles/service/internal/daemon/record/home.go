@@ -13,11 +13,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// HomeRequest is the column home_request of forge.environments: a person's choice of a home, for which nothing is copied.
+// HomeRequest is the column home_request of forge.environments: an operator's request to make a host the home, without copying any data to it.
 type HomeRequest struct {
 	ID         string `json:"id"`
 	Host       string `json:"host"`
-	Replaces   uint64 `json:"replaces"` // the home's number at the time of the request
+	Replaces   uint64 `json:"replaces"` // the sequence number of the home choice that was current at the time of the request
 	Generation uint64 `json:"generation"`
 }
 
@@ -29,7 +29,7 @@ type Restore struct {
 	Of       string       `json:"of"` // the environment whose snapshots are used
 	Backup   model.Backup `json:"backup"`
 	Snapshot string       `json:"snapshot,omitempty"`
-	// OldHomeIsOff says that the rollout need not wait for the old home while that is absent.
+	// OldHomeIsOff is true if the operator has declared the old home host powered off, so the rollout does not wait for it while it is disconnected.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 	// The request is valid only while the following fields match the environment's state.
 	Live       string `json:"live,omitempty"`
@@ -48,7 +48,7 @@ func (e *Environment) Member(h model.Host) bool {
 	return e.Live != nil && h.Carries(e.Live.Selector) && !e.Waits(h.Name)
 }
 
-// Fleet returns what the rules of the home need to know about the hosts.
+// Fleet returns the facts about the hosts that package home needs to choose the home host.
 func (e *Environment) Fleet(generation uint64) home.Fleet {
 	return home.Fleet{Generation: generation, Reports: e.Reports, Selects: e.Selects}
 }
@@ -62,7 +62,7 @@ func (e *Environment) Doubt(generation uint64) string {
 	return ""
 }
 
-// Host returns a host of the fleet. One that was removed has only its name.
+// Host returns the host with the given name. If that host was removed from the fleet, only the name is set in the result.
 func (s Snapshot) Host(name string) model.Host {
 	if i := slices.IndexFunc(s.Hosts, func(h model.Host) bool { return h.Name == name }); i >= 0 {
 		return s.Hosts[i]
@@ -122,7 +122,8 @@ func (s Snapshot) HomeObstacle(e *Environment, labels []string) string {
 	case s.Host(e.Home.Host).Present && !slices.Contains(hosts, e.Home.Host):
 		return fmt.Sprintf("%s holds the data, and lacks the labels; give them back with: forgeyard host label %[1]s %s; afterwards you can %s",
 			e.Home.Host, strings.Join(labels, " "), e.ChangeHome(target))
-	case e.HasHome() && !slices.Contains(hosts, e.Home.Host) && e.Settings.Backup != nil: // a move cannot be advised, because it needs the home host
+	// Do not advise a move, because a move needs the home host to be connected.
+	case e.HasHome() && !slices.Contains(hosts, e.Home.Host) && e.Settings.Backup != nil:
 		return fmt.Sprintf("%s holds the data, and is gone or lacks the labels %s; if it is lost, use the last backup: forgeyard env restore %s --to %s",
 			e.Home.Host, strings.Join(labels, ", "), e.Name, target)
 	case e.HasHome() && !slices.Contains(hosts, e.Home.Host):

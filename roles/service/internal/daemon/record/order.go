@@ -1,4 +1,4 @@
-// This file turns a stored order, which names rollouts, into the order that a host gets.
+// This file turns a stored order, which refers to rollouts by id, into the complete order that is sent to a host.
 
 package record
 
@@ -41,7 +41,7 @@ func splitAddresses(text string) map[string]string {
 	return addresses
 }
 
-// Wire returns the order for its host. rollouts has those that the order names, by id.
+// Wire returns the order in the form that is sent to its host. The map rollouts holds the rollouts that the order refers to, by id.
 func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	w := o.Wanted
 	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}

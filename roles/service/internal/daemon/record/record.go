@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// TokenTTL is how long a host stays in a rollout without a newer order. It outlasts a failover.
+// TokenTTL is how long a host continues a rollout without receiving a newer order, before it reverts. It is longer than a failover of the coordinator.
 const TokenTTL = 30 * time.Second
 
 // Rollout is a row of forge.rollouts. Its revision has no files.
@@ -70,26 +70,26 @@ type Progress struct {
 	Epoch      uint64             `json:"epoch,omitempty"`
 	Prior      string             `json:"prior,omitempty"`    // the rollout that was live when this one began
 	Hosts      []string           `json:"hosts,omitempty"`    // fixed when the rollout begins, with the canaries first
-	Absent     []string           `json:"absent,omitempty"`   // left out of the rollout, or later of its watch
+	Absent     []string           `json:"absent,omitempty"`   // the hosts that were left out of the rollout, or later out of its watch period
 	Applying   int                `json:"applying,omitempty"` // how many of Hosts should start the candidate
 	Reason     string             `json:"reason,omitempty"`
 	Log        []string           `json:"log,omitempty"`
-	// Blameless says that the rollout reverts through no fault of its candidate, so `follow` tries it again.
+	// Blameless is true if the rollout reverts for a reason other than the new revision, so `follow` tries it again.
 	Blameless bool `json:"blameless,omitempty"`
-	// BeforeUntil ends the lease of `before` on the first host. It is zero unless that command may be running.
+	// BeforeUntil is when the lease of the `before` command on the first host expires. It is zero unless that command may be running.
 	BeforeUntil time.Time `json:"before_until,omitzero"`
 	// Replaces is what was live when the rollout began. A rollback may replace that before this rollout ends.
 	Replaces *Replaced `json:"replaces,omitempty"`
 	// ImageDigest is the digest to which the first host resolved the image's name in its registry. RevisionSQL adds it to the revision.
 	ImageDigest string `json:"image_digest,omitempty"`
-	// Addresses are those of the used environments when the rollout began. RevisionSQL adds them to the revision.
+	// Addresses holds the addresses of the environments under `uses`, as they were when the rollout began. RevisionSQL adds them to the revision.
 	Addresses map[string]string `json:"addresses,omitempty"`
 	// OtherPorts lists the ports of other environments, which the variables and secrets must not contain. It is set from feature version 7 on.
 	OtherPorts []wire.OtherPort `json:"other_ports,omitempty"`
-	// Backups are those that precede the migration; from feature version 10.
+	// Backups lists the backups that are taken before the migration. It is set from feature version 10 on.
 	Backups []model.MigrationBackup `json:"backups,omitempty"`
 
-	// A restore or a move has the following. OldHome is "" unless the data leaves a host that runs the service.
+	// The following fields are set only for a restore or a move. OldHome is "" unless the data leaves a host that runs the service.
 	OldHome     string            `json:"old_home,omitempty"`
 	OldHomeStep wire.HandoverStep `json:"old_home_step,omitempty"` // the step that OldHome must reach
 	Snapshot    string            `json:"snapshot,omitempty"`
@@ -159,7 +159,7 @@ type Wanted struct {
 	Step    model.Step `json:"step,omitempty"`
 	Before  bool       `json:"before,omitempty"`
 	Traffic bool       `json:"traffic,omitempty"`
-	Lease   string     `json:"lease,omitempty"`   // the rollout whose `before` may finish
+	Lease   string     `json:"lease,omitempty"`   // the rollout whose `before` command is allowed to keep running until it finishes
 	Domains string     `json:"domains,omitempty"` // the digest of the domains
 	// These lists are strings with spaces between the entries, so that two orders can be compared with ==.
 	Commands string `json:"commands,omitempty"`
@@ -225,7 +225,7 @@ type Environment struct {
 	Commands  []Command              `db:"-"` // the unfinished commands, oldest first
 	Schedules []Schedule             `db:"-"`
 	Domains   []Domain               `db:"-"`
-	// selected has the home, and the hosts that the settings, the live rollout or the running one select.
+	// selected holds the home host, and the hosts whose labels match the settings, the live rollout or the running rollout.
 	selected map[string]bool
 }
 
@@ -289,7 +289,7 @@ type Snapshot struct {
 	Hosts        []model.Host
 	Environments []*Environment // sorted by name; includes deleted environments that some host still has
 	Strays       []Report       // reports about environments that the database does not have
-	// Console stands for the console's public name, and has only Domains, Orders and Reports. It is nil if there are none.
+	// Console stands for the console's public name, and has only Domains, Orders and Reports. It is nil if the console has no such rows.
 	Console *Environment
 	// Unreadable has the errors of the environments with a row that cannot be decoded. Environments lacks those.
 	Unreadable map[string]error
@@ -367,8 +367,7 @@ func readEnvironments(batch func(func(*pgx.Batch)) error, name string) (s Snapsh
 		s.Unreadable = map[string]error{}
 		r := reader{b, name, s.Unreadable}
 		query.PlanOnce(b)
-		// Read the reports first. A report that is newer than its environment's row would look like a decision that the
-		// database has lost.
+		// Read the reports first. A report that is newer than its environment's row would look like a live rollout that the database has lost.
 		queueRows(r, "a host's report", &reports, func(row pgx.CollectableRow) (report Report, err error) {
 			err = row.Scan(&report.Host, &report.Report)
 			return report, err
@@ -452,7 +451,8 @@ func (e *Environment) add(r Rollout) {
 	case model.Live:
 		e.Live = &r // rollouts go live in the order of their requests, so the last one is the live one
 		if r.Ordinal <= e.Since {
-			r.Selector = e.Settings.Hosts // the hosts of the deleted environment may belong to others now
+			// Use the labels from the settings, because the hosts of the deleted environment may belong to other environments now.
+			r.Selector = e.Settings.Hosts
 		} else if r.Action != model.Stop {
 			e.Served = &r
 		}

@@ -215,7 +215,8 @@ func (s Snapshot) Incapable(hosts []string, needs []wire.Capability) string {
 		Names(old), strings.Join(slices.Compact(lacking), ", "))
 }
 
-// RequireFeature refuses capabilities whose fields a daemon of an earlier build would drop from the orders that it forwards.
+// RequireFeature returns an error if the needed capabilities require a higher feature version than the cluster has. An older daemon would drop their fields
+// from the orders that it forwards.
 func RequireFeature(view cluster.View, needs []wire.Capability) error {
 	var early []string
 	version := view.Feature
@@ -227,7 +228,7 @@ func RequireFeature(view cluster.View, needs []wire.Capability) error {
 	return cluster.RequireFeature(view.View, version, "a service that uses "+strings.Join(early, ", "))
 }
 
-// Names lists the first few hosts.
+// Names formats the names of the first few hosts for a message.
 func Names(hosts []string) string {
 	const shown = 10
 	if len(hosts) <= shown {

@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// PasswordVersionSQL is the version of the secret that the access rule of a row e of forge.environments names, or 0 if it is not stored.
+// PasswordVersionSQL is the version of the secret that holds the password of an environment's access rule (in a row e of forge.environments), or 0 if it is not
+// stored.
 const PasswordVersionSQL = `CASE WHEN e.settings ? 'access' THEN coalesce((SELECT s.version FROM forge.secrets s
   WHERE s.kind = 'environment' AND s.scope = e.name AND s.name = e.settings->'access'->>'password_secret' AND NOT s.removed), 0) ELSE 0 END`
 

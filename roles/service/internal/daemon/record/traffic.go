@@ -49,7 +49,7 @@ func QueueRequestCounts(b *pgx.Batch, counts map[string]wire.Traffic) {
 	b.Queue(addCountsSQL, counts)
 }
 
-// LastHour sums up the counts of one environment, which are ordered by their minute. It returns nil without a request.
+// LastHour sums up the counts of one environment, which are ordered by their minute. It returns nil if there were no HTTP requests.
 func LastHour(counts []RequestCount, now time.Time) *model.Traffic {
 	t := model.Traffic{Until: now.Truncate(time.Minute).Add(time.Minute).UTC()}
 	bounds, seconds := wire.LatencyBounds(), 0.0

@@ -1,4 +1,4 @@
-// This file finds the used environments that are down, so that the failure of a rollout can name them.
+// This file finds out which of an environment's dependencies (`uses`) are down, so that the reason of a failed rollout can mention them.
 
 package record
 

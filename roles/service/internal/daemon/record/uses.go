@@ -63,7 +63,7 @@ func (s *Snapshot) readUsed(batch func(func(*pgx.Batch)) error) error {
 	return batch(func(b *pgx.Batch) { query.Structs(b, &s.Used, usedSQL, names) })
 }
 
-// Addresses returns the address of each used environment by its name under `uses`. problem says why one of them is missing.
+// Addresses returns the address of each used environment by its name under `uses`. The result problem says why one of them is missing.
 func (s Snapshot) Addresses(uses map[string]string) (addresses map[string]string, problem string) {
 	for _, name := range slices.Sorted(maps.Keys(uses)) {
 		address, err := s.addressOf(uses[name])
@@ -175,11 +175,11 @@ func (s Snapshot) shareAnAddress(a, b UsedEnvironment) bool {
 	})
 }
 
-// OtherPorts lists the ports of other environments that can also be reached through the host names under an environment's `uses`. likely
-// has the ports that are easily confused: those of the used environment's project, and those of tcp services. likely omits environments
-// that are copies of another, so that adding a copy causes no warning in production.
+// OtherPorts lists the ports of other environments that can also be reached through the host names under an environment's `uses`. The result likely has the
+// ports that are easily confused: those of the used environment's project, and those of tcp services. likely omits environments that are copies of another, so
+// that adding a copy causes no warning in production.
 func (s Snapshot) OtherPorts(environment string, uses map[string]string) (all, likely []wire.OtherPort) {
-	addresses, _ := s.Addresses(uses) // a name without an address leads nowhere
+	addresses, _ := s.Addresses(uses) // The problem is ignored, because no port can be reached through a host name that has no address.
 	intended := append(slices.Collect(maps.Values(uses)), environment)
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {
 		used, _ := s.used(uses[name])
@@ -240,7 +240,7 @@ func (s Snapshot) Unreachable(uses map[string]string, hosts []string) string {
 		if !slices.Contains(names, used.Name) {
 			continue
 		}
-		address, _ := s.address(used) // Addresses reports the error
+		address, _ := s.address(used) // The error is ignored here, because Addresses reports it.
 		for _, host := range hosts {
 			if theirs := s.hostsOf(used); strings.HasPrefix(address, model.LocalAddress+":") && !slices.Contains(theirs, host) {
 				return fmt.Sprintf("%s cannot reach %s, because %s has only a local address; "+

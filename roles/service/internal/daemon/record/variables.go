@@ -118,7 +118,7 @@ func (e *Environment) VariablesPending() bool {
 	return !maps.Equal(next.Env, e.Live.Revision.Env) || !maps.Equal(e.Variables, e.Live.Overlay.Variables)
 }
 
-// VariableChange belongs to a restart that changes variables.
+// VariableChange describes the change of variables that a restart carries out.
 type VariableChange struct {
 	Names     []string         `json:"names"`
 	Base      string           `json:"base"`   // the rollout that was live at the request

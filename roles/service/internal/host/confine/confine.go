@@ -14,12 +14,12 @@ import (
 
 // Spec describes one run. The program gets the caller's variables and standard streams.
 type Spec struct {
-	Program  string   `json:"program"` // its path on the host
+	Program  string   `json:"program"` // the path of the program on the host
 	Args     []string `json:"args"`
 	Hostname string   `json:"hostname"`
 	Scratch  string   `json:"scratch"` // an empty folder, over which the new root is mounted
 	Mounts   []Mount  `json:"mounts"`
-	// Users and Groups begin with the range that has the id 0.
+	// Users and Groups are the id mappings of the user namespace. Each begins with the range that contains the id 0.
 	Users  []Range `json:"users"`
 	Groups []Range `json:"groups"`
 }
@@ -44,7 +44,8 @@ func (s Spec) Command() []string {
 	return []string{"/proc/self/exe", childmode.ConfineArgument, string(text)}
 }
 
-// Go runs init on the main thread, whose namespaces are the ones that run changes.
+// init runs the confined program if this process was started for that. It must happen in init, which Go runs on the main thread, because run changes that
+// thread's namespaces.
 func init() { childmode.Confine.Enter(runConfined) }
 
 func runConfined() int {

@@ -47,7 +47,7 @@ func (s Spec) run() (status int, err error) {
 	}
 	go func() { // this goroutine runs until the process exits
 		for range signals {
-			_ = cmd.Process.Signal(syscall.SIGINT) // restic 0.14 removes its lock only on this signal
+			_ = cmd.Process.Signal(syscall.SIGINT) // Send SIGINT, because restic 0.14 removes its repository lock only on that signal.
 		}
 	}()
 	if err := cmd.Wait(); cmd.ProcessState == nil || !cmd.ProcessState.Exited() {

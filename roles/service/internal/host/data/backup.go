@@ -32,9 +32,9 @@ const (
 // Backups implements tasks.Backups.
 type Backups struct {
 	*repositories
-	pause *pause // belongs to the loop
+	pause *pause // only the environment's event loop may access it
 
-	// The lock of repositories protects the following fields.
+	// The mutex of the embedded repositories protects the following fields.
 	rereadAt  time.Time
 	damage    string // the damage that the last check found
 	checkedAt time.Time
@@ -49,14 +49,15 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 		return nil, err
 	}
 	defer unlock()
-	if b.checkedAt.After(began) || job.Repository.Origin.Fleet == "" { // the daemon has not stored this result yet, or cannot
+	// Use the local result of the check, because the daemon has not stored it yet, or cannot store it.
+	if b.checkedAt.After(began) || job.Repository.Origin.Fleet == "" {
 		job.Repository.Damage = b.damage
 	}
 	if job.Task == model.BackupTask {
 		if job.Repository.Origin, err = b.continueHistory(ctx, job.Repository, job.Revision); err != nil {
 			return nil, err
 		}
-	} else if job.Repository.Recorded.Fleet != "" && !job.Repository.Restored { // a check deletes this history's partial snapshots
+	} else if job.Repository.Recorded.Fleet != "" && !job.Repository.Restored { // A check also deletes the partial snapshots of this fleet's backup history.
 		job.Repository.Origin = job.Repository.Recorded
 	}
 	err = b.use(job.Repository, job.Revision, job.Task, job.Log, func(repository restic.Repository) (err error) {
@@ -94,14 +95,14 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	if reread {
 		b.rereadAt = began
 	}
-	if settings.Sound.ID != "" && !job.Stopped { // this snapshot's size decides whether the warning remains
+	if settings.Sound.ID != "" && !job.Stopped { // The size of this snapshot decides whether the warning about a shrunken backup remains.
 		settings.Shrunk = ""
 	}
 	settings.Shrunk = cmp.Or(settings.Shrunk, b.shrunk)
 	policy := restic.Retention{Keep: restic.Keep(settings.Keep), Wait: settings.Problem(settings.Of) != "" || c.killed != ""}
 	if settings.Sound.ID != "" {
 		policy.Baseline = &settings.Sound.Bytes
-	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump { // a release before 0.7.0 recorded the last snapshot
+	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump { // Forgeyard before 0.7.0 recorded the last snapshot
 		policy.Baseline = &settings.Last.Bytes
 	}
 	outcome, err := restic.Conclude(ctx, repository, c.snapshot, policy)
@@ -135,13 +136,13 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	return result, err
 }
 
-// taken is a new snapshot.
+// taken is a snapshot that a backup has just taken.
 type taken struct {
 	snapshot restic.Snapshot
 	killed   string // set if the service had to be killed
 }
 
-// take makes the files consistent, as service.yaml says, and copies them.
+// take makes the files consistent by the method that service.yaml specifies, and backs them up as a snapshot.
 func (b *Backups) take(ctx context.Context, repository restic.Repository, job tasks.BackupJob, reread bool) (t taken, err error) {
 	s := job.Revision.Service
 	contents := restic.Contents{

@@ -29,7 +29,7 @@ func allPaths(f folder.Folder) []string {
 	return append(volumePaths(volumes.Names(f)), folder.DataName)
 }
 
-// finalCopy returns the contents of the second pass. first is the snapshot of the first pass, or zero if a reboot has lost it.
+// finalCopy returns the contents of the second pass. The parameter first is the snapshot of the first pass, or zero if a reboot has lost it.
 func finalCopy(f folder.Folder, c restic.Contents, first restic.Snapshot) restic.Contents {
 	c.Partial, c.Urgent, c.Parent, c.Reread = false, true, first.ID, first.ID == ""
 	for _, path := range c.Paths {

@@ -1,4 +1,4 @@
-// This file provides a guard with real folders and a simulated repository, in a loop that replaces the keeper's.
+// This file provides the test fixture: a Guard with real folders and a simulated backup repository, driven by a loop that stands in for the keeper's.
 
 package data
 

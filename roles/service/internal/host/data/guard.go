@@ -66,9 +66,9 @@ type Runner interface {
 type Facts struct {
 	home.Activity
 	Base     *wire.Instance // the instance that the host last adopted as live, or nil
-	Next     *wire.Instance // if Base is nil, the instance that is about to use the volumes, or nil
+	Next     *wire.Instance // when Base is nil: the instance that is about to use the volumes, or nil
 	Stopped  bool           // no process of the service is left, apart from commands
-	Changing bool           // a rollout or its watch needs the service
+	Changing bool           // true while a rollout or its watch period needs the service to run
 	Writing  bool           // a task, a command or `before` may be writing to the volumes
 }
 
@@ -113,7 +113,8 @@ type Stored struct {
 	Base       *wire.Instance
 }
 
-// Load reads home.json and swap.json at the keeper's start. running says that the service's processes were inherited.
+// Load reads home.json and swap.json at the keeper's start. The parameter running is true if the service's processes are still running from the previous
+// keeper.
 func (g *Guard) Load(s Stored, running bool) {
 	g.mark.load()
 	h := &g.host
@@ -156,11 +157,11 @@ func (g *Guard) Dismiss(dismissed bool) {
 	g.host.Dismissed = dismissed
 }
 
-// Advance takes the next steps of a swap, a hand-over and a backup.
+// Advance takes the next steps of any replacement of the volumes by a restore, any hand-over of the data to another host, and any backup.
 func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
 	g.surveyVolumes(f)
 	activity := f.Activity
-	activity.Idle = f.Idle && g.cfg.Loop.Jobs() == 0 // a cancelled `load` may still be running
+	activity.Idle = f.Idle && g.cfg.Loop.Jobs() == 0 // Wait for the loop's jobs too, because a cancelled `load` command may still be running.
 	effects := g.swap(activity)
 	if effects.FailRestore != "" {
 		activity.Restore = ""
@@ -171,7 +172,7 @@ func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
 	return g.permit, effects
 }
 
-// swap carries out the permit's action on the volumes of a restore.
+// swap replaces the volumes with the restored ones, keeps the replacement or undoes it, as the permit says.
 func (g *Guard) swap(a home.Activity) (effects Effects) {
 	var err error
 	switch g.host.Permit(a).Swap {
@@ -218,7 +219,7 @@ func (g *Guard) look(volume string) home.Folder {
 
 // surveyVolumes notes which volumes have files, and notices the loss of one.
 func (g *Guard) surveyVolumes(f Facts) {
-	if g.host.Swap != "" || g.host.SwapUnknown { // the volumes in place may not be the recorded ones
+	if g.host.Swap != "" || g.host.SwapUnknown { // Skip the survey during a restore, because the volumes in place may not be the recorded ones.
 		return
 	}
 	s := home.Survey{Look: g.look, Needed: volumesOf(cmp.Or(f.Base, f.Next)), Used: g.used || !f.Idle, UsedUntil: g.mark.crash}
@@ -255,8 +256,8 @@ func (g *Guard) Close(base *wire.Instance) {
 	}
 }
 
-// Sweep deletes the files that failed restores have fetched. last is the last rollout, and active says that it is still going
-// forward. No job may be running.
+// Sweep deletes the files that failed restores have fetched. The parameter last is the id of the last rollout, and active is true if that rollout is still in
+// progress and not reverting. No job may be running.
 func (g *Guard) Sweep(last string, active bool) {
 	spared := g.host.Swap
 	if active {
@@ -277,7 +278,7 @@ func (g *Guard) Sweep(last string, active bool) {
 	}
 }
 
-// Report adds the data's part to a report. cluster is the one whose orders the host obeys.
+// Report adds the state of the environment's data to a report. The parameter cluster identifies the cluster whose orders the host obeys.
 func (g *Guard) Report(r *wire.Report, cluster string, base *wire.Instance) {
 	if stored := g.file.stored.In(cluster); stored.Number > 0 {
 		r.Home = &stored.Home

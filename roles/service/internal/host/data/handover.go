@@ -25,7 +25,7 @@ type handover struct {
 	ordered  *wire.Handover
 	state    wire.HandoverReport
 	job      *eventloop.Job[copied]
-	first    restic.Snapshot // zero after a reboot
+	first    restic.Snapshot // the snapshot of the first copy pass; zero after a reboot
 	stopping time.Time       // when the order to stop came
 }
 
@@ -51,7 +51,7 @@ func (h *handover) follow(ordered *wire.Handover) {
 	}
 }
 
-// advance takes the ordered step. refusal is the permit's reason for refusing, if any.
+// advance takes the step of the hand-over that the order asks for. The parameter refusal is Permit.Refusal, which may be empty.
 func (h *handover) advance(f Facts, refusal string) {
 	o := h.ordered
 	switch {

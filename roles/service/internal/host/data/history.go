@@ -1,4 +1,4 @@
-// This file maintains history.json, which records from which snapshots the volumes descend. A restored database cannot
+// This file maintains history.json, which records the backup snapshots from which the volumes are derived. A restored database cannot
 // know that, because it has forgotten the snapshots since its own backup.
 
 package data
@@ -58,10 +58,10 @@ func (r *repositories) continueHistory(ctx context.Context, settings wire.Reposi
 			return origin, err
 		}
 	}
-	if last, found := listing.Find(settings.Last.ID); found && lacksBranchPoint { // a release before 0.8.0 took the snapshot
+	if last, found := listing.Find(settings.Last.ID); found && lacksBranchPoint { // Forgeyard before 0.8.0 took the snapshot
 		past.Recorded = last.Origin
 	}
-	record, _ := (&recordFile{folder: r.Folder}).load() // the guard reports an unreadable record
+	record, _ := (&recordFile{folder: r.Folder}).load() // The error is ignored here, because the Guard reports an unreadable record.
 	err = r.history.update(r.Folder, func(h *history) {
 		past.Taken = h.Taken
 		if h.Rollout == record.Rollout {
@@ -88,6 +88,6 @@ func (r *repositories) recordRestore(ctx context.Context, repository restic.Repo
 	if err != nil {
 		return err
 	}
-	s, _ := listing.Find(snapshot) // if the snapshot is missing, the download reports that
+	s, _ := listing.Find(snapshot) // A missing snapshot is ignored here, because the download reports it.
 	return r.history.update(r.Folder, func(h *history) { h.Restored, h.Rollout = s.Origin, rollout })
 }

@@ -83,8 +83,8 @@ func (a *setAside) sizes() []model.SetAside {
 	return a.job.Result
 }
 
-// useMark is a file that tells the next keeper until when processes have used the volumes. If writing it fails, a volume that
-// was emptied just before a crash counts as lost, which is the safe side.
+// useMark is a file whose modification time tells the next keeper when processes last used the volumes. If writing it fails, a volume that was emptied just
+// before a crash counts as lost, which is the safe assumption.
 type useMark struct {
 	path    string
 	written time.Time
@@ -93,11 +93,11 @@ type useMark struct {
 
 func (m *useMark) load() {
 	if info, err := os.Stat(m.path); err == nil {
-		m.crash = info.ModTime().Add(2 * surveyEvery) // the last write may not have reached the disk
+		m.crash = info.ModTime().Add(2 * surveyEvery) // Add a margin, because the last write of the mark may not have reached the disk.
 	}
 }
 
-// set updates the mark. It is called after each survey of the volumes.
+// set records in the mark file whether the volumes are in use. It is called after each inspection of the volumes.
 func (m *useMark) set(inUse bool) {
 	exists := !m.written.IsZero() || !m.crash.IsZero()
 	m.crash = time.Time{}

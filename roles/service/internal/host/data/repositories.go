@@ -73,7 +73,7 @@ func (r *repositories) ofRollout(ctx context.Context, id string, rev model.Revis
 	})
 }
 
-// withSettings is ofRollout for a caller that opens the repository itself.
+// withSettings is like ofRollout, but passes only the repository's settings to f, which opens the repository itself.
 func (r *repositories) withSettings(ctx context.Context, id string, f func(context.Context, wire.Repository) error) error {
 	for pause := (backoff.Pause{First: 25 * time.Millisecond, Limit: 2 * time.Second}); ; {
 		settings, err := r.Daemon.Repository(ctx, r.Folder.Environment(), id)

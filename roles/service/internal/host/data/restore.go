@@ -102,7 +102,7 @@ func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *r
 		shrunk, cmp.Or(settings.Sound.ID, "one"), newest.ShortID(), howToList(settings))
 }
 
-// checkFits fails if a revision may be unable to use a snapshot. named says that a person has chosen the snapshot.
+// checkFits fails if a revision may be unable to use a snapshot. The parameter named is true if an operator has chosen the snapshot explicitly.
 func checkFits(s model.Snapshot, rev model.Revision, named bool) error {
 	switch loads, otherFiles := len(rev.Service.Backup.Load) > 0, !s.Dump && s.Version != rev.Version; {
 	case s.Dump && !loads:
@@ -130,7 +130,7 @@ func (r Restores) checkSpace(ctx context.Context, repository restic.Repository, 
 		s.ShortID(), units.Bytes(s.Bytes), r.Folder, units.Bytes(free))
 }
 
-// Fetch writes the snapshot's files beside the volumes that serve, and returns the snapshot. chosen is what Prepare has returned.
+// Fetch downloads the snapshot's files into a folder beside the volumes in use, and returns the snapshot. The parameter chosen is the result of Prepare.
 func (r Restores) Fetch(ctx context.Context, o wire.Rollout, chosen model.Snapshot) (model.Snapshot, error) {
 	rev, dir := o.Candidate.Revision, r.Folder.Restoring(o.ID)
 	needed := rev.Service.Backup.Volumes

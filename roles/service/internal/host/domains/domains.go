@@ -1,4 +1,4 @@
-// Package domains keeps an environment's names and certificates. They are on disk with their keys, because a host must
+// Package domains keeps an environment's domain names and certificates. They are on disk with their keys, because a host must
 // boot without the fleet.
 package domains
 
@@ -44,10 +44,10 @@ type Set struct {
 	delayed   bool // a port that the domains need is not open yet
 }
 
-// fetchState is what is known of the requests to the daemon.
+// fetchState is the state of the host's requests to the daemon for the domains.
 type fetchState struct {
 	running  bool
-	digest   string // failures and retryAt count for this digest
+	digest   string // the digest of the domains to which failures and retryAt apply
 	failures int
 	retryAt  time.Time
 	problem  string
@@ -84,7 +84,7 @@ func decide(o *Order, served string, f fetchState) action {
 	return fetchAgain
 }
 
-// Sync brings the domains in line with an order, and opens their ports unless all services behind them are still starting.
+// Sync updates the domains to match an order, and opens their ports unless all services behind them are still starting.
 func (s *Set) Sync(o *Order, service Service) {
 	s.service = service
 	if !s.loaded {
@@ -133,7 +133,8 @@ func (s *Set) Reachable() bool { return s.Has() && s.portError == "" && !s.delay
 
 // Report returns the digest of the served domains, or else the problem that prevents the host from serving them.
 func (s *Set) Report() (digest, problem string) {
-	if problem = cmp.Or(s.portError, s.fetch.problem); problem != "" || s.delayed { // a certificate authority could not reach a closed port
+	// Report no digest while a port is closed, because a certificate authority could not reach it.
+	if problem = cmp.Or(s.portError, s.fetch.problem); problem != "" || s.delayed {
 		return "", problem
 	}
 	return s.served.Digest, ""
@@ -150,18 +151,18 @@ func (s *Set) Newer() string {
 	return strings.Join(names, " ")
 }
 
-// Close takes the names out of service, and leaves them on disk.
+// Close stops serving the domains, but leaves them and their certificates on disk.
 func (s *Set) Close() {
 	s.announce(wire.Domains{})
 	if s.served.Digest != "" {
 		s.Listeners.Proxy.SetDomains(s.Environment, nil)
-		_, _ = s.Listeners.sync() // the environments that need a listener report its error
+		_, _ = s.Listeners.sync() // The error is ignored here, because the environments that need a listener report it.
 	}
 }
 
 func (s *Set) load() {
 	text, err := os.ReadFile(s.Folder.Domains())
-	if err == nil && json.Unmarshal(text, &s.served) != nil { // the decoder's error could quote a key
+	if err == nil && json.Unmarshal(text, &s.served) != nil { // Do not pass on the JSON decoder's error, because it could quote a private key.
 		s.served, err = wire.Domains{}, errors.New("the file is damaged")
 	}
 	if err == nil {
@@ -171,7 +172,7 @@ func (s *Set) load() {
 	}
 }
 
-// startFetch requests the domains in the background. It is not a job of the loop, because the request blocks for as
+// startFetch requests the domains in the background. It does not use an eventloop.Job, because the request blocks for as
 // long as the link is disconnected.
 func (s *Set) startFetch() {
 	f := &s.fetch

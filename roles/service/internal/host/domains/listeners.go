@@ -50,7 +50,7 @@ func (l *Listeners) Expect(environment string) {
 	l.setUser(environment, &portUser{service: ServiceAwaited, secure: true})
 }
 
-// setUser records an environment's state. It is nil for an environment without domains.
+// setUser records an environment's state. The parameter user is nil for an environment without domains.
 func (l *Listeners) setUser(environment string, user *portUser) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,7 +84,7 @@ func (l *Listeners) Close() {
 	l.mu.Lock()
 	l.closed = true
 	l.mu.Unlock()
-	_, _ = l.sync() // only opening a port can fail
+	_, _ = l.sync() // The error is ignored, because only opening a port can fail.
 }
 
 // sync keeps exactly those ports open that the proxy's domains need. It returns the ports whose opening it has delayed.

@@ -1,4 +1,4 @@
-// This file chooses a name's certificate when the daemon sends one that differs from the host's.
+// This file chooses a domain's certificate when the daemon sends one that differs from the host's.
 
 package domains
 
@@ -56,6 +56,6 @@ func leafOf(chain string) *x509.Certificate {
 	if block == nil {
 		return nil
 	}
-	leaf, _ := x509.ParseCertificate(block.Bytes) // the proxy reports a certificate that it cannot use
+	leaf, _ := x509.ParseCertificate(block.Bytes) // The error is ignored here, because the proxy reports a certificate that it cannot use.
 	return leaf
 }

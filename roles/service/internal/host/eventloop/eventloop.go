@@ -19,7 +19,7 @@ type Loop struct {
 	work   sync.WaitGroup
 
 	again     bool
-	deadlines []time.Time // the times that were passed to Due, sorted; only their arrival removes them
+	deadlines []time.Time // the times that were passed to Due, sorted; each is removed only when it has arrived
 	poll      time.Time   // the earliest time that was passed to WakeAt, until it arrives
 	jobs      int
 }
@@ -110,7 +110,7 @@ func (l *Loop) Due(t time.Time) bool {
 	return false
 }
 
-// WakeAt makes Next return at t, or earlier. It is for a caller that polls, and so names a new time after each wake-up.
+// WakeAt makes Next return at t, or earlier. It is for a caller that polls, and so passes a new time after each wake-up.
 func (l *Loop) WakeAt(t time.Time) {
 	if l.poll.IsZero() || t.Before(l.poll) {
 		l.poll = t

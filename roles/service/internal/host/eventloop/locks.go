@@ -7,13 +7,13 @@ import (
 	"sync"
 )
 
-// Locks keeps a job from overlapping with a cancelled job that is still ending. The zero value is ready for use.
+// Locks is a set of named locks. They keep a job from overlapping with a cancelled job that has not returned yet. The zero value is ready for use.
 type Locks struct {
 	mu   sync.Mutex
 	held map[string]chan struct{}
 }
 
-// Lock waits for the lock of a key, or for the end of ctx.
+// Lock acquires the lock with the given key. It waits until the lock is free or ctx is cancelled.
 func (l *Locks) Lock(ctx context.Context, key string) (unlock func(), err error) {
 	for {
 		l.mu.Lock()

@@ -1,16 +1,16 @@
-// This file defines the paths that belong to the home, to backups and to restores.
+// This file defines the paths of the files that are used for the home host's record, for backups and for restores.
 
 package folder
 
 import "path/filepath"
 
-// DataName and VolumesName name the two folders that hold a service's files. A snapshot has the same two.
+// DataName and VolumesName name the two folders that hold a service's files. A backup snapshot contains the same two folders.
 const DataName, VolumesName = "data", "volumes"
 
 // Home returns the path of the file that records which host holds the environment's data. The file is kept for as long as the data.
 func (f Folder) Home() string { return f.path("home.json") }
 
-// History returns the path of the file that records from which snapshots the volumes descend.
+// History returns the path of the file that records the backup snapshots from which the volumes are derived.
 func (f Folder) History() string { return f.path("history.json") }
 
 // InUse returns the path of a marker file that exists while processes use the volumes. After a crash, its modification time shows roughly when they last ran.
@@ -29,5 +29,5 @@ func (f Folder) SetAside(rollout ...string) string {
 	return f.path("set-aside", filepath.Join(rollout...))
 }
 
-// Restic holds restic's cache and temporary files.
+// Restic returns the folder for restic's cache and temporary files.
 func (f Folder) Restic(name ...string) string { return f.path("restic", filepath.Join(name...)) }

@@ -30,7 +30,7 @@ func (f Folder) MarkNewVolumes(volumes map[string]string) (err error) {
 	return err
 }
 
-// BeginFirstStart records that a process starts on the volumes, and reports whether any of them is new.
+// BeginFirstStart records that a process is starting on the volumes, and reports whether this is the first start on any of them.
 func (f Folder) BeginFirstStart(volumes map[string]string) (first bool) {
 	for name := range volumes {
 		if _, err := os.Stat(f.firstStart(name)); err == nil {
@@ -44,9 +44,9 @@ func (f Folder) BeginFirstStart(volumes map[string]string) (first bool) {
 // FinishFirstStart records that a process has become healthy on the volumes.
 func (f Folder) FinishFirstStart(volumes map[string]string) {
 	for name := range volumes {
-		_ = os.Remove(f.firstStart(name)) // a leftover record only gives the next start more time
+		_ = os.Remove(f.firstStart(name)) // The error is ignored, because a leftover marker only gives the next start more time.
 	}
-	_ = os.Remove(f.firstStart()) // fails while the folder still has records of other volumes
+	_ = os.Remove(f.firstStart()) // The error is ignored, because the removal is meant to fail while the folder still has markers of other volumes.
 }
 
 // ForgetFirstStarts deletes all records, because the volumes that they refer to have been replaced.
@@ -62,7 +62,7 @@ func (f Folder) UnfinishedVolumes(volumes map[string]string) (paths []string) {
 	return paths
 }
 
-// HasFiles reports whether a volume has an entry. It counts a volume that cannot be read as one with files, and overlooks
+// HasFiles reports whether a volume contains any file or folder. It counts a volume that cannot be read as one with files, and ignores
 // the lost+found of a new disk.
 func (f Folder) HasFiles(volume string) bool {
 	dir, err := os.Open(f.Volumes(volume))

@@ -25,13 +25,13 @@ func (f Folder) Environment() string {
 // State returns the path of the file with the state that the keeper needs after a reboot.
 func (f Folder) State() string { return f.path(StateFile) }
 
-// Revisions holds one folder for each staged revision.
+// Revisions returns the folder that has one subfolder for each staged revision.
 func (f Folder) Revisions() string { return f.path("revisions") }
 
-// Revision holds the files of one revision.
+// Revision returns the folder with the files of one revision.
 func (f Folder) Revision(id string) string { return f.path("revisions", id) }
 
-// Staging holds the revisions that are not complete yet.
+// Staging returns the folder for the revisions that are still being downloaded.
 func (f Folder) Staging() string { return f.path("staging") }
 
 // Current returns the path of the symlink to the active revision of a service that consists only of files.
@@ -49,16 +49,16 @@ func VolumeSeed(name string) string { return ".volume-" + name }
 // User returns the path of the file that records which user runs the environment's commands. The file is kept for as long as the data.
 func (f Folder) User() string { return f.path("user.json") }
 
-// Output is the log of the processes.
+// Output returns the path of the log of the processes' output.
 func (f Folder) Output() string { return f.path("output.log") }
 
-// Requests is the log of the proxy's requests.
+// Requests returns the path of the proxy's request log.
 func (f Folder) Requests() string { return f.path("requests.log") }
 
-// Rules holds the access rule and the maintenance.
+// Rules returns the path of the file with the access rule and the maintenance settings.
 func (f Folder) Rules() string { return f.path("rules.json") }
 
-// Domains holds the names, with their certificates and keys.
+// Domains returns the path of the file with the domain names, their certificates and their keys.
 func (f Folder) Domains() string { return f.path("domains.json") }
 
 // Images returns the folder with the records of loaded images, or the part of it for one revision.
@@ -85,7 +85,7 @@ func (f Folder) Create() error {
 // Link atomically points the symlink Current at a revision.
 func (f Folder) Link(id string) error {
 	next := f.Current() + ".new"
-	_ = os.Remove(next) // left by a crash
+	_ = os.Remove(next) // A crash may have left this temporary symlink behind.
 	if err := os.Symlink(filepath.Join("revisions", id), next); err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-// This file opens a folder whose path a service may have changed.
+// This file safely opens a folder in whose path a service may have planted a symlink.
 
 package folder
 

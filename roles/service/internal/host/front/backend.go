@@ -47,8 +47,8 @@ type Tally struct {
 	verdict  atomic.Pointer[string]
 }
 
-// Count starts a new tally.
-// It calls notify once, when at least `least` requests have been counted and the failed fraction exceeds share (0 to 1). notify must not block.
+// Count starts a new tally of the backend's requests. It calls notify once, when the number of requests has reached the parameter least and the failed fraction
+// exceeds the parameter share (0 to 1). notify must not block.
 func (b *Backend) Count(share float64, least int, notify func()) *Tally {
 	t := &Tally{backend: b, failure: "no answer or a 5xx answer", least: int64(least), share: share, notify: notify}
 	if b.protocol == model.ProtocolH2C {
@@ -73,7 +73,8 @@ func (t *Tally) tooMany(requests, errs int64) bool {
 	return requests >= t.least && float64(errs) > t.share*float64(requests)
 }
 
-// Undecided reports whether the error limit would be exceeded if the open requests that may be long polls turned out to hang.
+// Undecided reports whether the result depends on open requests that may be either long polls or hung. That is so if counting them as failures would exceed the
+// error limit.
 func (t *Tally) Undecided() bool {
 	suspects := t.backend.suspects.Load()
 	return t.tooMany(t.requests.Load()+suspects, t.errors.Load()+suspects)

@@ -1,4 +1,4 @@
-// This file exchanges messages with one proxy.
+// This file exchanges messages with one proxy child process.
 
 package front
 
@@ -14,11 +14,11 @@ const ackSeconds = 10
 
 // Process is a running proxy.
 type Process interface {
-	// Send writes a line with an order, and then the listeners of its new ports. If that fails, Receive fails too.
+	// Send writes one line with an order to the proxy, and then passes it the listening sockets of the order's new ports. If that fails, Receive fails too.
 	Send(order []byte, listeners []int)
 	// Receive reads one event.
 	Receive(event []byte) (int, error)
-	// CloseOrders asks the proxy to exit.
+	// CloseOrders closes the pipe that carries the orders, which asks the proxy to exit.
 	CloseOrders()
 	// Kill stops the proxy at once.
 	Kill()
@@ -39,7 +39,7 @@ func newChild(p Process) *child {
 	return &child{Process: p, acks: make(chan routes.Ack, 1), gone: make(chan struct{}), has: map[int64]bool{}}
 }
 
-// read passes events on until the process has exited.
+// read receives the proxy's events and dispatches them, until the proxy has exited.
 func (p *child) read(addUsage func(routes.Usage)) {
 	defer close(p.gone)
 	for buffer := make([]byte, routes.MaxEvent); ; {
@@ -55,7 +55,7 @@ func (p *child) read(addUsage func(routes.Usage)) {
 			continue
 		}
 		select {
-		case <-p.acks: // discard an acknowledgement that was never received
+		case <-p.acks: // Discard an earlier acknowledgement that no caller has read.
 		default:
 		}
 		p.acks <- *e.Ack

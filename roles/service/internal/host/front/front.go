@@ -47,7 +47,7 @@ type Front struct {
 	inherited map[string]int // the listeners by address; it is set from Inherit until Resume
 }
 
-// New returns a front without ports.
+// New returns a Front that has no open ports yet.
 func New(system System, log *slog.Logger) *Front {
 	f := &Front{system: system, log: log, state: state{environments: map[string]*environment{}, refused: make(chan struct{}, 1)}}
 	f.seq = time.Now().UnixNano() // start above the previous binary's sequence numbers, because answers to those may still arrive
@@ -113,14 +113,14 @@ func (f *Front) closePort(p *Port) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ports = slices.DeleteFunc(f.ports, func(other *Port) bool { return other == p })
-	_ = f.publish() // without a proxy nothing is left to close
+	_ = f.publish() // The error is ignored: if no proxy is running, there is no port left to close.
 	f.system.StopListening(p.fd)
 }
 
 // Drain returns at once: the proxy drains a closed port by itself, and the keeper waits for its backends.
 func (*Port) Drain(context.Context) {}
 
-// update applies a change to the state, and publishes it if change returns true.
+// update applies a change to the state, and publishes it to the proxies if the function change returns true.
 func (f *Front) update(change func(*state) bool) {
 	f.state.mu.Lock()
 	changed := change(&f.state)
@@ -130,7 +130,7 @@ func (f *Front) update(change func(*state) bool) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_ = f.publish() // the method watch retries and logs the error
+	_ = f.publish() // The error is ignored here, because the method watch retries and logs it.
 }
 
 func (f *Front) publish() error {
@@ -163,7 +163,7 @@ func (f *Front) publish() error {
 			return errors.New("the proxy has exited; see the keeper's log for the cause")
 		}
 	}
-	for _, p := range f.former { // older proxies get each route change too, for their open connections
+	for _, p := range f.former { // Proxies from before an upgrade get each route change too, because they still serve open connections.
 		table := o.Table
 		if p.ignoresRules {
 			table = table.WithoutGuarded()
@@ -212,7 +212,7 @@ func (f *Front) flush() (busy []string) {
 	return busy
 }
 
-// Flush returns once the front has all that the proxies have counted and recorded so far.
+// Flush returns once the Front has received all request counts and log lines that the proxies have collected so far.
 func (f *Front) Flush() { f.flush() }
 
 // Busy reports whether any proxy has an open request to a backend.
@@ -221,6 +221,6 @@ func (f *Front) Busy(b *Backend) bool { return slices.Contains(f.flush(), b.addr
 // Drain waits until a backend has no open request, or ctx is done. New requests must already go elsewhere.
 func (f *Front) Drain(ctx context.Context, b *Backend) {
 	for pause := (backoff.Pause{First: 2 * time.Millisecond, Limit: 200 * time.Millisecond}); ctx.Err() == nil && f.Busy(b); {
-		_ = pause.Sleep(ctx) // the loop's condition sees the cancellation
+		_ = pause.Sleep(ctx) // The error is ignored, because the loop's condition notices the cancellation.
 	}
 }

@@ -1,4 +1,4 @@
-// This file passes the listeners and the proxies to the keeper's next binary. That works only with the system OS.
+// This file passes the listeners and the proxies to the keeper's next binary. That works only with OS, the real implementation of System.
 
 package front
 
@@ -49,7 +49,7 @@ func (f *Front) Inherit(e Estate) error {
 		if err != nil {
 			return err
 		}
-		found, _ := os.FindProcess(old.PID) // it never fails on Linux
+		found, _ := os.FindProcess(old.PID) // FindProcess never fails on Linux.
 		p := newChild(&osProcess{found, os.NewFile(uintptr(old.Orders), "orders"), events})
 		p.ignoresRules = !old.KnowsRules
 		f.former = append(f.former, p)
@@ -58,7 +58,7 @@ func (f *Front) Inherit(e Estate) error {
 	return nil
 }
 
-// Resume starts this binary's proxy, and retires the earlier ones once it serves.
+// Resume starts this binary's proxy after a keeper upgrade. Once that proxy serves, Resume tells the inherited proxies to drain and exit.
 func (f *Front) Resume() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 // refusalsShown is how long refusals are remembered after the last one.
 const refusalsShown = 10 * time.Minute
 
-// Refusals describes a run of refused connections with no long pause between them.
+// Refusals describes a series of refused connections with no long pause between them.
 type Refusals struct {
 	routes.Refusals
 	// Until is the time at which the series is forgotten.
@@ -40,5 +40,5 @@ func (f *Front) Refusals(environment string) (clients, headers Refusals) {
 	return f.state.environment(environment).refusedClients, f.state.refusedHeaders
 }
 
-// Refused returns a channel that has a value after a new refusal.
+// Refused returns a channel that receives a signal after each new refused connection.
 func (f *Front) Refused() <-chan struct{} { return f.state.refused }

@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// state has its own mutex, because usage arrives while an order waits for its acknowledgement.
+// state holds the desired routing table and the proxies' counts. It has its own mutex, because counts arrive while an order to the proxy waits for its
+// acknowledgement.
 type state struct {
 	mu           sync.Mutex
 	environments map[string]*environment
@@ -113,7 +114,7 @@ func (f *Front) SetReadiness(r routes.Readiness) {
 	f.update(func(s *state) bool { return replace(&s.host.Readiness, r) })
 }
 
-// SetBalancers replaces the trusted peers. If an entry is invalid, it returns an error and changes nothing.
+// SetBalancers replaces the addresses of the trusted load balancers. If an entry is invalid, it returns an error and changes nothing.
 func (f *Front) SetBalancers(b model.Balancers) error {
 	if _, err := b.TrustedRanges(); err != nil {
 		return err
@@ -125,7 +126,7 @@ func (f *Front) SetBalancers(b model.Balancers) error {
 	return nil
 }
 
-// NeededPorts reports which of the two shared ports the current domains need.
+// NeededPorts reports whether the current domains need the shared HTTP port and the shared HTTPS port.
 func (f *Front) NeededPorts() map[routes.PortName]bool {
 	f.state.mu.Lock()
 	defer f.state.mu.Unlock()
@@ -166,7 +167,7 @@ func (f *Front) TakeTraffic() map[string]wire.Traffic {
 	return all
 }
 
-// Recorded returns a channel that has a value when TakeRecords may have something to return.
+// Recorded returns a channel that receives a signal when TakeRecords may have new log lines to return.
 func (f *Front) Recorded(environment string) <-chan struct{} {
 	f.state.mu.Lock()
 	defer f.state.mu.Unlock()

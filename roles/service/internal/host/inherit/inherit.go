@@ -1,4 +1,4 @@
-// Package inherit carries file descriptors and a document from a process to the binary that it executes in its place.
+// Package inherit passes file descriptors and a JSON document across exec, from a process to the binary that replaces it.
 package inherit
 
 import (
@@ -33,10 +33,10 @@ type Will struct {
 	err error
 }
 
-// Add returns the number under which the next binary finds c.
+// Add makes the next binary inherit c, and returns the descriptor number under which that binary finds it.
 func (w *Will) Add(c syscall.Conn) int { return w.keep(Copy(c)) }
 
-// AddFD is Add for a descriptor.
+// AddFD is like Add, but takes a raw file descriptor.
 func (w *Will) AddFD(fd int) int { return w.keep(unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 3)) }
 
 func (w *Will) keep(fd int, err error) int {
@@ -78,7 +78,7 @@ func Execute[T any](w *Will, program, dir string, estate T) error {
 	if err = errors.Join(os.Remove(f.Name()), err, w.err); err != nil {
 		return err
 	}
-	syscall.ForkLock.RLock() // no child may get the descriptors
+	syscall.ForkLock.RLock() // Block forks, so that no child process inherits the descriptors.
 	defer syscall.ForkLock.RUnlock()
 	for _, fd := range w.fds {
 		defer syscall.CloseOnExec(fd)
@@ -95,7 +95,7 @@ func Receive[T any]() (*T, error) {
 	if err != nil {
 		return nil, nil
 	}
-	_ = os.Unsetenv(variable) // the name is valid
+	_ = os.Unsetenv(variable) // Unsetenv cannot fail, because the name is valid.
 	f := os.NewFile(uintptr(fd), "inheritance")
 	defer f.Close()
 	var doc document[T]

@@ -24,14 +24,14 @@ type addresses struct {
 	file    string        // file stores the addresses across an upgrade, because the new binary is executed with the original flags.
 	changed chan struct{} // wakes the session that reports the capabilities
 
-	mu sync.Mutex // held during a change
+	mu sync.Mutex // held while the address is being changed
 }
 
 func newAddresses(h *host) *addresses {
 	a := &addresses{ports: h.ports, file: filepath.Join(h.Dir, "private-addresses"), changed: make(chan struct{}, 1)}
 	list := h.Private
 	if h.inherited == nil {
-		_ = os.Remove(a.file) // it exists only after a change
+		_ = os.Remove(a.file) // The error is ignored, because the file exists only if the address has been changed.
 	} else if stored, err := os.ReadFile(a.file); err == nil {
 		list = string(stored)
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -63,8 +63,8 @@ func (a *addresses) change(address string, all []*environment) error {
 	}
 	a.ports.SetPrivate(list)
 	for _, e := range all {
-		e.loop.Post(func() {})                  // the loop opens its ports after each event
-		e.loop.Ask(func() bool { return true }) // the ports are open once the loop handles the next event
+		e.loop.Post(func() {})                  // Post an empty event, because the loop opens its ports after each event.
+		e.loop.Ask(func() bool { return true }) // Wait until the loop has handled one more event. By then the ports are open.
 	}
 	select {
 	case a.changed <- struct{}{}:
@@ -81,5 +81,5 @@ func (s server) serveAddress(conn *local.Conn, address string) {
 	} else {
 		s.Logger.Info("the private address has changed", "address", address)
 	}
-	_ = local.Send(conn, answer) // the caller reports a missing answer
+	_ = local.Send(conn, answer) // The error is ignored, because the other side reports a missing answer.
 }

@@ -18,7 +18,7 @@ var (
 )
 
 // withAdvice appends advice to a failed command's last output lines if they suggest a cause on the
-// host. beside is true if the command ran beside an older process.
+// host. The parameter beside is true if the command ran beside an older process.
 func withAdvice(lines []string, beside bool) []string {
 	has := func(pattern *regexp.Regexp) bool { return slices.ContainsFunc(lines, pattern.MatchString) }
 	switch {

@@ -1,9 +1,9 @@
-// This file holds the state of an environment from the keeper's start until its service first answers. Three things wait in
-// that time, and their waits can overlap:
+// This file holds the state of an environment from the keeper's start until its service first answers. The base (the last live instance), the first start and
+// the ports each wait in that time, and their waits can overlap:
 //
-// 	the base         baseAwaitsOrders → baseAwaitsCatchUp → baseFree
-// 	the first start  startPending ⇄ startAwaitsUsed → startAllowed
-// 	the ports        portsUnused → portsDelayed → portsOpen
+//	the base         baseAwaitsOrders → baseAwaitsCatchUp → baseFree
+//	the first start  startPending ⇄ startAwaitsUsed → startAllowed
+//	the ports        portsUnused → portsDelayed → portsOpen
 
 package keeper
 
@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// awaitOrdersAtBoot is how long a keeper waits for orders before it starts the last finalized revisions.
+	// awaitOrdersAtBoot is how long a keeper waits for orders before it starts the revisions that were last live on this host.
 	awaitOrdersAtBoot = 5 * time.Second
 	// startupLimit is how long a service that is starting may keep its ports closed, and its host out of the load balancer.
 	startupLimit = time.Minute
@@ -24,8 +24,8 @@ type baseState int
 
 const (
 	baseFree          baseState = iota
-	baseAwaitsOrders            // the stored revision waits, because the daemon may know a newer one
-	baseAwaitsCatchUp           // the stored revision waits, because a newer revision's migration may have made it unsafe to run
+	baseAwaitsOrders            // the stored revision is not started yet, because the daemon may know a newer one
+	baseAwaitsCatchUp           // the stored revision is not started yet, because a newer revision's migration may have made it unsafe to run
 )
 
 type startState int
@@ -44,9 +44,10 @@ const (
 	portsOpen
 )
 
-// boot belongs to the environment's loop. Its zero states describe an environment that is new to the host.
+// boot tracks what an environment still waits for after the keeper's start. Only the environment's loop uses it. Its zero states describe an environment that
+// is new to the host.
 type boot struct {
-	// due reports whether a time has come, and otherwise makes the loop wake then.
+	// due reports whether the given time has passed. If it has not, due schedules a wake-up of the loop for that time.
 	due func(time.Time) bool
 
 	base        baseState
@@ -55,7 +56,7 @@ type boot struct {
 	usedUntil   time.Time
 	ports       portsState
 	portsUntil  time.Time
-	withHost    bool // the delay of the ports began with the keeper, so it affects the host's readiness
+	withHost    bool // true if the ports have been held closed since the keeper started, which affects the host's readiness
 }
 
 // afterReboot begins the boot of a stored environment whose processes are not running.
@@ -90,7 +91,7 @@ func (b *boot) advanceBase(hasBase, catchingUp bool) {
 	}
 }
 
-// advanceStart begins or finishes the wait for the environments that this one depends on, which awaited lists. A rollout never waits.
+// advanceStart begins or finishes the wait for the environments that this one depends on, which the parameter awaited lists. A rollout never waits.
 // It returns a line for the environment's log if the wait begins or expires.
 func (b *boot) advanceStart(hasNext, inRollout bool, awaited []string) (note string, changed bool) {
 	switch {

@@ -35,7 +35,7 @@ type Config struct {
 	// Succession replaces the keeper's binary after each value from Replace. Both may be nil.
 	Succession Succession
 	Replace    <-chan os.Signal
-	// Stop begins a planned stop when it is closed: the keeper lets a balancer remove the host, and then exits. It may be nil.
+	// Closing Stop begins a planned stop: the keeper waits until a load balancer has removed the host, and then exits. It may be nil.
 	Stop <-chan struct{}
 }
 
@@ -58,9 +58,9 @@ var ErrBusy = errors.New("a command is running")
 type Succession interface {
 	// CheckSuccessor fails unless the binary on disk can take over.
 	CheckSuccessor(ctx context.Context) error
-	// Replace executes the new binary, and returns only on failure. healthy lists the keys of the healthy units.
+	// Replace executes the new binary, and returns only on failure. The parameter healthy lists the keys of the healthy process units.
 	Replace(healthy []string) error
-	// Inherited returns the keys of the healthy units that the previous binary passed to Replace, or nil if there was no upgrade.
+	// Inherited returns the keys of the healthy process units that the previous binary passed to Replace, or nil if there was no upgrade.
 	Inherited() (healthy []string)
 	process.Predecessor
 	// Unclaimed reports whether an inherited process has not been adopted yet.
@@ -78,7 +78,7 @@ type host struct {
 	addresses *addresses
 	listeners *domains.Listeners
 	readiness *readiness.Monitor
-	inherited *process.Inherited // nil unless this binary has replaced another
+	inherited *process.Inherited // the processes that the keeper's previous binary left running; nil unless this binary has replaced another
 
 	dependencies dependencies
 }

@@ -33,11 +33,11 @@ func (e *environment) dataFacts() data.Facts {
 	return f
 }
 
-// advanceData decides which processes may use the volumes. A pass must call it before anything that reads the intent.
+// advanceData decides which processes may use the volumes. Each pass of the loop must call it before it computes the intent (the instances that should run).
 func (e *environment) advanceData() {
 	facts, before := e.dataFacts(), e.data.Permit()
 	permit, effects := e.data.Advance(facts)
-	if permit != before { // repeat the pass, because the rollout has already read the old permit
+	if permit != before { // Repeat the pass of the loop, because the rollout has already acted on the old permit.
 		e.loop.Again()
 	}
 	if facts.Restore != "" {
@@ -56,7 +56,7 @@ func (e *environment) advanceData() {
 	}
 }
 
-// within removes from an intent the instances that the permit does not allow to run on the current volumes.
+// within returns the intent without the instances that the permit forbids to run on the current volumes.
 func (in intent) within(p home.Permit) intent {
 	switch p.Runs {
 	case home.Candidate:
@@ -67,7 +67,8 @@ func (in intent) within(p home.Permit) intent {
 	return in
 }
 
-// commandInstance returns the instance with which commands may start now, or nil. stopped says that the environment is stopped.
+// commandInstance returns the instance that tasks and one-off commands should run in, or nil if none may start now. The result stopped is true if the
+// environment is stopped.
 func (e *environment) commandInstance() (i *wire.Instance, stopped bool) {
 	if e.data.Permit().Runs != home.Service {
 		return nil, false

@@ -38,38 +38,40 @@ type decision struct {
 	environment string
 
 	adopted
-	convergence *convergence // the progress towards a decision that is not adopted yet
+	convergence *convergence // the progress of the switch to a newer live instance that the host has not adopted yet
 	watch       *watch
 }
 
-// convergence tracks the staging and start of a decision's instance. It ends at once if that instance already runs as a healthy candidate.
+// convergence tracks the host's switch to a newer live instance: staging its files and starting it. It finishes at once if that instance already runs as a
+// healthy candidate.
 type convergence struct {
 	decision wire.Decision
-	finalize bool      // the instance was this host's candidate, so the watch applies
-	overdue  time.Time // when the first attempt has taken too long
+	finalize bool      // true if the instance was this host's candidate, so the watch period applies
+	overdue  time.Time // the time after which the first attempt counts as overdue
 	job      *job
 	staged   bool
 	trial    *trial
 	failures int
 	retryAt  time.Time
 	problem  string
-	blocked  bool // its public port has been found taken
+	blocked  bool // true if the instance's public port was found to be in use
 	once     bool // this attempt has to stop the working instance, so it is not retried
 }
 
-// watch is the period after a rollout is finalized, during which the host itself monitors the newly live instance for failures.
+// watch is the period after a rollout has gone live, during which the host itself monitors the newly live instance for failures.
 type watch struct {
 	prior *wire.Instance // the instance to switch back to; if nil, a failure is only reported
 	trial *trial         // nil until the live instance has a running unit
 	until time.Time
 }
 
-// outdates reports whether the host has adopted a rollout that a restored database has lost. live is the rollout that the database considers live.
+// outdates reports whether the host has adopted a rollout that a restored database has lost. The parameter live is the rollout that the database considers
+// live.
 func (a adopted) outdates(live wire.Decision) bool {
 	return live.Number < a.Number || live.Number == a.Number && live.ID != a.Decision
 }
 
-// reset forgets the adopted decision, so that nothing runs.
+// reset forgets the live instance that the host has adopted, so that nothing runs.
 func (d *decision) reset() { d.adopted, d.watch = adopted{}, nil }
 
 // resume restores the state after a keeper start. An unfinished watch period starts again, but can no longer roll back.
@@ -83,7 +85,8 @@ func (d *decision) resume(stored adopted) {
 
 func (d *decision) endWatch() { d.watch, d.Watch = nil, watchPolicy{} }
 
-// follow starts or cancels the switch to the instance that a new order names as live. finalize is true if the host has committed to that instance in a rollout.
+// follow starts or cancels the switch to the instance that a new order names as live. The parameter finalize is true if the host has committed to that instance
+// in a rollout.
 func (d *decision) follow(live wire.Decision, finalize bool) {
 	c := d.convergence
 	rejoins := live.LeftOut && live.ID == d.Decision && d.leaveWatch(live)
@@ -104,8 +107,8 @@ func (d *decision) follow(live wire.Decision, finalize bool) {
 	}
 }
 
-// leaveWatch ends the watch of the adopted decision, because the coordinator has left the host out of it. It reports whether the
-// host has switched back, and so must converge again.
+// leaveWatch ends the watch period of the live instance, because the coordinator has excluded this host from it. It reports whether the host had already
+// switched back to the prior instance, and so must switch to the live one again.
 func (d *decision) leaveWatch(live wire.Decision) (switchedBack bool) {
 	d.endWatch()
 	d.WatchFailure = ""
@@ -151,7 +154,7 @@ func (d *decision) intend(in *intent) {
 	}
 }
 
-// wanted returns the instance of a newer decision that the host has not adopted yet, or nil.
+// wanted returns the newer live instance that the host has not switched to yet, or nil.
 func (d *decision) wanted() *wire.Instance {
 	if d.convergence == nil {
 		return nil
@@ -159,13 +162,13 @@ func (d *decision) wanted() *wire.Instance {
 	return d.convergence.decision.Instance
 }
 
-// converging reports whether the host is on its first attempt to reach a newer decision, and that attempt is not overdue.
+// converging reports whether the host is making its first attempt to switch to a newer live instance, and that attempt is not overdue.
 func (d *decision) converging() bool {
 	return d.convergence != nil && d.convergence.failures == 0 && !d.loop.Due(d.convergence.overdue)
 }
 
-// idle reports whether the stored state fully describes the decision. A convergence that waits after a failure counts
-// as idle, because the keeper's next binary may be what fixes it.
+// idle reports whether the stored state is all that the keeper's next binary needs to take over. A switch that is waiting to retry after a failure counts as
+// idle, because the next binary may be what fixes it.
 func (d *decision) idle() bool {
 	c := d.convergence
 	return (d.watch == nil || d.watch.prior == nil) && (c == nil || c.failures > 0 && !c.staged)
@@ -187,7 +190,7 @@ func (d *decision) converge(p plan) {
 		steady := u.Status().Steady || p.serving == &u.Instance && u.Status().WasSteady
 		// Workers are switched after the web process has been adopted, so that draining them never delays the switch of the traffic.
 		if steady && (p.overlaps(want) || d.processes.WorkersAre(want, process.WasSteady)) {
-			// During a boot the port is still closed, so it may have been taken since the attempt began.
+			// Check the port again. During a boot it is still closed, so another program may have taken it since the attempt began.
 			if !p.booting || d.portIsFree() {
 				d.adopt(u)
 			}
@@ -200,7 +203,7 @@ func (d *decision) converge(p plan) {
 		if c.trial == nil || c.trial.unit != u {
 			c.trial, c.staged = newTrial(u), true
 			baseIsDown := c.once || p.booting && d.Base != nil
-			// Failed probes count now, or the old instance would stay down for as long as the new process hangs.
+			// If the old instance is down, failed probes count as failures too. Otherwise it would stay down for as long as the new process hangs.
 			c.trial.exitsOnly = c.trial.exitsOnly && !baseIsDown
 		}
 		if why := c.trial.failure(); why != "" && c.once {
@@ -209,7 +212,7 @@ func (d *decision) converge(p plan) {
 			c.blocked = u.Status().PortError != ""
 			d.retryLater(why)
 		}
-	case c.staged: // the serving part of the loop is about to start the unit
+	case c.staged: // There is no unit yet, but serving.arrange is about to start it.
 	case c.job == nil:
 		c.job = eventloop.Start(d.loop, d.steps.stage(want.Revision, d.Base, true))
 	case c.job.Done && c.job.Result.err != nil:
@@ -230,8 +233,7 @@ func (d *decision) retryLater(why string) {
 	d.loop.Again()
 }
 
-// adopt makes the convergence's decision the host's current one. u is the new instance's unit if it replaces another
-// instance.
+// adopt completes the switch to the newer live instance, and makes it the host's current one. u is the new instance's unit if it replaces another instance.
 func (d *decision) adopt(u *process.Unit) {
 	c := d.convergence
 	live := c.decision
@@ -280,7 +282,7 @@ func (d *decision) judgeWatch() {
 		return
 	}
 	u := d.processes.Unit(d.Base.ID)
-	if u == nil { // a later candidate has taken its place, and may yet be reverted
+	if u == nil { // The candidate of a later rollout has replaced the watched instance, but that rollout may still be reverted.
 		if d.loop.Due(w.until) {
 			d.endWatch()
 		}
@@ -307,7 +309,8 @@ func (d *decision) judgeWatch() {
 		d.endWatch()
 		d.RejectedLog, _ = u.LastLines()
 		d.setBase(w.prior)
-	case !d.loop.Due(w.until), status.Silent, status.Unresponsive != "": // a busy process can be distinguished from a hung one only by waiting
+	// Keep waiting until the watch period is over and the process responds, because only time can tell a busy process from a hung one.
+	case !d.loop.Due(w.until), status.Silent, status.Unresponsive != "":
 	case w.trial.awaitsRequests() && time.Since(w.until) < routes.LongestPoll:
 		d.loop.WakeAt(time.Now().Add(time.Second))
 	default:
@@ -315,7 +318,7 @@ func (d *decision) judgeWatch() {
 	}
 }
 
-// report adds the adopted decision to a report. It does not overwrite a problem that the report already has.
+// report adds the live rollout that the host has adopted to a report. It does not overwrite a problem that the report already has.
 func (d *decision) report(r *wire.Report) {
 	r.Decision, r.Number, r.Watching, r.Rejected, r.Log = d.Decision, d.Number, d.watch != nil, d.Rejected, d.RejectedLog
 	r.WatchFailure = d.WatchFailure

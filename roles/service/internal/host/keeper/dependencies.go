@@ -1,4 +1,4 @@
-// This file orders the starts and stops of the environments of one host that name each other under `uses`.
+// This file sequences the starts and stops of environments on one host that depend on each other through `uses`.
 
 package keeper
 
@@ -56,7 +56,7 @@ func (d *dependencies) remove(name string) {
 	delete(d.byName, name)
 }
 
-// awaited returns those of uses that the environment name must wait for. Environments that use each other start together.
+// awaited returns the environments in uses that the named environment must wait for before it starts. Environments that use each other start together.
 func (d *dependencies) awaited(name string, uses []string) []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -92,7 +92,7 @@ func (d *dependencies) users(name string) (users []string) {
 	return users
 }
 
-// reaches reports whether from uses to, directly or through other environments of this host. The caller holds d.mu.
+// reaches reports whether the environment `from` depends on the environment `to`, directly or through other environments of this host. The caller holds d.mu.
 func (d *dependencies) reaches(from, to string) bool {
 	seen := map[string]bool{}
 	var visit func(name string) bool

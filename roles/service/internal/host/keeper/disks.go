@@ -1,5 +1,5 @@
 // This file reports the free space of the file systems that hold the keeper's folder, the images and the volumes,
-// and what uses those that are nearly full.
+// and what takes up the space on those that are nearly full.
 
 package keeper
 
@@ -21,7 +21,7 @@ import (
 
 const (
 	measureDisksEvery = 10 * time.Second
-	// surveyLimit is the timeout for scanning what uses a disk.
+	// surveyLimit is the timeout for scanning what takes up a disk's space.
 	// It is shorter than the minute after which the fleet announces a low disk, so the notification can include the result.
 	surveyLimit = 30 * time.Second
 	surveyEvery = 15 * time.Minute
@@ -31,7 +31,7 @@ const (
 
 // Disks measures a machine's file systems.
 type Disks interface {
-	// Disk measures the file system that holds dir. device is the same for all folders of one file system.
+	// Disk measures the file system that holds dir. The result device is the same for all folders of one file system.
 	Disk(dir string) (d model.Disk, device uint64, err error)
 	// ImageStore returns the folder of the container runtime's images; "" if it is unknown.
 	ImageStore() string
@@ -39,7 +39,7 @@ type Disks interface {
 	SystemFolders() []space.Part
 }
 
-// sendDisks tells the daemon of each change, until the session ends.
+// sendDisks reports each change of the disks' space to the daemon, until the session ends.
 func (s server) sendDisks(ctx context.Context, session *uplink.Session) {
 	var sent []model.Disk
 	send := func(now []model.Disk) {
@@ -65,7 +65,7 @@ func (s server) sendDisks(ctx context.Context, session *uplink.Session) {
 	}
 }
 
-// survey is a measurement of what uses a disk.
+// survey is the result of a scan of what takes up a disk's space.
 type survey struct {
 	disk     model.Disk
 	contents []model.DiskContent
@@ -86,7 +86,7 @@ func (s server) survey(ctx context.Context, d model.Disk) survey {
 	if store := s.Machine.ImageStore(); store != "" {
 		parts = append(parts, space.Folder(model.ContentImages, store))
 	}
-	_, device, _ := s.Machine.Disk(d.Path) // If the folder has just been deleted, the device matches no folder to scan.
+	_, device, _ := s.Machine.Disk(d.Path) // The error is ignored. If the folder has just been deleted, no folder matches the device, so nothing is scanned.
 	for i := range parts {
 		parts[i].Roots = slices.DeleteFunc(parts[i].Roots, func(root string) bool {
 			_, other, err := s.Machine.Disk(root)

@@ -1,4 +1,4 @@
-// This file tests when the keeper measures what uses a disk.
+// This file tests when the keeper scans what takes up a disk's space.
 
 package keeper
 

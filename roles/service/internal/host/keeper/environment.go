@@ -1,5 +1,5 @@
 // This file implements the loop of one environment. The loop passes each order to the environment's parts, and calls
-// them in a fixed order after each event.
+// them in a fixed sequence after each event.
 
 package keeper
 
@@ -101,7 +101,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	return e
 }
 
-// run is the loop. inherited says that the processes of the stored state are running already.
+// run is the environment's event loop. The parameter inherited is true if the processes of the stored state are already running, as after a keeper upgrade.
 func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 	s, found, err := e.file.load()
 	e.data.Load(data.Stored{Stop: s.StoppedFor, Generation: s.Stamp.Generation, Base: s.Base}, inherited)
@@ -117,7 +117,7 @@ func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 		e.decision.resume(s.adopted)
 		e.tasks.Restore(s.Ended)
 		e.rollout.resume(s.Rollout)
-		if s.Base != nil { // after a keeper upgrade, the proxy delivers requests before any process has been adopted
+		if s.Base != nil { // Load the secrets to mask now. After a keeper upgrade, the proxy logs requests before any process has been adopted.
 			e.recorder.masks.LearnSecrets(*s.Base)
 		}
 		e.reconcile()
@@ -168,7 +168,7 @@ func (e *environment) accept(o wire.Order, cluster string) {
 		return
 	}
 	o.Leave = o.Leaves()
-	e.rollout.checkToken() // a keeper that was paused may see the order before its timer
+	e.rollout.checkToken() // Check first whether the rollout has timed out, because a keeper that was paused may see the order before the timer fires.
 	if barred := e.data.Follow(&o, cmp.Or(cluster, e.Cluster)); barred {
 		e.decision.reset()
 	}
@@ -191,21 +191,22 @@ func (e *environment) accept(o wire.Order, cluster string) {
 			return u.ID == live.ID && (otherWeb || !maps.Equal(u.Revision.Addresses, live.Revision.Addresses))
 		})
 	}
-	e.decision.follow(o.Live, e.rollout.committed(o.Live.Instance)) // this comes first, because the order may finish the rollout that committed reads
+	// Update the live instance before the rollout, because the order may finish the rollout whose state the call of committed reads.
+	e.decision.follow(o.Live, e.rollout.committed(o.Live.Instance))
 	e.rollout.follow(o, age > 0, e.decision.Number)
 }
 
 // acceptRules applies an order's access and maintenance rules. Neither removing the host from the environment nor
-// restoring the database leaves the site unprotected.
+// restoring the database leaves the service unprotected.
 func (e *environment) acceptRules(o wire.Order, holds bool) {
 	if o.Leave || holds && o.Rules == "" && o.Editions == nil {
 		return
 	}
-	e.rules.Sync(e.Rules, e.NewestRules, false) // The last order may not have been reconciled yet.
+	e.rules.Sync(e.Rules, e.NewestRules, false) // Apply the previous order's rules first, because the loop may not have applied them yet.
 	e.Rules, e.NewestRules = o.Rules, e.rules.Follow(o.Editions, holds)
 }
 
-// join discards the orders of a previous fleet. Otherwise that fleet's stamps would cause the new fleet's orders to be
+// join discards the orders of a previous fleet. Otherwise the version stamps of that fleet's orders would cause the new fleet's orders to be
 // rejected, and its service could not be stopped. A stored state that names no cluster is assigned to the first cluster
 // that the host connects to.
 func (e *environment) join(cluster string) {
@@ -236,7 +237,7 @@ func (e *environment) reconcile() {
 	// Traffic is switched before the state is synced to disk, which may be slow. After a crash between the two, the prior instance serves.
 	err := e.save()
 	if err == nil {
-		err = unsaved // both files are always saved, but the report has room for only one error
+		err = unsaved // Report this error only if there is no other. Both files are always saved, but a report holds only one error.
 	}
 	if err != nil {
 		if e.rollout.canRevert() {
@@ -315,7 +316,8 @@ func (e *environment) intent() intent {
 	return in
 }
 
-// unrestrictedIntent returns what the rollout and the decision want to run, before the restrictions that protect the data are applied.
+// unrestrictedIntent returns the instances that the current rollout and the live rollout want to run, before the restrictions that protect the data are
+// applied.
 func (e *environment) unrestrictedIntent() intent {
 	in := intent{booting: e.boot.holdsBase()}
 	e.rollout.intend(&in)
@@ -360,7 +362,7 @@ func (e *environment) prune() {
 	}
 }
 
-// erase deletes all but the data of an environment that the host has left, and reports whether it has done so.
+// erase deletes everything except the data of an environment that the host has left, and reports whether it has done so.
 func (e *environment) erase() bool {
 	if !e.Leaving || e.serving.activated != nil || e.processes.Len() > 0 || e.busy() || e.data.Host().Swap != "" {
 		return false
@@ -390,7 +392,8 @@ func (e *environment) quiet() bool {
 		e.processes.Len() <= 1 && (u == nil || base != nil && u.ID == base.ID) && (e.Stamp == (wire.Stamp{}) || e.save() == nil)
 }
 
-// routed reports whether requests are routed as they were before the keeper's upgrade. healthy lists the units that were healthy under the previous binary.
+// routed reports whether requests are routed as they were before the keeper's upgrade. The parameter healthy lists the units that were healthy under the
+// previous binary.
 func (e *environment) routed(healthy []string) bool {
 	u := e.serving.unit
 	return u == nil || u.Status().Backend != nil || !isHTTP(&u.Instance) || u.Status().Faults > 0 || !slices.Contains(healthy, u.Key())

@@ -44,7 +44,7 @@ func (es *environments) startStored() error {
 	return err
 }
 
-// start returns the environment of a valid name, and starts its loop if it is new.
+// start returns the environment with the given name, which must be valid. It starts the environment's loop if the environment is new.
 func (es *environments) start(name string) *environment {
 	es.mu.Lock()
 	defer es.mu.Unlock()
@@ -94,7 +94,7 @@ func (es *environments) ordersComplete() {
 	}
 }
 
-// forget ends the loop of an environment that the host has left, and deletes all but its data.
+// forget ends the loop of an environment that the host has left, and deletes everything except its data.
 func (es *environments) forget(name string) {
 	e := es.find(name)
 	if e == nil {

@@ -1,4 +1,4 @@
-// This file tests the stored files and messages of release 0.6.0. The files in testdata/0.6.0 were written by that
+// This file tests the stored files and messages of Forgeyard 0.6.0. The files in testdata/0.6.0 were written by that
 // release's types, with their fields filled in.
 
 package keeper

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// abandoned records a live decision whose instance failed after the host had stopped the working instance for it.
+// abandoned records a live rollout whose instance failed after the host had stopped the working instance for it.
 // It is stored, so that neither a reboot nor an upgrade repeats the attempt.
 type abandoned struct {
 	Decision string `json:"decision"`
@@ -38,7 +38,8 @@ func portProblem(err error) string {
 	return fmt.Sprintf("its public port cannot be opened: %v", err)
 }
 
-// triesOnce reports whether the host makes only one attempt to replace its current instance by want. base is the status of the current instance's unit.
+// triesOnce reports whether the host makes only one attempt to replace its current instance by the instance want. The parameter base is the status of the
+// current instance's unit.
 //
 // If the current instance is crashing anyway, retries do no harm. Workers and files that catch up with a deployment are retried too: their
 // revision runs on the other hosts, so a failure is likely to pass, as when the host boots before its database does.
@@ -49,7 +50,7 @@ func (p plan) triesOnce(want *wire.Instance, base process.Status) bool {
 	return stopsFirst(want) || stopsFirst(p.base) || len(want.Revision.Service.Volumes) > 0 || slices.Contains(p.recent, want.Revision.ID)
 }
 
-// portIsFree reports whether the convergence's instance can open its public port. Otherwise it fails the attempt.
+// portIsFree reports whether the newer live instance can open its public port. If it cannot, portIsFree fails the attempt to switch to it.
 func (d *decision) portIsFree() bool {
 	c := d.convergence
 	why := checkPort(d.ports, c.decision.Instance)
@@ -59,7 +60,7 @@ func (d *decision) portIsFree() bool {
 	return !c.blocked
 }
 
-// beginAttempt lets the convergence's staged instance start, unless that cannot work.
+// beginAttempt lets the newer live instance start once its files are staged, unless a check shows that the start cannot work.
 func (d *decision) beginAttempt(p plan) {
 	c := d.convergence
 	want := c.decision.Instance
@@ -79,7 +80,7 @@ func (d *decision) abandon(why string) {
 	d.retryLater(why)
 	working := d.Base.Revision.Version
 	keep := fmt.Sprintf("rollback %s --to %s", d.environment, working)
-	if working == c.decision.Instance.Revision.Version { // only the settings differ
+	if working == c.decision.Instance.Revision.Version { // Both instances have the same version, and differ only in their settings.
 		keep = "deploy " + d.environment
 	}
 	c.problem += fmt.Sprintf("; the host went back to %s, and does not try again. To keep it: forgeyard env %s; to try again: forgeyard env restart %s",

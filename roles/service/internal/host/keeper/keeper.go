@@ -40,7 +40,7 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	all := &environments{life: ctx, host: h, byName: map[string]*environment{}}
 	var work sync.WaitGroup
 	defer all.loops.Wait()
-	defer work.Wait() // runs before loops.Wait, because a session may still start an environment
+	defer work.Wait() // This runs before loops.Wait, because a session may still start an environment.
 	defer cancel()
 	work.Go(func() { <-ctx.Done(); _ = listener.Close() })
 
@@ -57,7 +57,7 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 		select {
 		case <-ctx.Done():
 		case <-cfg.Stop:
-			forbidReplacing() // no upgrade during a shutdown, because the new binary would not know that it should stop
+			forbidReplacing() // Allow no upgrade during a shutdown, because the new binary would not know that it should stop.
 			h.leaveBalancer(ctx)
 			cancel()
 		}
@@ -71,7 +71,7 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("the keeper's socket: %w", err)
-		default: // out of file descriptors, for example, which must not end the services
+		default: // Other errors, such as running out of file descriptors, must not stop the services.
 			cfg.Logger.Warn("cannot accept the link's connection", "err", err)
 			_ = backoff.Sleep(ctx, time.Second) // after a cancellation, the next Accept fails and stops the loop
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// intent lists the instances that the current rollout and the live decision want to run. Each instance may be nil.
+// intent lists the instances that the current rollout and the live rollout want to run. Each instance may be nil.
 type intent struct {
 	candidate *wire.Instance // the new instance of the active rollout
 	staged    bool           // the candidate's files are on the host
@@ -23,13 +23,13 @@ type intent struct {
 
 	base       *wire.Instance
 	recent     []string       // the revisions that were most recently live here, oldest first
-	converging *wire.Instance // the instance of a newer decision, once it is staged
-	finalizing *wire.Instance // the instance of a newer decision, if it was this host's candidate
-	move       *ports.Move    // the switch to a newer decision's port
+	converging *wire.Instance // a newer live instance that the host is switching to, once its files are staged
+	finalizing *wire.Instance // a newer live instance that was this host's candidate
+	move       *ports.Move    // the switch to the port of a newer live instance
 	prior      *wire.Instance // the instance to which the watch would switch back
 
 	closed  bool // no request may reach the instance that runs
-	booting bool // the live instance must not start yet: it waits for the first orders, a newer decision or its dependencies
+	booting bool // the live instance must not start yet: it waits for the first orders, a newer live revision or its dependencies
 }
 
 // plan is an intent together with what is running now.
@@ -41,8 +41,8 @@ type plan struct {
 	running   map[string]bool // whether each running instance is healthy, by id
 }
 
-// overlaps reports whether an instance can run beside another one. `switch: stop-first` on either side of a change
-// forbids that, since a rollback would contend for the same lock.
+// overlaps reports whether an instance can run beside another one. That is forbidden if either the old or the new revision has `switch: stop-first`, since a
+// rollback would contend for the same lock.
 func (p plan) overlaps(i *wire.Instance) bool {
 	return isHTTP(i) && !p.exclusive && !slices.ContainsFunc([]*wire.Instance{i, p.base, p.applying, p.converging, p.serving}, stopsFirst)
 }
@@ -117,7 +117,7 @@ func (in intent) route(environment string, i *wire.Instance, hold bool) routes.R
 // privatePort returns the port of a `listen` on the private address, or 0.
 func privatePort(listen string) (number int) {
 	if _, port, err := net.SplitHostPort(listen); err == nil && model.ListensPrivately(listen) {
-		number, _ = strconv.Atoi(port) // the daemon has checked it
+		number, _ = strconv.Atoi(port) // The error is ignored, because the daemon has validated the port.
 	}
 	return number
 }
@@ -134,7 +134,7 @@ func (in intent) mounts(environment string, i *wire.Instance) (mounts []routes.M
 	for _, m := range i.Revision.Service.Mounts() {
 		mount := routes.Mount{Prefix: m.Prefix, Folder: m.Folder, Revisions: []string{folder(i.Revision.ID)}, Mutable: i.Revision.Service.WritesTo(m.Folder)}
 		for _, id := range others {
-			if m.Prefix != "/" && id != i.Revision.ID { // the root folder gets no fallback, so that a deleted page is really gone
+			if m.Prefix != "/" && id != i.Revision.ID { // The root folder does not fall back to other revisions, so that a deleted page is really gone.
 				mount.Revisions = append(mount.Revisions, folder(id))
 			}
 		}

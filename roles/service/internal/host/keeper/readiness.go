@@ -52,7 +52,7 @@ func (h *healthHistory) observe(instance string, healthy bool, now time.Time) (r
 	return h.healthySince
 }
 
-// expect counts stored environments as starting until their loops have read their states. Otherwise the first loop could
+// expect marks the stored environments as starting, until their loops have read their states. Otherwise the first loop could
 // open the shared ports, and declare the host ready, before the others are known.
 func (h *host) expect(environments []string) {
 	if h.inherited != nil {
@@ -67,11 +67,12 @@ func (h *host) expect(environments []string) {
 // leaveBalancer waits until the load balancer has removed the host, as the first step of a planned stop. The environments serve and report as usual meanwhile.
 func (h *host) leaveBalancer(ctx context.Context) {
 	if h.readiness.Leave(ctx, h.balancerWait()) {
-		h.listeners.Close() // otherwise the domains of the environments that stop first would answer 404
+		h.listeners.Close() // Close the shared ports now. Otherwise the domains of the environments that stop first would answer 404.
 	}
 }
 
-// balancerWait returns the configured wait of a planned stop, or zero. It is read at the stop, so a change needs no restart.
+// balancerWait returns how long a planned stop is configured to wait for the load balancer, or zero. The setting is read at the stop, so a change needs no
+// restart.
 func (h *host) balancerWait() (wait time.Duration) {
 	file := filepath.Join(h.Dir, model.BalancerWaitFile)
 	text, err := os.ReadFile(file)
@@ -154,8 +155,8 @@ func (e *environment) copyState() wire.CopyState {
 	return wire.CopyServing
 }
 
-// isOutdated reports whether an instance is neither the live one nor the candidate of a rollout. A host that keeps a
-// decision which the database has lost is ahead of the database, and not behind it.
+// isOutdated reports whether an instance is neither the live one nor the candidate of a rollout. A host that runs a rollout which a restored database has lost
+// is ahead of the database, and not behind it.
 func (e *environment) isOutdated(instance string) bool {
 	o := e.order
 	if o == nil || e.Holds || o.Live.Instance == nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// resumeLimit is how long a new binary waits for its units to adopt their processes.
+// resumeLimit is how long the keeper's new binary waits, after an upgrade, until the inherited processes have been adopted.
 const resumeLimit = 30 * time.Second
 
 type replacer struct {
@@ -65,13 +65,13 @@ func (r replacer) resume(ctx context.Context, healthy []string) {
 	r.log.Info("took over from the last binary")
 }
 
-// tryToReplace freezes every loop in a quiet state, and executes the next binary. It returns only if it has failed.
+// tryToReplace pauses every environment's loop while it has no work in progress, and executes the next binary. It returns only if it has failed.
 func (r replacer) tryToReplace(ctx context.Context) error {
 	all := r.environments.all()
 	if slices.ContainsFunc(all, func(e *environment) bool { return !e.loop.Ask(e.quiet) }) {
 		return ErrBusy
 	}
-	if err := r.succession.CheckSuccessor(ctx); err != nil { // the file may have changed during the wait
+	if err := r.succession.CheckSuccessor(ctx); err != nil { // Check the new binary again, because the file may have changed during the wait.
 		return err
 	}
 	thaw := make(chan struct{})
@@ -87,7 +87,7 @@ func (r replacer) tryToReplace(ctx context.Context) error {
 			return ErrBusy
 		}
 	}
-	if err := ctx.Err(); err != nil { // a planned stop has begun, during which the loops still answer
+	if err := ctx.Err(); err != nil { // Do not upgrade if a planned stop has begun. The loops still answer during such a stop.
 		return err
 	}
 	return r.environments.whileOnly(all, func() error { return r.succession.Replace(healthy) })

@@ -21,7 +21,7 @@ type recorder struct {
 	proxy            *front.Front
 	recorded         <-chan struct{}
 	output, requests *output.Log
-	masks            *process.Runner // knows the environment's secrets
+	masks            *process.Runner // used to mask secrets, because it knows those of the environment
 }
 
 func (r recorder) hide(text string) string { return r.masks.Hide(text) }
@@ -74,7 +74,7 @@ func (r recorder) mask(lines []byte) []byte {
 	return out.Bytes()
 }
 
-// mayHaveSecret reports whether lines contain a secret, or an escape of a URL or of JSON that could be part of one.
+// mayHaveSecret reports whether lines contain a secret, or a URL or JSON escape sequence that could hide one.
 func (r recorder) mayHaveSecret(lines []byte) bool {
 	text := string(lines)
 	return strings.ContainsAny(text, `%\`) || r.hide(text) != text

@@ -1,4 +1,4 @@
-// This file implements the host's part of a rollout: its steps, its token and the revert.
+// This file implements the host's part of a rollout: its steps, the timeout after which the host reverts without new orders (the token), and the revert.
 
 package keeper
 
@@ -37,7 +37,7 @@ type rollout struct {
 type attempt struct {
 	job       *job // the work of the next step
 	trial     *trial
-	expires   time.Time // when the token expires
+	expires   time.Time // when the host reverts, unless a newer order renews the rollout's token
 	suspended bool      // the host rebooted after it committed, so the candidate starts again only if it goes live
 }
 
@@ -65,8 +65,8 @@ func (r *rollout) reset() {
 	r.progress, r.ordered, r.lease = progress{}, nil, ""
 }
 
-// follow applies the rollout in an order. renewed is true if the order's stamp is higher than the last
-// one. adopted is the number of the decision that the host has adopted.
+// follow applies the rollout part of an order. The parameter renewed is true if the order's stamp is higher than the last one. The parameter adopted is the
+// number of the live rollout that the host has adopted.
 func (r *rollout) follow(o wire.Order, renewed bool, adopted uint64) {
 	p, next := &r.progress, o.Rollout
 	r.ordered, r.lease = next, o.Lease
@@ -87,7 +87,7 @@ func (r *rollout) follow(o wire.Order, renewed bool, adopted uint64) {
 	}
 }
 
-// active returns the rollout in which the host may go forward, or nil.
+// active returns the rollout whose steps the host may still take, or nil.
 func (r *rollout) active() *wire.Rollout {
 	if r.progress.Ended || r.progress.Failure != "" || r.attempt.suspended {
 		return nil
@@ -108,7 +108,7 @@ func (r *rollout) needsVolumes() bool {
 	return migrates || r.applying()
 }
 
-// intend adds the candidate to an intent.
+// intend records the rollout's candidate in the intent, which lists the instances that should run.
 func (r *rollout) intend(in *intent) {
 	a, reached := r.active(), r.progress.Step
 	if a == nil {
@@ -153,7 +153,7 @@ func (r *rollout) failBlamelessly(why string) {
 }
 
 func (r *rollout) dropAttempt() {
-	if r.before == nil || r.before.job != r.attempt.job { // judgeBefore decides whether to cancel the job of `before`
+	if r.before == nil || r.before.job != r.attempt.job { // Do not cancel the job of the `before` command here, because judgeBefore decides that.
 		r.attempt.job.Cancel()
 	}
 	r.attempt = attempt{}
@@ -171,8 +171,8 @@ func (r *rollout) judgeBefore() {
 	}
 }
 
-// nextStep returns the step that the host is to work on after reached, or NoStep if the host must wait. candidate is the
-// status of the candidate's unit, and workersSteady says that all its workers are steady.
+// nextStep returns the step that the host should work on after the step it has reached, or NoStep if it must wait. The parameter candidate is the status of the
+// candidate's unit, and workersSteady is true if all its workers are steady.
 func nextStep(reached, ordered model.Step, candidate process.Status, workersSteady bool) model.Step {
 	switch {
 	case reached.Reaches(ordered):
@@ -192,7 +192,7 @@ func nextStep(reached, ordered model.Step, candidate process.Status, workersStea
 	return model.NoStep
 }
 
-// advance judges the candidate, and takes the next step if the order asks for it.
+// advance checks the candidate for failures, and takes the next step if the order asks for it.
 func (r *rollout) advance(live adopted, permit home.Permit) {
 	r.checkToken()
 	if !r.canRevert() {
@@ -201,7 +201,7 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 	o, candidate := r.active(), process.Status{}
 	if r.applying() {
 		u := r.processes.Unit(o.Candidate.ID)
-		if u == nil || !r.passesTrial(u) { // if there is no unit yet, the serving part of the loop is about to start one
+		if u == nil || !r.passesTrial(u) { // If there is no unit yet, serving.arrange is about to start one.
 			return
 		}
 		candidate = u.Status()
@@ -230,7 +230,8 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 		r.reachBy(step, r.steps.fetch(*o, r.progress.Snapshot))
 	case step == model.Applied && r.progress.Snapshot.Dump:
 		r.reachBy(step, r.steps.load(rev))
-	case step == model.Applied && o.Step == model.Verified && !o.Traffic: // nothing waits for Applied, so skip its sync and its report
+	// The coordinator does not wait for the step Applied here, so skip saving and reporting it.
+	case step == model.Applied && o.Step == model.Verified && !o.Traffic:
 		r.reachBy(model.Verified, r.steps.verify(rev))
 	case step == model.Ready, step == model.Applied:
 		r.reach(step)
@@ -292,7 +293,7 @@ func (r *rollout) reachBy(step model.Step, w work) {
 }
 
 // confirmRevert sets the reported step to NoStep once a failed or aborted rollout no longer affects what is
-// served. restored is true if the instance that should serve does so again.
+// served. The parameter restored is true if the instance that should serve does so again.
 func (r *rollout) confirmRevert(restored bool) {
 	p := &r.progress
 	if !p.Won && (p.Ended || p.Failure != "") && r.before == nil && (restored || !p.Switched) {

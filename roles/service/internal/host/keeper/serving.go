@@ -1,4 +1,4 @@
-// This file carries out a plan: starting and stopping units, opening their ports, and routing the requests to one of
+// This file carries out a plan: starting and stopping process units, opening their ports, and routing the requests to one of
 // them.
 
 package keeper
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// serving is the only part that starts or stops units.
+// serving is the only part of the keeper that starts or stops process units.
 type serving struct {
 	environment string
 	folder      folder.Folder
@@ -30,7 +30,7 @@ type serving struct {
 	processes   *process.Set
 	ports       *ports.Set
 
-	unit        *process.Unit   // serves, or is about to; it may be nil
+	unit        *process.Unit   // the unit that serves requests or is about to; it may be nil
 	activated   *model.Revision // see state.Activated
 	undoError   error           // the failure of the last `deactivate`
 	delaysPorts bool            // no further port is opened, because the service does not answer yet
@@ -56,7 +56,7 @@ func (s *serving) arrange(in intent) (switched bool) {
 	target, wanted := p.target(), p.wanted()
 	s.stop(in, func(u *process.Unit) bool { return wanted[u.ID] == nil })
 
-	p = s.plan(in) // a unit that is stopping may forbid an overlap
+	p = s.plan(in) // Plan again, because a unit that has just begun to stop may forbid another from running beside it.
 	workers := p.workersTarget()
 	switched = s.processes.ArrangeWorkers(workers, p.overlaps(workers)) && workers != nil && workers == in.applying
 	s.deactivate(in, target)
@@ -93,7 +93,7 @@ func (s *serving) arrange(in intent) (switched bool) {
 	return switched
 }
 
-// stop takes the requests away from some units, and then drains and stops those units.
+// stop routes requests away from the units that the function unwanted selects, and then drains and stops those units.
 func (s *serving) stop(in intent, unwanted func(*process.Unit) bool) {
 	if s.unit != nil && unwanted(s.unit) {
 		s.unit = nil
@@ -117,7 +117,7 @@ func (s *serving) route(in intent) {
 	switch u, target := s.unit, s.plan(in).target(); {
 	case in.closed:
 		s.proxy.SetRoute(s.environment, nil, routes.Route{})
-	case u == nil && answers(target): // its predecessor is still stopping
+	case u == nil && answers(target): // The target has no unit yet, because its predecessor is still stopping.
 		s.proxy.SetRoute(s.environment, nil, in.route(s.environment, target, true))
 	case u == nil:
 		s.proxy.SetRoute(s.environment, nil, routes.Route{})
@@ -180,7 +180,7 @@ func (s *serving) unlink(in intent, target *wire.Instance) {
 	case isFiles(target) || s.servesFiles():
 		s.unlinked = false
 	case !s.unlinked && !s.processes.Stopping() && !in.booting:
-		_ = os.Remove(s.folder.Current()) // it is absent for the other kinds of service
+		_ = os.Remove(s.folder.Current()) // The error is ignored, because the symlink does not exist for other kinds of service.
 		s.unlinked = true
 	}
 }

@@ -23,7 +23,7 @@ const trafficEvery = 5 * time.Second
 // maxSearches is how many searches of logs run at once, so that readers cannot starve the services of CPU.
 const maxSearches = 2
 
-// server answers the link.
+// server is the keeper's server for the connections that the link opens.
 type server struct {
 	*host
 	environments *environments
@@ -69,7 +69,8 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	searching := make(chan struct{}, maxSearches)
 	for heard := time.Now(); ; heard = time.Now() {
 		m, err := local.Receive[wire.ToHost](conn)
-		if err == nil && opening.Pings && local.Stale(heard) { // drop orders that may be stale; the next session sends the current ones
+		// After a long silence the buffered orders may be stale, so drop the session. The next one sends the current orders.
+		if err == nil && opening.Pings && local.Stale(heard) {
 			err = errors.New("the keeper or the link was stopped for a while, so queued messages may be outdated")
 		}
 		if err != nil {
@@ -150,7 +151,7 @@ func unknownEnvironment(name string) wire.Answer {
 }
 
 func (s server) checkSecrets(environment string, r wire.SecretCheck) (answer wire.Answer) {
-	if !wire.ValidSite(environment) { // the name becomes part of a path
+	if !wire.ValidSite(environment) { // Validate the name, because it becomes part of a file path.
 		return unknownEnvironment(environment)
 	}
 	for _, name := range r.Names {

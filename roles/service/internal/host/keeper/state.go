@@ -26,7 +26,7 @@ type state struct {
 	// Activated is the revision of files whose `deactivate` must run when the host stops serving files.
 	Activated *model.Revision `json:"activated,omitempty"`
 	Rollout   progress        `json:"rollout,omitzero"`
-	// Ended has the commands whose end the coordinator has not stored yet.
+	// Ended lists the finished commands whose results the coordinator has not stored yet.
 	Ended      []wire.CommandReport `json:"ended_commands,omitempty"`
 	StoppedFor home.Stop            `json:"stopped_for,omitzero"`
 }
@@ -35,14 +35,14 @@ type state struct {
 type authority struct {
 	Stamp   wire.Stamp `json:"stamp"`
 	Cluster string     `json:"cluster,omitempty"` // the cluster that issued Stamp
-	Holds   bool       `json:"holds,omitempty"`   // a restored database has lost the decision that the host has adopted
+	Holds   bool       `json:"holds,omitempty"`   // true if a restored database has lost the live rollout that the host runs
 	Leaving bool       `json:"leaving,omitempty"`
 	Rules   string     `json:"rules,omitempty"` // the digest of the rules without which the host must not serve
 
 	NewestRules rules.Newest `json:"newest_rules,omitzero"`
 }
 
-// adopted is the last decision that the host has applied.
+// adopted describes the last live rollout that the host has switched to.
 type adopted struct {
 	Decision string `json:"decision,omitempty"`
 	Number   uint64 `json:"number,omitempty"`
@@ -50,19 +50,19 @@ type adopted struct {
 	Base        *wire.Instance `json:"base,omitempty"`
 	Rejected    string         `json:"rejected,omitempty"`
 	RejectedLog []string       `json:"rejected_log,omitempty"`
-	Recent      []string       `json:"recent,omitempty"` // the revisions that were Base last, oldest first
+	Recent      []string       `json:"recent,omitempty"` // the revisions that were most recently Base, oldest first
 	// Watch is set during the watch period of Base.
 	// A keeper that starts meanwhile repeats the watch, so that an unwatched release cannot pass a promotion gate.
 	Watch watchPolicy `json:"watch,omitzero"`
-	// Rewatch is set if the watch of Base fell into a maintenance. The watch is repeated when visitors return.
+	// Rewatch is set if the environment was in maintenance during the watch period of Base. The watch is repeated when visitors are let in again.
 	Rewatch watchPolicy `json:"rewatch,omitzero"`
 	// WatchFailure says why Base failed its watch period, if the host had no earlier instance to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
-	// Abandoned is a newer decision that the host no longer tries to adopt.
+	// Abandoned is a newer live rollout that the host has given up switching to.
 	Abandoned abandoned `json:"abandoned,omitzero"`
 }
 
-// watchPolicy holds the settings of a decision's watch period.
+// watchPolicy holds the settings of the watch period that follows a rollout.
 type watchPolicy struct {
 	Length    time.Duration `json:"length"`
 	MaxErrors float64       `json:"max_errors,omitempty"`
@@ -100,7 +100,7 @@ func (f *stateFile) load() (s state, found bool, err error) {
 		return state{}, false, nil
 	}
 	if err == nil {
-		err = json.Unmarshal(bytes.Trim(text, "[]\n"), &s) // see save
+		err = json.Unmarshal(bytes.Trim(text, "[]\n"), &s) // The method save may have wrapped the state in an array.
 	}
 	if err != nil {
 		return state{}, false, err
@@ -109,7 +109,7 @@ func (f *stateFile) load() (s state, found bool, err error) {
 	return s, true, nil
 }
 
-// save syncs the state if it has changed. A state with rules is wrapped in an array, which a keeper of 0.8.0 or older
+// save writes the state to disk if it has changed. A state with rules is wrapped in an array, which a keeper of 0.8.0 or older
 // cannot read. That keeper then waits for an order, and does not start the service unprotected.
 func (f *stateFile) save(s state) error {
 	text, err := json.Marshal(s)
@@ -126,7 +126,7 @@ func (f *stateFile) save(s state) error {
 		err = atomicfile.WriteOwned(f.folder.State(), text)
 	}
 	if err != nil {
-		f.saved = nil // the file may hold either state
+		f.saved = nil // After a failed write, the file may hold either the old or the new state.
 		return fmt.Errorf("the host cannot store its state: %w", err)
 	}
 	f.saved = text

@@ -42,7 +42,7 @@ type steps struct {
 }
 
 // stage returns the work that puts a revision's files on the host.
-// It reuses the files of base, which may be nil. wasLive is true if the revision is or has been live.
+// It reuses the files of base, which may be nil. The parameter wasLive is true if the revision is or has been live.
 func (s *steps) stage(rev model.Revision, base *wire.Instance, wasLive bool) work {
 	job := staging.Job{Revision: rev, WasLive: wasLive}
 	if base != nil {
@@ -83,7 +83,7 @@ func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot) work {
 	}
 }
 
-// load reads a dump into the candidate, whose port is still closed. The coordinator limits its time.
+// load returns the work that loads a backup's dump into the candidate, whose port is still closed. The coordinator enforces the timeout.
 func (s *steps) load(rev model.Revision) work {
 	return func(ctx context.Context) result {
 		var last output.Tail

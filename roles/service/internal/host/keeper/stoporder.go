@@ -1,4 +1,4 @@
-// This file orders the stops of a host's environments. Each stops after those that use it, and tcp services stop last,
+// This file decides the sequence in which a host's environments stop. Each stops after those that use it, and tcp services stop last,
 // because any other service may be their client.
 
 package keeper
@@ -14,7 +14,7 @@ import (
 // after SIGTERM.
 func (e *environment) stopTime() time.Duration {
 	const cleanUp = 10 * time.Second // the time for killing what is left, and for removing containers
-	drain := model.DefaultDrain      // This applies to a process that is stopping already.
+	drain := model.DefaultDrain      // The default drain time covers a process that is already stopping.
 	for u := range e.processes.Units() {
 		drain = max(drain, time.Duration(u.Revision.Service.Drain))
 	}
@@ -31,15 +31,15 @@ func (e *environment) servesTCP() bool {
 	return false
 }
 
-// awaitClients waits until no other environment of this host needs the environment server.
+// awaitClients waits until no other environment of this host needs the environment that is passed as server.
 // Its timeout lets all of them use their whole `drain` in sequence, so it expires only if one of them hangs.
 func (es *environments) awaitClients(server *environment) {
 	users, tcp := server.dependencies.clients(server.name), server.servesTCP()
 	limit := time.NewTimer(server.dependencies.stopTimeOfOthers(server.name))
 	defer limit.Stop()
 	for _, e := range es.all() {
-		// A tcp client normally counts as released at once.
-		// Only the tcp services that it names under `uses` wait for it to stop, so no two services wait for each other.
+		// A client that is itself a tcp service is normally not waited for. Only the tcp services that it lists under `uses` wait for it to stop, so no two
+		// services wait for each other.
 		done := e.released
 		switch uses := slices.Contains(users, e.name); {
 		case uses && tcp:

@@ -1,4 +1,4 @@
-// This file detects the failure of a running instance during a rollout, a convergence or a watch.
+// This file detects the failure of a running instance during a rollout, during a switch to a newer live instance, or during the watch period.
 
 package keeper
 
@@ -44,7 +44,7 @@ func (t *trial) failure() string {
 	return ""
 }
 
-// countErrors makes failed requests count against the unit, once it can serve them. wake is called when too many fail.
+// countErrors makes failed requests count against the unit, once it can serve them. The function wake is called when too many fail.
 func (t *trial) countErrors(maxErrors float64, wake func()) {
 	if backend := t.unit.Status().Backend; t.tally == nil && backend != nil {
 		t.tally = backend.Count(maxErrors, wire.MinRequests, wake)

@@ -12,12 +12,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Meter is a Machine that can measure its processes. A simulated one has none.
+// Meter is a Machine that can measure its processes. A simulated machine does not implement it.
 type Meter interface {
 	Usage() (model.Usage, error)
 }
 
-// sendUsage measures and reports until the session ends.
+// sendUsage periodically measures CPU and memory, and reports them to the daemon until the session ends.
 func (s server) sendUsage(ctx context.Context, session *uplink.Session) {
 	meter, measures := s.Machine.(Meter)
 	if !measures {

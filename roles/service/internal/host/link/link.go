@@ -20,7 +20,7 @@ import (
 
 // Config is what a link needs. Only Resolve may be left out.
 type Config struct {
-	Endpoint   *transport.Endpoint // It uses the host's certificate.
+	Endpoint   *transport.Endpoint // the QUIC endpoint, which uses the host's certificate
 	Daemons    []string            // the addresses at which the daemons accept agents
 	Resolve    redial.Resolver
 	DialKeeper func(context.Context) (net.Conn, error)
@@ -70,7 +70,7 @@ type session struct {
 	cluster     string
 }
 
-// open returns a stream, the daemon's first frame, and its cluster.
+// open opens a stream to a daemon. It returns the stream, the daemon's first frame, and the id of the daemon's cluster.
 func (s *session) open(ctx context.Context, address string, priority int8, opening wire.Opening) (*transport.Stream, []byte, string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -164,7 +164,8 @@ func refusedAsRevoked(err error) bool {
 // tellRevoked tells the keeper that this host is revoked.
 // The keeper then stops the services whose data has a home host, because it could no longer learn that the data has moved.
 func (s *session) tellRevoked(ctx context.Context) {
-	if _, end, err := s.dialKeeper(ctx, local.Opening{Revoked: true}); err == nil { // the next refusal tries again
+	// A failure is ignored, because the link tries again when a daemon next refuses the certificate.
+	if _, end, err := s.dialKeeper(ctx, local.Opening{Revoked: true}); err == nil {
 		end()
 	}
 }
@@ -178,7 +179,7 @@ func (s *session) ping(ctx context.Context) error {
 	case time.Since(s.heard) > keeperPatience:
 		if s.answers {
 			s.answers = false
-			_ = s.keeper.Close() // close it, so that orders do not pile up; the next connection sends none until the keeper answers
+			_ = s.keeper.Close() // Close the connection, so that orders do not pile up. The next connection sends no orders until the keeper answers.
 		}
 		return s.tellKeeperError(ctx, "the keeper does not answer: it is stopped or hangs")
 	case s.answers:
@@ -321,7 +322,7 @@ func (s *session) tellKeeperError(ctx context.Context, text string) error {
 	return write(ctx, s.daemon, wire.FromHost{KeeperError: &text})
 }
 
-// download copies one file from the daemon to the keeper. If it breaks off, the keeper asks for the rest.
+// download copies one file from the daemon to the keeper. If the download is interrupted, the keeper asks for the rest.
 func (s *session) download(ctx context.Context, need local.Need) {
 	answer := local.Download{ID: need.ID}
 	var stream *transport.Stream

@@ -1,4 +1,4 @@
-// This file connects a daemon's transfer to the keeper.
+// This file relays a transfer (the bulk input or output of `env exec`) between a daemon and the keeper.
 
 package link
 
@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// transfer relays one transfer. If it breaks off, the caller of `env exec` continues without it.
+// transfer relays one bulk data stream. If the stream is interrupted, the caller of `env exec` continues without it.
 func (s *session) transfer(ctx context.Context, id string) {
 	ctx, cancel := context.WithTimeout(ctx, wire.TransferTimeout)
 	defer cancel()

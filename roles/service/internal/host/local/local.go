@@ -20,11 +20,11 @@ type Opening struct {
 	// Session is set when the link is connected to a daemon. The link sends wire.ToHost lines, and the keeper sends
 	// FromKeeper lines, beginning with all its reports. A new session ends the one before.
 	Session bool `json:"session,omitempty"`
-	// Cluster is the fleet that the session's orders come from. Their stamps mean nothing in another one.
+	// Cluster is the fleet that the session's orders come from. The version stamps of those orders cannot be compared with another fleet's.
 	Cluster string `json:"cluster,omitempty"`
 	// Pings is set if the link sends a line at least every PingEvery. A longer silence then means that one side was paused.
 	Pings bool `json:"pings,omitempty"`
-	// Download answers a Need. The file's bytes follow until the connection ends.
+	// Download is set if the connection delivers the file that the keeper asked for with a Need. The file's bytes follow until the connection closes.
 	Download *Download `json:"download,omitempty"`
 	// Transfer is a wire.Transfer. Its bytes follow in both directions.
 	Transfer json.RawMessage `json:"transfer,omitempty"`
@@ -34,18 +34,18 @@ type Opening struct {
 	PrivateAddress string `json:"private_address,omitempty"`
 }
 
-// AddressAnswer says whether the keeper has taken a private address.
+// AddressAnswer says whether the keeper has accepted a new private address.
 type AddressAnswer struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Download precedes the bytes of a file.
+// Download is the header that precedes the bytes of a downloaded file.
 type Download struct {
 	ID uint64 `json:"id"`
 	wire.FetchAnswer
 }
 
-// FromKeeper is a line of a session.
+// FromKeeper is one line that the keeper sends to the link during a session.
 type FromKeeper struct {
 	Daemon json.RawMessage `json:"daemon,omitempty"` // a wire.FromHost
 	Need   *Need           `json:"need,omitempty"`
@@ -59,17 +59,18 @@ type Need struct {
 
 const (
 	maxLine = 4 << 20
-	// writeTimeout ends a connection whose other side is stopped.
+	// writeTimeout closes a connection whose other side has stopped reading.
 	writeTimeout = 10 * time.Second
 )
 
 // PingEvery is how often the link asks whether its keeper is alive.
 const PingEvery = 2 * time.Second
 
-// staleAfter is the silence after which buffered messages count as outdated. It is much shorter than the lifetime of a rollout's token.
+// staleAfter is the silence after which buffered messages count as outdated. It is much shorter than the time after which a host without new orders reverts a
+// rollout.
 const staleAfter = 12 * time.Second
 
-// Stale reports whether so much time has passed since last that buffered messages may be outdated. It looks at the wall
+// Stale reports whether so much time has passed since the time last that buffered messages may be outdated. It looks at the wall
 // clock too, because the monotonic one stands still while a machine is suspended.
 func Stale(last time.Time) bool {
 	return time.Since(last) > staleAfter || time.Since(last.Round(0)) > staleAfter

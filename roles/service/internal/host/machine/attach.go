@@ -37,7 +37,7 @@ func attach(c process.Command, user *syscall.Credential) (a *attachment, err err
 		a.theirs, a.ours, err = os.Pipe()
 	} else if a.ours, a.theirs, err = openTerminal(); err == nil {
 		a.resize(*a.Terminal)
-		a.copying.Go(func() { _, _ = io.Copy(a.Output, a.ours) }) // it fails once no process has the terminal open
+		a.copying.Go(func() { _, _ = io.Copy(a.Output, a.ours) }) // The copy ends with an error once no process has the terminal open.
 	}
 	if err != nil {
 		return nil, fmt.Errorf("its input: %w", err)
@@ -68,7 +68,7 @@ func control(f *os.File, use func(fd int) error) error {
 }
 
 func (a *attachment) resize(w model.Window) {
-	// It fails if the input is a pipe, which has no size.
+	// The error is ignored, because the call fails if the input is a pipe, which has no window size.
 	_ = control(a.ours, func(fd int) error {
 		return unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: w.Rows, Col: w.Columns})
 	})
@@ -85,7 +85,7 @@ func (a *attachment) connect(cmd *exec.Cmd) {
 	}
 }
 
-// forward passes on the caller's signals and window sizes until ended is closed.
+// forward passes on the caller's signals and window sizes until the channel ended is closed.
 func (a *attachment) forward(ended <-chan struct{}, send func(supervisor.Order)) {
 	if a == nil {
 		return

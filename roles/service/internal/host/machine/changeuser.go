@@ -18,14 +18,14 @@ import (
 // userChange is a conversion of an environment's files. It is idempotent, so an interrupted conversion can be resumed.
 type userChange struct {
 	From      owner `json:"from"`
-	Namespace bool  `json:"namespace,omitempty"` // the files have the host's ids, and get those of the user namespace
+	Namespace bool  `json:"namespace,omitempty"` // true if the files are converted from the host's ids to those of the user namespace
 	// Separates is set if the keeper is replacing user ids that another environment also has. The keeper finishes such a change by itself.
 	Separates bool `json:"separates,omitempty"`
-	// FromSubordinate is the user namespace whose ids the files have; 0: the namespace stays.
+	// FromSubordinate is the first id of the user namespace that the files have belonged to so far. It is 0 if the namespace does not change.
 	FromSubordinate uint32 `json:"from_subordinate,omitempty"`
 }
 
-// convert returns the owner that a file has after the record's change.
+// convert returns the new owner of a file under the record's pending change of user.
 func (r userRecord) convert(file owner) owner {
 	id := func(old, from, to uint32) uint32 {
 		switch {
@@ -62,8 +62,8 @@ type UserInfo struct {
 	Namespace bool // its containers get a user namespace if the runtime is Podman
 }
 
-// ChangeUser gives an environment of a keeper's folder a user namespace, or else an account unless name is "".
-// It finishes an interrupted change first. Without anything to change it may be called while processes run.
+// ChangeUser changes who runs an environment in the keeper's folder dir. It gives the environment a user namespace if namespace is true, and otherwise the
+// named account, unless name is "". It finishes an interrupted change first. If there is nothing to change, it may be called while processes run.
 func ChangeUser(dir, environment, name string, namespace bool) (UserInfo, error) {
 	u := &users{dir: environmentsDir(dir)}
 	f := folder.Folder(filepath.Join(u.dir, environment))
@@ -112,7 +112,7 @@ func (u *users) change(f folder.Folder, name string, namespace bool) (r userReco
 	return finishChange(f, r)
 }
 
-// ErrHarmful is the refusal of a change after which the environment could not use its files.
+// ErrHarmful refuses a change of user after which the environment could not use its own files.
 var ErrHarmful = errors.New("nothing was changed")
 
 func (r userRecord) refusal(account, namespace bool) error {

@@ -85,7 +85,7 @@ func (m *Machine) dialProcess(ctx context.Context, address string) (*net.TCPConn
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	if _, err := m.containers.checkListens(ctx, s); err != nil { // The process may have just closed its port.
+	if _, err := m.containers.checkListens(ctx, s); err != nil { // Check again, because the process may have just closed its port.
 		return nil, err
 	}
 	m.containers.rules.suspect()
@@ -100,7 +100,7 @@ func dialTCP(ctx context.Context, address string) (*net.TCPConn, error) {
 	return conn.(*net.TCPConn), nil
 }
 
-// checkListens fails unless a process in the container listens on the service's port. It returns the container's first process.
+// checkListens fails unless a process in the container listens on the service's port. It returns the pid of the container's first process.
 func (c *containers) checkListens(ctx context.Context, s *supervised) (pid int, err error) {
 	r, err := c.runtime()
 	if err != nil {

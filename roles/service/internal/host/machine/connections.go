@@ -21,7 +21,7 @@ const (
 	wayOutPatience = 4
 )
 
-// checkConnections reports the problems of a command's connections until ctx ends. name is its container, or "".
+// checkConnections reports the problems of a command's connections until ctx ends. The parameter name is the command's container, or "" if it has none.
 func (m *Machine) checkConnections(ctx context.Context, name string, report *networkReport) {
 	var c wayout.Container
 	var checks tasks.Children
@@ -31,7 +31,7 @@ func (m *Machine) checkConnections(ctx context.Context, name string, report *net
 	}
 	if name != "" {
 		r, err := m.containers.runtime()
-		if err != nil { // Without a runtime, the container could not have started.
+		if err != nil { // The container could not have started without a runtime, so there is nothing to check.
 			return
 		}
 		for pause := startDelay; c.PID == 0; pause = min(2*pause, blockedInterval) {
@@ -40,7 +40,7 @@ func (m *Machine) checkConnections(ctx context.Context, name string, report *net
 			}
 		}
 		c.Docker = r.Docker()
-		if r.Rootless() { // A rootless container's connections leave from the host's own network.
+		if r.Rootless() { // Skip the check of outbound connectivity, because a rootless container's connections leave from the host's own network.
 			report.set(&report.wayOut, "")
 		} else {
 			check := func() wayout.Finding { return m.containers.wayOut.Check(ctx, c) }

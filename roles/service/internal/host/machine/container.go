@@ -1,4 +1,4 @@
-// This file runs a command in a container. The runtime's client runs below a supervisor, as any other command does.
+// This file runs a command in a container. The runtime's client runs as the child of a supervisor process, as any other command does.
 
 package machine
 
@@ -43,7 +43,7 @@ type containers struct {
 	found *container.Runtime
 }
 
-// UseRuntime names the container runtime and further options of its run command. It removes the containers that an
+// UseRuntime sets the container runtime and extra options for its run command. It removes the containers that an
 // earlier keeper has left; their processes have ended with their supervisors. Call it before the first Run.
 func (m *Machine) UseRuntime(command, runArgs []string) {
 	c := &m.containers
@@ -62,8 +62,8 @@ func (c *containers) folder(name ...string) string {
 	return filepath.Join(c.dir, "containers", filepath.Join(name...))
 }
 
-// openFolder lets the runtime reach a container's folder from a user namespace. It first restricts the container folders that releases before
-// 0.5.0 created, because only the parent's permissions protected those. Their containers have already read them.
+// openFolder lets the runtime reach a container's folder from a user namespace. It first restricts the container folders that keepers before 0.5.0 created,
+// because only the parent's permissions protected those. Their containers have already read them.
 func (c *containers) openFolder() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -89,7 +89,7 @@ func (c *containers) removeLeftovers() error {
 		return err
 	}
 	names, err := r.Names(context.Background(), ownerLabel, c.dir)
-	err = errors.Join(err, c.recordRuntime(r)) // Releases before 0.10.0 did not record the runtime, and their containers may run for months, so record it now.
+	err = errors.Join(err, c.recordRuntime(r)) // Keepers before 0.10.0 did not record the runtime, and their containers may run for months, so record it now.
 	for _, name := range names {
 		if !c.supervised(name) {
 			err = errors.Join(err, r.Remove(name))
@@ -124,7 +124,7 @@ func (c *containers) discard(name string) error {
 			err = r.RemoveVolumes(ctx, strings.Fields(string(list)))
 		}
 		if err != nil {
-			return errors.Join(err, os.RemoveAll(c.folder(name, supervisor.ContainedFile))) // that file holds the secrets
+			return errors.Join(err, os.RemoveAll(c.folder(name, supervisor.ContainedFile))) // Remove this file anyway, because it holds the secrets.
 		}
 	}
 	return os.RemoveAll(c.folder(name))
@@ -173,7 +173,7 @@ func (c *containers) runtime() (_ *container.Runtime, err error) {
 	return c.found, err
 }
 
-// runtimeFor returns the runtime, if the operator lets the image's environment run images.
+// runtimeFor returns the container runtime, or an error if the operator does not allow the image's environment to run images.
 func (m *Machine) runtimeFor(i process.Image) (*container.Runtime, error) {
 	name := i.Folder.Environment()
 	if m.images != nil && !slices.ContainsFunc(m.images, func(pattern string) bool { matches, _ := path.Match(pattern, name); return matches }) {
@@ -243,7 +243,7 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	if err != nil {
 		return nil, err
 	}
-	if err := m.containers.recordRuntime(r); err != nil { // On a full disk, the container must start anyway.
+	if err := m.containers.recordRuntime(r); err != nil { // Do not fail on this error, because the container must start even on a full disk.
 		m.log.Warn("cannot record which container runtime this host uses", "err", err)
 	}
 	name := newContainerName(c)
@@ -292,14 +292,14 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	}
 	return func(result error) {
 		var exit process.ExitError
-		// the client may have exited without removing the container
+		// Remove the container here, because the runtime's client may have exited without removing it.
 		if exited := errors.As(result, &exit); ctx.Err() != nil || result != nil && !exited {
 			if err := r.Remove(name); err != nil {
 				m.log.Warn("cannot remove a container", "name", name, "err", err)
 			}
-		} else if exit.Code == container.RunFailed { // somebody may have pruned the image
+		} else if exit.Code == container.RunFailed { // The runtime could not start the container, perhaps because somebody has pruned the image.
 			_, _ = m.LoadImage(ctx, *c.Image)
 		}
-		_ = m.containers.discard(name) // the next keeper tries again
+		_ = m.containers.discard(name) // The error is ignored, because the next keeper tries the removal again.
 	}, nil
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// reportFile is in a container's folder, and has its supervisor.ContainedReport.
+// reportFile is the file in a container's folder that holds its supervisor.ContainedReport.
 const reportFile = "report.json"
 
 // diagnosis reads the reports that a container's first process writes, to explain warnings and failures.
@@ -85,7 +85,8 @@ func (d *diagnosis) update(next supervisor.ContainedReport) {
 
 func (d *diagnosis) explain(result error) error {
 	mustFinish := slices.Contains([]process.Purpose{process.Task, process.Load, process.Before}, d.command.Purpose)
-	if result == nil && mustFinish && d.report.MemoryKills > 0 { // a kill can leave the exit status at 0, for example inside a pipeline
+	// A process that is killed for lack of memory can leave the exit status at 0, for example inside a pipeline.
+	if result == nil && mustFinish && d.report.MemoryKills > 0 {
 		return errors.New("it has exited with 0, but one of its processes was killed for lack of memory; " + d.memoryLimit())
 	}
 	var exit process.ExitError

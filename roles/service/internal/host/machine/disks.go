@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/filesystem"
 )
 
-// Disk measures the file system that holds dir. device is the same for all folders of one file system.
+// Disk measures the file system that holds dir. The result device is the same for all folders of one file system.
 func (m *Machine) Disk(dir string) (d model.Disk, device uint64, err error) {
 	var system unix.Statfs_t
 	if device, err = filesystem.Device(dir); err == nil {
@@ -68,7 +68,8 @@ func (m *Machine) useReserve(purpose process.Purpose) {
 	case free < reserveSize && purpose == process.Exec:
 		_ = os.Remove(file) // an earlier command may already have deleted the reserve
 	case free > roomForReserve:
-		// After an upgrade all containers may be adopted ones, so that none has needed this binary's launcher yet.
+		// Prepare the launcher (the copy of this binary that starts containers) now. After an upgrade all containers may have been adopted, so none has needed
+		// it yet.
 		if _, err = m.containers.launchers.Prepare(m.dir); err == nil && !exists(file) {
 			err = os.WriteFile(file, incompressible(reserveSize), 0o600)
 		}
@@ -78,7 +79,7 @@ func (m *Machine) useReserve(purpose process.Purpose) {
 	}
 }
 
-// incompressible returns bytes that take their space also on a file system that compresses.
+// incompressible returns random bytes, which take their full size even on a file system that compresses.
 func incompressible(size int) []byte {
 	data := make([]byte, size)
 	rand.Read(data)

@@ -1,5 +1,5 @@
 // This file restarts Docker's engine. The engine would stop all containers at once, and kill them after ten seconds, so the
-// keeper first stops them in order, each with its drain.
+// keeper first stops them in order, and lets each drain its requests.
 
 package machine
 
@@ -24,7 +24,7 @@ type dockerEngine interface {
 
 // dockerRestart restarts the engine, and delays new containers meanwhile. Only await is safe for concurrent use.
 type dockerRestart struct {
-	done atomic.Pointer[chan struct{}] // done is closed at the end of the latest attempt.
+	done atomic.Pointer[chan struct{}] // done is closed when the latest attempt to restart Docker has finished.
 	// failure is the error of a restart that stopped the services and did not help. It prevents further attempts until the firewall rules are back.
 	failure error
 }

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// rulesInterval is the time between two checks of the rules. A loss counts once two checks in a row have seen it,
+	// rulesInterval is the time between two checks of the firewall rules. A loss counts once two checks in a row have seen it,
 	// because a firewall's script may restore the rules itself.
 	rulesInterval = 4 * time.Second
 	// restorePause is the least time between two attempts to restore the rules, in case something else is at fault.
@@ -32,13 +32,14 @@ const (
 type firewallRules struct {
 	mu        sync.Mutex
 	watched   map[string]*networkReport // watched has the running containers by name.
-	stop      func()                    // stop ends the goroutine, and is nil if there is none.
-	suspected bool                      // suspected is set when a probe has found a published port without its route.
+	stop      func()                    // stop stops the monitoring goroutine. It is nil if that goroutine is not running.
+	suspected bool                      // suspected is set when a probe has found that connections to a published port do not reach the container.
 
-	// Only the monitoring goroutine uses the following fields, while it holds the mutex looking. They keep their values when the goroutine is restarted.
+	// Only the monitoring goroutine uses the following fields, while it holds the mutex named `looking`. They keep their values when the goroutine is
+	// restarted.
 	looking    sync.Mutex
-	seen       []container.RuleSet // seen lists the rule sets that this runtime has had.
-	missing    bool                // missing is set if one of them was absent at the last check.
+	seen       []container.RuleSet // seen lists the firewall rule sets that this runtime has been seen to have.
+	missing    bool                // missing is set if one of the rule sets in seen was absent at the last check.
 	restoredAt time.Time
 
 	restart dockerRestart
@@ -87,7 +88,7 @@ func (f *firewallRules) suspect() {
 }
 
 // watchNetwork watches the runtime's firewall rules, a container's outbound connectivity and the addresses that a command
-// uses, until the returned function is called. name is the command's container, or "".
+// uses, until the returned function is called. The parameter name is the command's container, or "".
 func (m *Machine) watchNetwork(c process.Command, name string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	report := &networkReport{command: c, ended: make(chan struct{})}
@@ -102,7 +103,8 @@ func (m *Machine) watchNetwork(c process.Command, name string) (stop func()) {
 	return func() { cancel(); checks.Wait(); report.close(); forget() }
 }
 
-// watchRules adds a container to those whose rules are restored. The first one starts the goroutine, and the last one stops it.
+// watchRules adds a container to those whose firewall rules are monitored and restored. The first container starts the monitoring goroutine, and the last one
+// to leave stops it.
 func (m *Machine) watchRules(name string, report *networkReport) (forget func()) {
 	f := &m.containers.rules
 	f.mu.Lock()
@@ -128,10 +130,10 @@ func (m *Machine) watchRules(name string, report *networkReport) (forget func())
 
 func (m *Machine) followRules(ctx context.Context) {
 	r, err := m.containers.runtime()
-	if err != nil || r.Rootless() { // Without root, the runtime has no rules on the host.
+	if err != nil || r.Rootless() { // A rootless runtime has no firewall rules on the host.
 		return
 	}
-	if r.Docker() { // Docker's rules exist even without a container, and Docker starts no container without them.
+	if r.Docker() { // Docker's firewall rules exist even without a container, and Docker starts no container without them.
 		m.checkRules(ctx, r)
 	}
 	for tick := time.Tick(rulesInterval); ; {
@@ -144,7 +146,7 @@ func (m *Machine) followRules(ctx context.Context) {
 	}
 }
 
-// checkRules restores the rules if they are gone.
+// checkRules restores the runtime's firewall rules if they are gone.
 func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
 	f := &m.containers.rules
 	f.looking.Lock()

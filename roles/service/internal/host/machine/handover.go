@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 )
 
-// estateFormat names the format of the state that one binary passes to the next. Later releases must keep reading this
+// estateFormat names the format of the state that one binary passes to the next. Later Forgeyard releases must keep reading this
 // format, and may add fields.
 const estateFormat = "estate-1"
 
@@ -42,11 +42,11 @@ type inheritedProcess struct {
 	Orders  int `json:"orders"`
 	Reports int `json:"reports"`
 	Output  int `json:"output"`
-	// Secrets are those that the process was started with. Releases before 0.6.0 do not set them.
+	// Secrets holds the secret values that the process was started with. Keepers before 0.6.0 do not set it.
 	Secrets map[string]string `json:"secrets,omitempty"`
 }
 
-// program is the file that the keeper was started as. An upgrade replaces that file, or moves its link.
+// program returns the path under which the keeper's binary was started. An upgrade replaces that file, or repoints its symlink.
 func program() (string, error) { return exec.LookPath(os.Args[0]) }
 
 // CheckSuccessor returns an error unless the binary on disk can take over the running services. Executing a binary that cannot would stop all of them.
@@ -57,7 +57,7 @@ func (m *Machine) CheckSuccessor(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, path, "--help") // --help keeps a binary that does not know the variable from doing anything else
+	cmd := exec.CommandContext(ctx, path, "--help") // Pass --help, so that a binary that does not know the environment variable only prints its usage.
 	cmd.Env = []string{childmode.FormatsVariable + "=1"}
 	out, err := cmd.Output()
 	if err != nil {
@@ -103,10 +103,10 @@ func (m *Machine) inherit(e *estate) error {
 	return m.front.Inherit(e.Front)
 }
 
-// Inherited returns the keys of the healthy units that the previous binary passed to Replace, or nil if there was no upgrade.
+// Inherited returns the keys of the healthy process units that the previous binary passed to Replace, or nil if there was no upgrade.
 func (m *Machine) Inherited() (healthy []string) { return m.healthy }
 
-// InheritedPort returns the private port of a process that the next Run with its key adopts.
+// InheritedPort returns the private port of the inherited process that the next call of Run with this key will adopt.
 func (m *Machine) InheritedPort(key string) (port int, found bool) {
 	m.running.mu.Lock()
 	defer m.running.mu.Unlock()
@@ -133,7 +133,7 @@ func (m *Machine) Resume() error {
 	for key, s := range left {
 		m.log.Warn("killing a process of the keeper's previous binary that is no longer needed", "process", key)
 		err = errors.Join(err, s.orders.Close(), s.output.Close(), s.reports.Close())
-		_, _ = s.process().Wait() // the supervisor kills the process and exits
+		_, _ = s.process().Wait() // Wait for the supervisor, which kills the process and then exits.
 	}
 	return err
 }

@@ -22,7 +22,7 @@ import (
 
 const (
 	ownImages    = "localhost/forgeyard-"
-	layoutRecord = "layout.json" // the record of an image that came with a release
+	layoutRecord = "layout.json" // the file name of the record for an image that was shipped in the application's release
 )
 
 func recordOf(i process.Image) string {
@@ -30,7 +30,7 @@ func recordOf(i process.Image) string {
 	return filepath.Join(i.Records, filepath.Base(cmp.Or(digest, "layout"))+".json")
 }
 
-// ownName is the name under which a record's image stays in the runtime.
+// ownName returns the keeper's own tag for the image of a record. The tag keeps the image in the runtime's store.
 func ownName(record string) string {
 	return fmt.Sprintf("%s%.12x", ownImages, sha256.Sum256([]byte(record)))
 }
@@ -45,7 +45,7 @@ func readRecord(record string) (facts container.Image, err error) {
 
 // neighbours returns the images of the environment's other revisions, whose records lie beside this one's.
 func neighbours(records string) (images []container.Image) {
-	others, _ := os.ReadDir(filepath.Dir(records)) // the first revision has no other records beside it
+	others, _ := os.ReadDir(filepath.Dir(records)) // The error is ignored, because the folder may not exist yet for the first revision.
 	for _, other := range others {
 		if image, err := readRecord(filepath.Join(filepath.Dir(records), other.Name(), layoutRecord)); err == nil {
 			images = append(images, image)
@@ -103,11 +103,11 @@ func (m *Machine) RemoveImages(ctx context.Context, records string) error {
 		if err := r.RemoveImage(ctx, name); err != nil {
 			return err
 		}
-		// Remove the image with its last revision, even if it still has a registry's tag.
+		// Remove the image once the last revision that uses it is removed, even if it still has a registry's tag.
 		left, err := r.Inspect(ctx, facts.ID)
 		pulled := entry.Name() != layoutRecord
 		if err == nil && !slices.ContainsFunc(left.RepoTags, func(tag string) bool { return !pulled || strings.HasPrefix(tag, ownImages) }) {
-			_ = r.RemoveImage(ctx, facts.ID) // it stays if somebody else uses it
+			_ = r.RemoveImage(ctx, facts.ID) // The error is ignored, because the image should stay if something else uses it.
 		}
 	}
 	return os.RemoveAll(records)

@@ -34,7 +34,7 @@ func (m *Machine) InheritedSecrets(key string, names []string) (values map[strin
 	if !found || len(values) > 0 || len(names) == 0 {
 		return values, found
 	}
-	// A release before 0.6.0 started the process, and did not hand over its secrets.
+	// A keeper before 0.6.0 started the process, and did not hand over its secrets.
 	variables := m.containers.variablesOf(id.Container)
 	if id.Container == "" {
 		variables = variablesBelow(id.PID, id.Mark)
@@ -57,10 +57,10 @@ func (c *containers) variablesOf(name string) []string {
 	return inside.Env
 }
 
-// variablesBelow returns the variables of all processes whose environment contains the entry mark.
+// variablesBelow returns the variables of all processes whose environment contains the entry given as mark.
 // Those of the supervisor's own children come first, because a script may have changed a variable for its children.
 func variablesBelow(supervisorPID int, mark string) (variables []string) {
-	dirs, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+	dirs, _ := filepath.Glob("/proc/[0-9]*") // Glob cannot fail, because the pattern is valid.
 	for _, dir := range dirs {
 		text, _ := os.ReadFile(filepath.Join(dir, "environ")) // the process may have ended, or belong to another user
 		own := strings.Split(string(text), "\x00")

@@ -1,4 +1,4 @@
-// This file tests finding the secrets of processes that a release before 0.6.0 started, and did not hand over.
+// This file tests finding the secrets of processes that a keeper before 0.6.0 started, and did not hand over.
 
 package machine
 

@@ -31,7 +31,7 @@ func keepInnerVolumes(spec *container.Spec, c process.Command, image v1.ImageCon
 				continue
 			}
 			err := makeInnerFolder(c.Folder.Volumes(name), inner)
-			if !docker { // nothing is mounted, so the service may have anything at that path
+			if !docker { // Podman mounts nothing there, so the service may keep any kind of file at that path.
 				spec.HideVolumes = true
 				continue
 			} else if err != nil {

@@ -26,7 +26,7 @@ type running struct {
 	inherited map[string]*supervised // the inherited processes that no Run has adopted yet
 }
 
-// identity is what the next binary must know of a supervisor, besides its pipes.
+// identity is what the keeper's next binary must know about a supervisor process to adopt it, apart from its pipes.
 type identity struct {
 	PID       int    `json:"pid"`
 	Mark      string `json:"mark"`
@@ -37,13 +37,13 @@ type identity struct {
 type supervised struct {
 	identity
 	orders, reports, output *os.File
-	secrets                 map[string]string // the values with which the command was started
+	secrets                 map[string]string // the secret values with which the command was started
 	insidePort              int               // the port inside the container
 	insidePID               atomic.Int64      // the pid of a container's first process, once it is known
 }
 
 func (s *supervised) process() *os.Process {
-	p, _ := os.FindProcess(s.PID) // it never fails on Linux
+	p, _ := os.FindProcess(s.PID) // FindProcess never fails on Linux.
 	return p
 }
 
@@ -100,7 +100,7 @@ func (m *Machine) runLasting(ctx context.Context, c process.Command, task superv
 	id.Port, _ = strconv.Atoi(c.Env["PORT"]) // the keeper set PORT itself, so it is a number
 	s := &supervised{identity: id, orders: orders, reports: reports, output: output, insidePort: cmp.Or(c.ImagePort, c.Publish)}
 	s.secrets = secretsOf(c)
-	_ = json.NewEncoder(orders).Encode(supervisor.Order{Begin: &task}) // if the supervisor has died, Wait says how
+	_ = json.NewEncoder(orders).Encode(supervisor.Order{Begin: &task}) // The error is ignored: if the supervisor has died, Wait reports how.
 	return m.follow(ctx, c, s, cmd.Process)
 }
 
@@ -123,7 +123,7 @@ func (m *Machine) adopt(ctx context.Context, c process.Command, user account, s 
 	if failed != nil {
 		m.log.Warn("cannot remove a container", "name", s.Container, "err", failed)
 	}
-	_ = m.containers.discard(s.Container) // the next keeper tries again
+	_ = m.containers.discard(s.Container) // The error is ignored, because the next keeper tries the removal again.
 	return err
 }
 

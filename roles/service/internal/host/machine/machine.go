@@ -1,4 +1,4 @@
-// Package machine is the real machine of a keeper: processes below supervisors, ports, and users.
+// Package machine gives the keeper access to the real machine: it runs processes under supervisors, opens ports, and manages users.
 //
 // This file locks the keeper's folder, and provides ports.
 package machine
@@ -28,7 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ErrInUse says that another keeper has the folder.
+// ErrInUse means that another keeper has locked the folder.
 var ErrInUse = errors.New("another keeper uses the folder")
 
 // killTimeout is how long killed processes may take to end.
@@ -48,7 +48,7 @@ type Machine struct {
 	front      *front.Front
 	running    running
 	meter      usage.Meter
-	healthy    []string // the keys of the units that were healthy under the previous binary
+	healthy    []string // the keys of the process units that were healthy under the previous binary
 }
 
 // Config says how a machine runs things.
@@ -117,7 +117,7 @@ func (m *Machine) Close() error {
 // guard returns the path of the file on which each supervisor holds a shared lock until its processes have exited.
 func (m *Machine) guard() string { return filepath.Join(m.dir, "processes.lock") }
 
-// mark returns a variable that is set for all of the keeper's processes. It lets the keeper find them even if their supervisor was killed.
+// mark returns an environment variable that is set for all of the keeper's processes. It lets the keeper find them even if their supervisor was killed.
 func (m *Machine) mark() string { return "FORGEYARD_KEEPER=" + m.dir }
 
 func (m *Machine) endLeftovers() error {
@@ -148,7 +148,7 @@ func (m *Machine) Listen(portName, address string) (ports.Port, error) {
 	return p, nil
 }
 
-// Private ports lie above Linux's ephemeral port range, so no outgoing connection can take one before the service listens.
+// These are the bounds of the private ports. They lie above Linux's ephemeral port range, so no outgoing connection can take one before the service listens.
 const firstPort, lastPort = 61000, 65535
 
 // ReservePort returns a free private port.

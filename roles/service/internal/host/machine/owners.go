@@ -62,7 +62,7 @@ func giveData(dir string, to owner) error {
 }
 
 // giveWritable makes a user the owner of a revision's writable folders, and denies access to others. A nil user means the keeper's own.
-// It skips folders behind a symlink, which exist only in revisions that went live before release 0.5.0.
+// It skips folders behind a symlink, which exist only in revisions that went live before Forgeyard 0.5.0.
 func giveWritable(c process.Command, to *syscall.Credential) error {
 	for _, dir := range c.Service.Writable {
 		root, err := folder.OpenWithoutLinks(c.Dir, dir)

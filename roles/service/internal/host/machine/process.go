@@ -34,7 +34,8 @@ func (m *Machine) Run(ctx context.Context, c process.Command) error {
 			return err
 		}
 	}
-	// Separating user ids must wait until all inherited processes are adopted, because until then they hold no lock on their folders.
+	// Replace user ids that this environment shares with another. That must wait until all inherited processes are adopted, because until then they hold no
+	// lock on their folders.
 	// Health checks skip it, because they repeat and always follow another command.
 	if m.users != nil && inherited == nil && c.Purpose != process.Check && !m.Unclaimed() {
 		if err := m.users.separate(ctx, c.Folder); err != nil {
@@ -47,7 +48,7 @@ func (m *Machine) Run(ctx context.Context, c process.Command) error {
 	user, release, err := m.prepare(ctx, c)
 	defer release()
 	if inherited != nil {
-		if err != nil { // the process is already running, and this error is no reason to stop it
+		if err != nil { // The process is already running, and this error is no reason to stop it.
 			m.log.Warn("cannot check the folders of a running process", "process", c.Key, "err", err)
 		}
 		return m.adopt(ctx, c, user, inherited)
@@ -58,7 +59,8 @@ func (m *Machine) Run(ctx context.Context, c process.Command) error {
 	return m.start(ctx, c, user, nil)
 }
 
-// prepare creates the folders that a command writes to, and returns who runs it. The user cannot change until release is called.
+// prepare creates the folders that a command writes to, and returns the account that runs it. That account cannot change until the returned function release is
+// called.
 func (m *Machine) prepare(ctx context.Context, c process.Command) (user account, release func(), err error) {
 	release = func() {}
 	if m.users != nil {
@@ -88,14 +90,14 @@ func (m *Machine) prepare(ctx context.Context, c process.Command) (user account,
 				"its containers cannot change the files that it wrote without an image; to convert them, stop the environment and run on the host: "+
 					"forgeyard host user "+c.Folder.Environment()+" --namespace")
 		}
-		if image, err := m.describe(ctx, *c.Image); err == nil { // start reports an error
+		if image, err := m.describe(ctx, *c.Image); err == nil { // An error is ignored here, because the method start reports it.
 			wire.WarnOfUnkeptVolumes(c.Service, image.Config.Volumes, c.Warn)
 		}
 	}
 	return user, release, m.prepareVolumes(ctx, c, user)
 }
 
-// prepareUser creates the data folder, and returns who runs a command. image may be nil.
+// prepareUser creates the data folder, and returns the account that runs a command. image may be nil.
 func (m *Machine) prepareUser(f folder.Folder, image *process.Image) (user account, err error) {
 	how := plainProcess
 	if image != nil {
@@ -155,7 +157,7 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 	defer orders.Close()
 	defer reports.Close()
 	defer m.measure(c, cmd.Process.Pid, containerName(task), false)()
-	send := func(o supervisor.Order) { _ = json.NewEncoder(orders).Encode(o) } // if the supervisor has died, Wait says how
+	send := func(o supervisor.Order) { _ = json.NewEncoder(orders).Encode(o) } // Write errors are ignored: if the supervisor has died, Wait reports how.
 	send(supervisor.Order{Begin: &task})
 
 	ended := make(chan struct{})
@@ -197,7 +199,7 @@ func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process,
 		}
 		return fmt.Errorf("its supervisor ended early: %w", err)
 	}
-	_ = p.Kill() // all its descendants have exited, so do not wait for the supervisor to exit by itself
+	_ = p.Kill() // All descendants of the supervisor have exited, so kill it instead of waiting for it to exit.
 	_ = wait()   // Wait for the rest of the output.
 	if end.Forced && c.Killed != nil {
 		c.Killed()
@@ -251,12 +253,12 @@ func startSupervisor(output io.Writer, attached *attachment) (_ *exec.Cmd, order
 		return nil, nil, nil, errors.Join(err, orders.Close())
 	}
 	defer theirReports.Close()
-	// The link in /proc stays valid when an upgrade replaces the binary under a running keeper.
+	// The symlink /proc/self/exe stays valid when an upgrade replaces the binary under a running keeper.
 	cmd := exec.Command("/proc/self/exe", "host", "supervise", supervisor.AtInit)
 	cmd.Args[0], cmd.Dir, cmd.Env = os.Args[0], "/", supervisor.Environment()
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = output, os.Stderr, []*os.File{theirOrders, theirReports}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.WaitDelay = time.Second // a process outside the supervisor's tree may hold the output pipe open
+	cmd.WaitDelay = time.Second // Limit the wait for output, because a process outside the supervisor's tree may hold the pipe open.
 	attached.connect(cmd)
 	if err := cmd.Start(); err != nil {
 		return nil, nil, nil, errors.Join(err, orders.Close(), reports.Close())
@@ -264,7 +266,7 @@ func startSupervisor(output io.Writer, attached *attachment) (_ *exec.Cmd, order
 	return cmd, orders, reports, nil
 }
 
-// readReports returns how the task ended; nil if the supervisor died first.
+// readReports reads the supervisor's reports, and returns how the command ended. It returns nil if the supervisor died first.
 func readReports(reports io.Reader, started func()) *supervisor.End {
 	for in := json.NewDecoder(reports); ; {
 		var r supervisor.Report

@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	// resticGrace is how long restic may take to remove its lock.
+	// resticGrace is how long restic may take to remove its repository lock after it is told to stop.
 	resticGrace = 10 * time.Second
-	// firstSpare is the first of the spare ids. When a service without an image is restored, file owners other than its own user are mapped to these ids.
+	// firstSpare is the first of the spare user ids. When a service without an image is restored, file owners other than its own user are mapped to these ids.
 	// The keeper then gives those files to the service's user.
 	firstSpare = firstSubordinate - namespaceSize
 	// These are the paths of the cache and of the restore target inside restic's sandbox.
@@ -40,11 +40,11 @@ func (m *Machine) ResticVersion() (restic.Version, error) {
 	return version, err
 }
 
-// resticAccess says whose files restic reads and writes.
+// resticAccess identifies the environment whose files restic reads and writes.
 type resticAccess struct {
 	Folder   folder.Folder
-	Image    *process.Image // decides, with Folder, who owns those files; it may be nil
-	Hostname string         // the host name of a confined restic
+	Image    *process.Image // together with Folder, determines which user owns the files; it may be nil
+	Hostname string         // the host name that restic sees in its sandbox
 }
 
 // Repository implements data.Machine.
@@ -143,7 +143,7 @@ func resticVariables(call restic.Call, cache string, confined bool) map[string]s
 	variables["RESTIC_CACHE_DIR"], variables["TMPDIR"] = cache, cache
 	if confined {
 		variables["HOME"] = cache
-	} else if home := os.Getenv("HOME"); home != "" { // rootless Podman needs it
+	} else if home := os.Getenv("HOME"); home != "" { // Pass HOME on, because rootless Podman needs it.
 		variables["HOME"] = home
 	}
 	if dir := os.Getenv("XDG_RUNTIME_DIR"); dir != "" {
@@ -182,7 +182,7 @@ func (m *Machine) plainRestic(program string, a resticAccess, call restic.Call) 
 		if err != nil {
 			return nil, err
 		}
-		if !info.IsDir() { // for a symlink, restic would store only the link and not the files
+		if !info.IsDir() { // Refuse anything but a folder. For a symlink, restic would store only the link and not the files.
 			return nil, fmt.Errorf("%s is not a folder; use a bind mount in place of a link", path)
 		}
 	}

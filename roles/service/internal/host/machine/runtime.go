@@ -1,5 +1,5 @@
-// This file chooses a host's container runtime if the operator has named none. A host keeps the one that it has used, because
-// the other has neither its images nor the same owners for the files of its volumes.
+// This file chooses a host's container runtime if the operator has named none. A host keeps the runtime that it has used (Podman or Docker), because the other
+// has neither its images nor the same owners for the files of its volumes.
 
 package machine
 
@@ -57,8 +57,9 @@ func (c *containers) defaultRuntime() (string, error) {
 	return chooseRuntime(c.usedRuntime(), container.Installed, hasOwnImages)
 }
 
-// chooseRuntime prefers Podman where nothing else decides, because it isolates environments from each other. Keepers up to 0.9.0 recorded no runtime, so the
-// runtime that has their images is chosen. If that cannot be determined, it fails instead of guessing, because the choice is recorded permanently.
+// chooseRuntime chooses between Podman and Docker. It prefers Podman if nothing else decides, because Podman isolates environments from each other. Keepers up
+// to 0.9.0 recorded no runtime, so the runtime that has their images is chosen. If that cannot be determined, it fails instead of guessing, because the choice
+// is recorded permanently.
 func chooseRuntime(used string, installed func(program string) bool, hasOwnImages func(program string) (bool, error)) (string, error) {
 	switch {
 	case used != "":

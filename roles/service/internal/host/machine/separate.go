@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// sharesUser reports whether the processes of r run under an id that a keeper has also given to other. An operator may give
-// one real account to several environments.
+// sharesUser reports whether the processes of the record r run under a user id that a keeper has also assigned to the record other. Real accounts do not count,
+// because an operator may give one to several environments.
 func (r userRecord) sharesUser(other userRecord) bool {
 	return (isAssigned(r.UID) || r.isSubordinate(r.UID)) && (r.UID == other.UID || other.isSubordinate(r.UID))
 }
@@ -30,11 +30,11 @@ type claim struct {
 	since int64 // in nanoseconds
 }
 
-// claimOf returns an environment's claim, dated by the ctime of user.json, which a copy cannot preserve.
+// claimOf returns the user ids that an environment holds, dated by the ctime of user.json, which a copy cannot preserve.
 // Ids that are not recorded in that file yet count as the newest claim.
 func claimOf(f folder.Folder) claim {
 	const newest = 1<<63 - 1
-	stored, _ := readUser(f) // prepare reports a damaged record
+	stored, _ := readUser(f) // The error is ignored here, because prepare reports a damaged record.
 	c := claim{userRecord: stored, since: newest}
 	if found, err := ownerOf(f.Data()); err == nil && stored.Changing == nil {
 		c.userRecord = stored.follow(found)
@@ -46,13 +46,13 @@ func claimOf(f folder.Folder) claim {
 	return c
 }
 
-// overlap says which of an environment's ids belong to another environment.
+// overlap says which of an environment's user ids also belong to another environment.
 type overlap struct {
 	with            folder.Folder // the other environment, or "" if no id is shared
 	user, namespace bool
 }
 
-// overlapOf compares an environment's claim with the earlier ones. The environment that had an id first keeps it.
+// overlapOf finds the user ids that an environment shares with environments that have had them for longer. The environment that had an id first keeps it.
 func (u *users) overlapOf(f folder.Folder, own claim) (o overlap) {
 	for _, other := range u.folders() {
 		theirs := claimOf(other)
@@ -66,8 +66,8 @@ func (u *users) overlapOf(f folder.Folder, own claim) (o overlap) {
 	return o
 }
 
-// sharing returns a warning if two environments share user ids. They do so only while processes started by an earlier
-// release are running, because separate cannot change the owner of files that are in use.
+// sharing returns a warning if two environments share user ids. They do so only while processes started by an earlier Forgeyard release are running, because
+// the method separate cannot change the owner of files that are in use.
 func (u *users) sharing(f folder.Folder) string {
 	o := u.overlapOf(f, claimOf(f))
 	if o.with == "" {
@@ -77,8 +77,8 @@ func (u *users) sharing(f folder.Folder) string {
 		wire.SharedUser, o.with.Environment(), f.Environment())
 }
 
-// separate gives an environment free ids in place of those that another one has, and converts its files. It also finishes such
-// a conversion that was interrupted. It does nothing while the environment has a process.
+// separate gives an environment unused user ids in place of those that it shares with another environment, and changes the owners of its files. It also
+// finishes such a conversion that was interrupted. It does nothing while the environment has a process.
 func (u *users) separate(ctx context.Context, f folder.Folder) error {
 	done, err := u.separating.Lock(ctx, string(f)) // the environment's other commands wait for the conversion
 	if err != nil {
@@ -110,7 +110,7 @@ func (u *users) separate(ctx context.Context, f folder.Folder) error {
 	return nil
 }
 
-// reassign records free ids for an environment, with the conversion that its files need.
+// reassign records unused user ids for an environment, together with the change of owners that its files need.
 func (u *users) reassign(f folder.Folder, r userRecord, o overlap) (_ userRecord, err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -1,4 +1,4 @@
-// This file tests that an environment that was copied from another host gets ids of its own.
+// This file tests that an environment that was copied from another host gets user ids of its own.
 
 package machine
 
@@ -24,7 +24,7 @@ func TestCopiedEnvironmentGetsItsOwnUserIDs(t *testing.T) {
 	both := userRecord{owner: same(firstUser), Subordinate: firstSubordinate}
 	interrupted := userRecord{owner: same(firstUser + 1), Changing: &userChange{From: same(firstUser), Separates: true}}
 	for name, c := range map[string]struct {
-		resident, copied, want userRecord // a copy without a user has no user.json
+		resident, copied, want userRecord // if the copied environment has no user, it has no user.json
 		file, wantFile         uint32
 	}{
 		"a process":               {plain, plain, userRecord{owner: same(firstUser + 1)}, firstUser, firstUser + 1},

@@ -36,7 +36,7 @@ func addUser(spec *container.Spec, user account, rootless bool) {
 	}
 }
 
-// addCommand returns what the container's first process is to start.
+// addCommand adds the command to the container's spec, and returns what the container's first process must start.
 func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (supervisor.Contained, error) {
 	inside := supervisor.Contained{Argv: c.Argv, SignalMain: c.Service.Signal == model.SignalMain}
 	if len(c.Argv) == 0 {
@@ -98,7 +98,7 @@ func hostname(c process.Command) string {
 
 // parseSignal reads a STOPSIGNAL, such as SIGQUIT, quit, 3 or SIGRTMIN+3. It returns 0 for one that it does not know.
 func parseSignal(name string) syscall.Signal {
-	const firstRealTime, lastRealTime = 34, 64 // as the C libraries number them
+	const firstRealTime, lastRealTime = 34, 64 // These are the numbers of SIGRTMIN and SIGRTMAX in the C libraries.
 	name = strings.TrimPrefix(strings.ToUpper(name), "SIG")
 	offset, realTime := strings.CutPrefix(name, "RTMIN+")
 	number, err := strconv.Atoi(offset)
@@ -119,7 +119,8 @@ type imageCopy struct {
 
 func (c imageCopy) addTo(spec *container.Spec) supervisor.Contained {
 	spec.Mounts = append(spec.Mounts, container.Mount{Source: c.to, Target: supervisor.CopyTarget, Shared: true})
-	spec.AsCaller, spec.AsRoot = c.Public, !c.Public // the keeper must be able to delete a public copy with its revision
+	// A public copy is made as the keeper's user, so that the keeper can delete it together with its revision.
+	spec.AsCaller, spec.AsRoot = c.Public, !c.Public
 	c.Group = spec.Groups[0]
 	return supervisor.Contained{Copy: &c.ContainedCopy}
 }

@@ -1,4 +1,4 @@
-// This file tells the meter which processes belong to which command, and names the kind of a command.
+// This file tells the CPU and memory meter which processes belong to which command, and names the kind of a command.
 
 package machine
 
@@ -18,13 +18,13 @@ func kindOf(c process.Command) string {
 	return cmp.Or(name, string(c.Purpose))
 }
 
-// measure includes a command in Usage until the returned function is called. name is its container, or "".
+// measure includes a command in Usage until the returned function is called. The parameter name is the command's container, or "" if it has none.
 func (m *Machine) measure(c process.Command, supervisorID int, name string, adopted bool) (forget func()) {
 	if c.Purpose == process.Check { // A health check would exit before it could be measured.
 		return func() {}
 	}
 	measured := usage.Command{Environment: c.Folder.Environment(), Kind: kindOf(c), Root: func() int { return supervisorID }, Supervised: name == ""}
-	if name != "" { // A container's processes are not descendants of the runtime's client.
+	if name != "" { // A container must be measured separately, because its processes are not descendants of the runtime's client.
 		measured.Root = func() int {
 			r, err := m.containers.runtime()
 			if err != nil {

@@ -25,7 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// The ids that the keeper hands out. Neither useradd nor systemd uses these ranges (see systemd's UIDS-GIDS.md).
+// These are the user ids that the keeper assigns. Neither useradd nor systemd uses these ranges (see systemd's UIDS-GIDS.md).
 const (
 	firstUser, lastUser, proxyUser = 60706, 61182, 61183
 	// Each user namespace has namespaceSize ids, and the first one begins at firstSubordinate.
@@ -46,12 +46,12 @@ type userRecord struct {
 	// Subordinate is the first host id of the containers' user namespace: id n in a container is Subordinate+n on the host. It is 0 until the first container
 	// gets such a namespace. If an environment's first command is a container, the environment's user is that namespace's root.
 	Subordinate uint32 `json:"subordinate,omitempty"`
-	// HostIDs says that containers use the host's ids, since files may have been written with those.
+	// HostIDs is true if the containers run without a user namespace, because existing files may have been written with the host's ids.
 	HostIDs bool `json:"host_ids,omitempty"`
 	// Exposed is set if a container with the host's ids has had access to the data folder.
 	// It may have changed the folder's owner, so that owner cannot be trusted.
 	Exposed bool `json:"exposed,omitempty"`
-	// Mappable says that the runtime of the last container could have given it a user namespace.
+	// Mappable is true if the runtime that ran the last container was able to give it a user namespace.
 	Mappable bool `json:"mappable,omitempty"`
 	// Changing is set until ChangeUser has converted all files.
 	Changing *userChange `json:"changing,omitempty"`
@@ -77,7 +77,7 @@ func (r userRecord) follow(found owner) userRecord {
 // account is the user that runs an environment's commands.
 type account struct {
 	name        string
-	credential  *syscall.Credential // nil: the keeper's own
+	credential  *syscall.Credential // nil means the keeper's own user
 	subordinate uint32              // see userRecord.Subordinate; 0: containers get no user namespace
 }
 
@@ -92,10 +92,10 @@ func (a account) group() int {
 // containerGroup returns the group through which every user of a container reaches the environment's folders.
 func (a account) containerGroup() int { return cmp.Or(int(a.subordinate), a.group()) }
 
-// isAssigned reports whether an id is one that the keeper hands out to processes.
+// isAssigned reports whether a user id is one that the keeper hands out to processes.
 func isAssigned(id uint32) bool { return id >= firstUser && id <= lastUser }
 
-// isolation describes how a command runs, which determines the owners that it can give its files.
+// isolation describes whether a command runs as a plain process or in a container. That determines which owners it can give its files.
 type isolation int
 
 const (
@@ -106,10 +106,10 @@ const (
 
 // users assigns and records the users of a keeper's environments. It is safe for concurrent use.
 type users struct {
-	dir string // holds PROJECT/NAME
+	dir string // the folder that holds the environments' folders, as PROJECT/NAME
 	mu  sync.Mutex
 
-	separating eventloop.Locks // by folder
+	separating eventloop.Locks // serializes the method separate for each environment's folder
 }
 
 func readUser(f folder.Folder) (r userRecord, err error) {
@@ -121,12 +121,12 @@ func readUser(f folder.Folder) (r userRecord, err error) {
 }
 
 func writeUser(f folder.Folder, r userRecord) error {
-	text, _ := json.Marshal(r) // numbers and booleans
+	text, _ := json.Marshal(r) // Marshal cannot fail for numbers and booleans.
 	return atomicfile.Write(f.User(), text, 0o600)
 }
 
 func (u *users) folders() (folders []folder.Folder) {
-	names, _ := fs.Glob(os.DirFS(u.dir), "*/*") // the pattern is well-formed
+	names, _ := fs.Glob(os.DirFS(u.dir), "*/*") // Glob cannot fail, because the pattern is well-formed.
 	for _, name := range names {
 		folders = append(folders, folder.Folder(filepath.Join(u.dir, name)))
 	}
@@ -148,12 +148,11 @@ func isEmpty(dir string) bool {
 	return errors.Is(err, io.EOF)
 }
 
-// recordExisting records the users of the environments that a release before 0.5.0 has run, which are their data
-// folders' owners.
+// recordExisting records the users of the environments that a keeper before 0.5.0 has run. Each such user is the owner of the environment's data folder.
 func (u *users) recordExisting() (err error) {
 	for _, f := range u.folders() {
 		found, absent := ownerOf(f.Data())
-		// Releases before 0.5.0 gave containers no user namespace, so such an id means that the data was copied.
+		// Keepers before 0.5.0 gave containers no user namespace, so an owner id inside a namespace means that the data was copied.
 		copied := userRecord{}.follow(found).Subordinate != 0
 		if absent == nil && found.UID != 0 && !copied && !exists(f.User()) && (exists(f.Revisions()) || !isEmpty(f.Data())) {
 			err = errors.Join(err, writeUser(f, userRecord{owner: found, HostIDs: true, Exposed: exists(f.Images())}))
@@ -162,7 +161,7 @@ func (u *users) recordExisting() (err error) {
 	return err
 }
 
-// inUse returns the ids that environments hold. It deletes the record of one that has left neither data nor state.
+// inUse returns the user ids that environments hold. It deletes the record of an environment that has left neither data nor state.
 func (u *users) inUse() (ids map[uint32]bool, err error) {
 	ids = map[uint32]bool{}
 	for _, f := range u.folders() {
@@ -170,7 +169,7 @@ func (u *users) inUse() (ids map[uint32]bool, err error) {
 		switch {
 		case unread == nil && !slices.ContainsFunc([]string{f.Data(), f.Volumes(), f.State()}, exists):
 			err = errors.Join(err, os.Remove(f.User()))
-			_ = os.Remove(string(f)) // it stays if an operator has put something there
+			_ = os.Remove(string(f)) // The error is ignored, because the folder should stay if an operator has put something there.
 		case unread == nil:
 			ids[r.UID], ids[r.Subordinate] = true, true
 		default:
@@ -203,7 +202,7 @@ func (u *users) freeNamespace() (first uint32, err error) {
 func (u *users) shortage() string {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	taken, _ := u.inUse() // the next assignment reports the error
+	taken, _ := u.inUse() // The error is ignored here, because the next assignment of a user id reports it.
 	free := 0
 	for id := uint32(firstUser); id <= lastUser; id++ {
 		if !taken[id] {
@@ -216,7 +215,7 @@ func (u *users) shortage() string {
 	return fmt.Sprintf("%s: %d are left; below %s, delete the data and volumes of environments that are gone", wire.FewUsers, free, u.dir)
 }
 
-// prepare creates the data folder, and returns who runs a command.
+// prepare creates the data folder, and returns the account that runs a command.
 func (u *users) prepare(f folder.Folder, how isolation) (account, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -266,12 +265,12 @@ func (u *users) prepare(f folder.Folder, how isolation) (account, error) {
 func (r userRecord) account() account {
 	a := account{name: strconv.Itoa(int(r.UID)), credential: &syscall.Credential{Uid: r.UID, Gid: r.GID}, subordinate: r.Subordinate}
 	if r.GID == 0 {
-		a.credential.Gid = r.UID // `chown USER data` leaves the group root
+		a.credential.Gid = r.UID // Use the user's id as the group, because `chown USER data` leaves the folder's group as root.
 	}
 	// A real account also gets its supplementary groups.
 	if known, err := user.LookupId(a.name); err == nil {
 		a.name = known.Username
-		groups, _ := known.GroupIds() // without them the service only has fewer rights
+		groups, _ := known.GroupIds() // The error is ignored, because without these groups the service only has fewer rights.
 		for _, group := range groups {
 			if id, err := strconv.ParseUint(group, 10, 32); err == nil {
 				a.credential.Groups = append(a.credential.Groups, uint32(id))

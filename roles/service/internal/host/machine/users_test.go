@@ -1,4 +1,4 @@
-// This file tests who runs an environment, and which owners its files get.
+// This file tests which user runs an environment, and which owners its files get.
 
 package machine
 

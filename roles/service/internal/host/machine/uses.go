@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	// usesTimeout allows for one lost packet.
+	// usesTimeout is the timeout for a test connection to an environment under `uses`. It allows for one lost packet.
 	usesTimeout = 2 * time.Second
-	// usesInterval is long, because databases log each connection that ends without a login.
+	// usesInterval is the time between test connections that succeed. It is long, because databases log each connection that ends without a login.
 	usesInterval, blockedInterval = time.Minute, 5 * time.Second
 )
 
@@ -33,7 +33,7 @@ type attempt struct {
 	address     netip.AddrPort
 	fromHost    error
 	inContainer bool
-	fromInside  error  // fromInside is the result in the container's network.
+	fromInside  error  // fromInside is the result of connecting from the container's network namespace.
 	local       bool   // local reports that the address is one of this host's.
 	bridge      string // bridge is the host's interface that leads to the container.
 }
@@ -57,7 +57,8 @@ func (a attempt) problem() string {
 	return fmt.Sprintf("%s answers this host, but not its containers; allow forwarding, with ufw: sudo ufw route allow in on %s", prefix, a.bridge)
 }
 
-// checkUses tests a command's addresses until ctx ends, and reports each result. pid is a process of its container, or 0.
+// checkUses tests connections to the environments that a command uses, and reports each result, until ctx is cancelled. pid is a process of the command's
+// container, or 0.
 func checkUses(ctx context.Context, uses map[string]string, pid int, report func(problem string)) {
 	for pause := time.Duration(0); backoff.Sleep(ctx, pause) == nil; {
 		problem := findBlocked(ctx, uses, pid)
@@ -92,8 +93,9 @@ func findBlocked(ctx context.Context, uses map[string]string, pid int) string {
 		a.fromHost = tryConnect(ctx, address)
 		_, own := wayout.InterfaceOf(address.Addr())
 		a.local = own.Addr() == address.Addr()
-		if a.inContainer && a.fromHost == nil { // The port may have opened between the two attempts.
-			_ = wayout.InNetworkOf(pid, func() { a.fromInside = tryConnect(ctx, address) }) // If the container has exited, ctx ends too.
+		if a.inContainer && a.fromHost == nil { // Try again from inside the container, because the port may have opened between the two attempts.
+			// The error is ignored, because ctx is cancelled too if the container has exited.
+			_ = wayout.InNetworkOf(pid, func() { a.fromInside = tryConnect(ctx, address) })
 		}
 		if problem := a.problem(); problem != "" {
 			return problem

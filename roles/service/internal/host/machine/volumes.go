@@ -79,7 +79,7 @@ func adoptEmptyVolume(volume string, user account, image bool) error {
 	case image && user.subordinate != 0:
 		return errors.Join(dir.Chmod(0o777), dir.Chown(int(user.subordinate), int(user.subordinate)))
 	case image:
-		return dir.Chmod(0o777) // this mode is safe, because the parent folder is private
+		return dir.Chmod(0o777) // Making the folder writable for everybody is safe, because its parent is private.
 	case user.credential != nil:
 		return dir.Chown(int(user.credential.Uid), int(user.credential.Gid))
 	}
@@ -94,7 +94,7 @@ func makePrivate(dir string, group int) error {
 	return errors.Join(os.Chown(dir, -1, group), os.Chmod(dir, 0o750))
 }
 
-// fillFromRelease copies what the release has at a volume's path.
+// fillFromRelease fills a new volume with the files that the application's release has at the volume's path.
 func fillFromRelease(seed, to string, user account) error {
 	err := errors.Join(os.RemoveAll(to), os.Mkdir(to, 0o700))
 	if err == nil && exists(seed) {

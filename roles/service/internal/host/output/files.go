@@ -30,7 +30,7 @@ const (
 	checkDiskEvery = 1 << 20
 )
 
-// Limits bound a log. The zero value keeps DefaultKeep bytes, and does not look at the disk.
+// Limits restricts the size of a log. The zero value keeps DefaultKeep bytes, and does not look at the disk.
 type Limits struct {
 	Keep     int64
 	DiskFree func(dir string) (int64, error)
@@ -46,7 +46,7 @@ type Log struct {
 	loaded    bool
 	rotated   []segment // oldest first
 	present   segment
-	began     int64 // the position at which this keeper found the log
+	began     int64 // the position of the log's end when this keeper opened it
 	open      *os.File
 	unchecked int64     // the bytes written since the last check of the free space
 	fullUntil time.Time // until this time, lines are dropped without checking the disk again
@@ -111,10 +111,10 @@ func (l *Log) write(lines []byte) bool {
 			return false
 		}
 		l.open = f
-		l.present.size, _ = f.Seek(0, io.SeekEnd) // it never fails for a regular file
+		l.present.size, _ = f.Seek(0, io.SeekEnd) // Seek never fails for a regular file.
 	}
 	if _, err := l.open.Write(lines); err != nil {
-		_ = l.open.Truncate(l.present.size) // half a line would spoil the next one
+		_ = l.open.Truncate(l.present.size) // Cut off the partly written line, which would otherwise corrupt the next one.
 		return false
 	}
 	l.present.size += int64(len(lines))
@@ -141,7 +141,8 @@ func (l *Log) deleteOldest() {
 	_ = os.Remove(l.nameOf(l.rotated[0])) // an operator may already have deleted the file
 	if l.rotated = l.rotated[1:]; len(l.rotated) == 0 {
 		l.rotated = []segment{{start: l.present.start}}
-		_ = os.WriteFile(l.nameOf(l.rotated[0]), nil, 0o600) // without this marker, only readers' cursors become invalid
+		// The error is ignored: without this marker, the only harm is that readers' cursors become invalid.
+		_ = os.WriteFile(l.nameOf(l.rotated[0]), nil, 0o600)
 	}
 }
 
@@ -165,7 +166,7 @@ func (l *Log) hasRoom(size int) bool {
 
 func (l *Log) closeFile() {
 	if l.open != nil {
-		_ = l.open.Close() // each write has been checked
+		_ = l.open.Close() // The error is ignored, because each write has already been checked.
 		l.open = nil
 	}
 }
@@ -203,18 +204,18 @@ func (l *Log) snapshot() snapshot {
 	l.load()
 	s := snapshot{began: l.began}
 	for _, part := range l.rotated {
-		if f, err := os.Open(l.nameOf(part)); err == nil { // an operator may have deleted it
+		if f, err := os.Open(l.nameOf(part)); err == nil { // A file that cannot be opened is skipped, because an operator may have deleted it.
 			s.segments, s.files = append(s.segments, part), append(s.files, f)
 		}
 	}
-	f, _ := os.Open(l.file) // it is absent until the first line
+	f, _ := os.Open(l.file) // The error is ignored, because the file does not exist until the first line is written.
 	s.segments, s.files = append(s.segments, l.present), append(s.files, f)
 	return s
 }
 
 func (s snapshot) close() {
 	for _, f := range s.files {
-		_ = f.Close() // nothing was written, and a nil file returns an error
+		_ = f.Close() // The error is ignored, because the file was only read, and may be nil.
 	}
 }
 

@@ -59,7 +59,7 @@ func linePrefix(source string) string {
 	return time.Now().UTC().Format(model.LogTime) + " " + source + "\t"
 }
 
-// Note adds a line of the keeper's own.
+// Note adds a line that comes from the keeper itself, and not from a process.
 func (l *Log) Note(source, text string) {
 	l.add(source, fmt.Appendf(nil, "%s== %s\n", linePrefix(source), strings.ReplaceAll(text, "\n", " ")), 1)
 }
@@ -75,7 +75,7 @@ type Writer struct {
 	log    *Log
 	source string
 	tail   *Tail
-	// Omit reports whether to leave out a line, which it gets without its colours. It may be nil, and must be set before the first Write.
+	// Omit reports whether to leave a line out of the log. It receives the line without colour codes. It may be nil, and must be set before the first Write.
 	Omit func(line string) bool
 
 	mu      sync.Mutex
@@ -84,7 +84,7 @@ type Writer struct {
 	logged  bool        // logPartial has logged the start of the current line
 }
 
-// Writer returns a writer for the output of one process. Its lines are logged under source (see Source), and are also added to the tail last.
+// Writer returns a writer for the output of one process. Its lines are logged under source (see Source), and are also added to the Tail in the parameter last.
 func (l *Log) Writer(source string, last *Tail) *Writer {
 	return &Writer{log: l, source: source, tail: last}
 }
@@ -119,7 +119,7 @@ func (w *Writer) addLines(p []byte) (ended bool) {
 		} else if !whole {
 			break
 		}
-		// PostgreSQL, which stores the last lines in receipts, takes no NUL.
+		// Replace NUL bytes, because receipts store the last lines in PostgreSQL, which rejects them.
 		line = bytes.ReplaceAll(bytes.TrimSuffix(line, []byte("\r")), []byte{0}, []byte("?"))
 		omitted := w.Omit != nil && w.Omit(withoutColours(string(line)))
 		if !omitted && (len(line) > 0 || !w.logged) {

@@ -21,7 +21,7 @@ import (
 const (
 	// blockSize is how much is read at once. It is more than the longest line.
 	blockSize = 256 << 10
-	// scanBytes and scanTime bound one call, so that it ends long before a daemon gives up.
+	// scanBytes and scanTime limit one call of Search, so that it returns long before the daemon's request times out.
 	scanBytes, scanTime = 16 << 20, 500 * time.Millisecond
 	// disorder is how far the timestamps of a log may go backwards, as they do after a correction of the clock.
 	disorder = time.Minute
@@ -31,7 +31,7 @@ const (
 type Page struct {
 	Text string
 	Next string // the cursor
-	More bool   // the search has not reached the end of the log as of its start; if false, Next follows new lines
+	More bool   // true if the search has not yet reached what was the log's end when it began; if false, Next follows new lines
 	Note string // a remark about missing lines, if any
 }
 
@@ -97,7 +97,7 @@ func (l *Log) Search(q model.LogQuery, n int, after string) (Page, error) {
 	if after == "" {
 		s.begin(n)
 	} else if _, err := fmt.Sscanf(after, "%x.%x.%x.%x", &s.at, &s.wanted, &s.oldest, &s.cursor.end); err != nil || s.at > s.snapshot.end() {
-		s.cursor = cursor{at: s.began} // an earlier keeper has made the cursor, or the log has been deleted since
+		s.cursor = cursor{at: s.began} // Start over, because the cursor comes from an earlier keeper, or the log has been deleted since.
 	}
 	if err := s.backwards(); err != nil {
 		return Page{}, err
@@ -162,7 +162,7 @@ func (s *search) read(i int, from, to int64) ([]byte, error) {
 }
 
 func (s *search) backwards() error {
-	first := "" // the time of the oldest line that it has seen
+	first := "" // the timestamp of the oldest line seen so far
 	for i := len(s.segments) - 1; s.wanted > 0 && !s.spent(); {
 		if i < 0 {
 			s.turn()

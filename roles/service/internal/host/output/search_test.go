@@ -1,4 +1,4 @@
-// This file tests searching a log in pages, across rotations, keepers and a full disk.
+// This file tests searching a log in pages, across rotations, keeper restarts and a full disk.
 
 package output
 

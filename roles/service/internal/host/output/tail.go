@@ -11,7 +11,8 @@ import (
 const (
 	tailLines = 20
 	tailWidth = 1000
-	// excerptLines leaves room for the keeper's advice, because a daemon stores only the last tailLines of a report.
+	// excerptLines is how many output lines go into a failure report. It leaves room for the keeper's advice, because a daemon stores only the last tailLines
+	// of a report.
 	excerptLines = tailLines - 2
 	// maxErrors is how many error lines are kept. Half are the first ones. The others are the latest, because a program may
 	// log harmless errors before the fatal one.
@@ -39,7 +40,7 @@ func (t *Tail) add(line []byte) {
 		return
 	}
 	t.continued = strings.HasSuffix(plain, ":") || strings.HasSuffix(plain, "!")
-	if !slices.Contains(t.errors, text) { // A process that is restarted repeats its error.
+	if !slices.Contains(t.errors, text) { // Skip duplicates, because a process that is restarted repeats its error.
 		if t.errors = append(t.errors, text); len(t.errors) > maxErrors {
 			t.errors = slices.Delete(t.errors, maxErrors/2, maxErrors/2+1)
 		}
@@ -61,20 +62,21 @@ func (t *Tail) Lines() []string {
 	return slices.Concat(earlier, []string{"== the lines above are earlier errors; the output ends with:"}, end)
 }
 
-// looksLikeError sees every line of every service, and therefore uses no regular expression.
+// looksLikeError reports whether a line looks like an error message. It uses no regular expression, because it runs on every line of every service.
 func looksLikeError(line string) bool {
 	for _, frame := range []string{"at ", "from ", `File "`, "#", "raise ", "throw ", "== "} {
 		if strings.HasPrefix(line, frame) {
 			return false
 		}
 	}
-	if strings.Contains(line, ":in ") { // Ruby prints the message after the first frame.
+	if strings.Contains(line, ":in ") { // Do not skip Ruby's first stack frame, because the error message follows it on the same line.
 		return strings.Contains(line, "': ")
 	}
 	line = strings.ToLower(line)
 	for _, word := range []string{"error", "exception", "fatal", "panic", "emerg", "aborted", "failed", "caused by", "denied", "refused", "cannot"} {
 		for _, rest, found := strings.Cut(line, word); found; _, rest, found = strings.Cut(rest, word) {
-			if rest == "" || strings.IndexByte(" \t:!)]\"", rest[0]) >= 0 { // This excludes names such as error_log and errors.rb.
+			// Require the word to end here, which excludes names such as error_log and errors.rb.
+			if rest == "" || strings.IndexByte(" \t:!)]\"", rest[0]) >= 0 {
 				return true
 			}
 		}

@@ -31,7 +31,7 @@ func (s *Set) Check(listen string) error {
 }
 
 // Reserve claims a port that this environment will open once its service answers, so that Check fails for other environments.
-// An empty listen removes the reservation. An environment that is moving to another port reserves nothing, so that two environments can swap ports.
+// An empty address removes the reservation. An environment that is moving to another port reserves nothing, so that two environments can swap ports.
 func (s *Set) Reserve(listen string) {
 	s.host.mu.Lock()
 	defer s.host.mu.Unlock()

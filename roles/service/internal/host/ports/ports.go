@@ -1,4 +1,4 @@
-// Package ports opens the public ports of environments, and lets two environments hand a port over.
+// Package ports opens the public ports of environments, and lets one environment take over a port from another.
 package ports
 
 import (
@@ -31,7 +31,7 @@ type Port interface {
 // Host is what the environments of one host share. It is safe for concurrent use.
 type Host struct {
 	Network Network
-	Bind    string // the IP address of a `listen` that names none
+	Bind    string // the IP address to use for a `listen` setting that has none
 
 	mu      sync.Mutex
 	private atomic.Pointer[[]string] // see SetPrivate
@@ -39,7 +39,7 @@ type Host struct {
 }
 
 // SetPrivate sets the host's private IP addresses. The first one is current. Ports also stay open on the others, which running
-// processes may still use. Each set follows at its next Open.
+// processes may still use. Each Set applies the change at its next call of Open.
 func (h *Host) SetPrivate(addresses []string) { h.private.Store(&addresses) }
 
 // Private returns what SetPrivate was given. The caller must not change it.
@@ -71,7 +71,7 @@ type openPort struct {
 // Move says that the environment is switching to an instance with a certain `listen`.
 type Move struct {
 	To      string
-	Blocked bool // that port has been found taken
+	Blocked bool // true if the port in To was found to be in use
 }
 
 // NewSet returns a set without open ports, which the caller must close.
@@ -103,11 +103,11 @@ func (s *Set) Retain(needed map[string]bool, move *Move) {
 	}
 }
 
-// Open opens a port unless it is open. When the port is closed, its connections may continue for drain.
+// Open opens a port unless it is open. When the port is closed, its connections may continue for the duration drain.
 func (s *Set) Open(listen string, drain time.Duration) error {
 	if host, port, _ := net.SplitHostPort(listen); host == model.PrivateAddress && len(s.host.Private()) > 1 {
 		for _, former := range s.host.Private()[1:] {
-			_ = s.openAt(portKey{listen, net.JoinHostPort(former, port)}, drain) // the machine may no longer have that address
+			_ = s.openAt(portKey{listen, net.JoinHostPort(former, port)}, drain) // The error is ignored, because the machine may no longer have that address.
 		}
 	}
 	return s.openAt(portKey{listen, s.address(listen)}, drain)

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Python's gRPC server is probed, and its client reaches it through the proxy.
+// This file tests that Python's gRPC server can be probed, and that its client reaches it through the proxy.
 
 package probe
 

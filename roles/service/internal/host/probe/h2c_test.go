@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// loopback reaches real ports.
+// loopback is a Network that connects to real ports.
 type loopback struct{ Network }
 
 func (loopback) Transport(p model.Protocol) http.RoundTripper { return proxy.NewTransport(p) }

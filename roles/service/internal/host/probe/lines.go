@@ -18,16 +18,16 @@ const userAgent = "forgeyard-health"
 // Lines recognizes the lines that a process logs about health probes, so that they can be left out of its log.
 // It omits at most one line for each probe, so a visitor's request that looks the same still leaves a line. It is safe for concurrent use.
 type Lines struct {
-	path string // health.http
+	path string // the path that the probes request (health.http)
 	note func(string)
 
 	mu         sync.Mutex
 	unlogged   int  // unlogged counts the probes whose line has not been seen.
-	logsAgents bool // logsAgents is set once a line has named userAgent.
+	logsAgents bool // logsAgents is set once a log line has contained the probes' User-Agent.
 	omitted    bool
 }
 
-// NewLines returns the Lines of a process. It calls note once, when it omits the first line.
+// NewLines returns the Lines of a process. It calls the function note once, when it omits the first line.
 func NewLines(health model.Health, note func(string)) *Lines {
 	return &Lines{path: health.HTTP, note: note}
 }
@@ -75,7 +75,7 @@ var fieldLabels = strings.NewReplacer(`":`, " ", "path=", " ", "method=", " ", "
 // loggedStatus returns the status in a line that records a GET of path, or 0 for any other line. Formats differ, so it takes
 // the first number that could be a status, and prefers one that follows its label or else the path.
 func loggedStatus(line, path string) int {
-	const longest = 2000 // bytes
+	const longest = 2000 // in bytes
 	if len(line) > longest || !strings.Contains(line, http.MethodGet) {
 		return 0
 	}

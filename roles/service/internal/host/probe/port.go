@@ -23,13 +23,13 @@ type Network interface {
 	// Connect checks that a process listens at an address. A container's runtime that forwards the port does not count.
 	Connect(ctx context.Context, address string) error
 	// Ping connects to an address, closes its own sending side, and waits until the process closes the connection too.
-	// The kernel accepts connections for a process that hangs, so only this shows that it is running.
+	// The kernel accepts connections for a process that hangs, so only this shows that the process is responsive.
 	Ping(ctx context.Context, address string) error
 	// CheckRoute returns ErrNoRoute if a container listens, but connections to its published address do not arrive there.
 	CheckRoute(ctx context.Context, address string) error
 }
 
-// Containers looks into the container whose private port is at an address. A Network that runs containers implements it too.
+// Containers inspects a container, which is identified by the address of its private port. A Network that runs containers implements it too.
 type Containers interface {
 	// CheckListens fails if nothing listens on the service's port. The error names the addresses that are open instead.
 	CheckListens(ctx context.Context, address string) error
@@ -60,7 +60,7 @@ type Target struct {
 	InContainer bool
 	Busy        func() bool  // reports whether the process has open requests; it may be nil
 	Answers     func() int64 // counts the answers that visitors have got; it may be nil
-	Lines       *Lines       // learns of each HTTP probe; it may be nil
+	Lines       *Lines       // is told about each HTTP probe, so that the probe's log line can be omitted; it may be nil
 }
 
 func (t Target) visitorAnswers() int64 {
@@ -79,7 +79,7 @@ const tcpContainerInterval = 10 * time.Second
 
 var errNoAnswer = errors.New("no answer within health.timeout")
 
-// Port returns a probe that asks for health.http, or else connects to the port.
+// Port returns a probe that requests the path health.http or, if none is set, only connects to the port.
 func Port(n Network, t Target, o Observer) Probe {
 	port := &portProbe{
 		network: n, began: time.Now(), limit: cmp.Or(time.Duration(t.Health.Timeout), probeTimeout),
@@ -101,7 +101,7 @@ type portProbe struct {
 	network Network
 	began   time.Time
 	limit   time.Duration
-	steady  bool // steady is set once watch has been called.
+	steady  bool // steady is set once the process has been healthy for health.steady, and the method watch has taken over.
 	closes  bool // closes is set once the process has closed a Ping's connection. Some servers never do that, and for them a successful connect is enough.
 }
 
@@ -117,7 +117,8 @@ func (p *portProbe) probe(outer context.Context) error {
 	switch {
 	case p.Health.HTTP != "" || p.Health.ChecksFrontPage():
 		err = p.run(ctx)
-	case p.InContainer && p.Protocol != model.ProtocolTCP: // the runtime accepts connections before the process listens
+	// A successful connect proves nothing here, because the container runtime accepts connections before the process listens.
+	case p.InContainer && p.Protocol != model.ProtocolTCP:
 		_, _, err = p.get(ctx, false)
 	default:
 		err = p.connect(ctx)
@@ -170,7 +171,7 @@ var ErrNotClosed = errors.New("it accepts no connection, or does not close it")
 // noAnswer is the error of a probe that received no HTTP status.
 type noAnswer struct{ error }
 
-// httpProbe asks for health.http.
+// httpProbe requests the path that health.http specifies.
 type httpProbe struct {
 	Target
 	transport http.RoundTripper
@@ -181,15 +182,18 @@ type httpProbe struct {
 func (p *httpProbe) run(ctx context.Context) error {
 	path := cmp.Or(p.Health.HTTP, "/")
 	status, to, err := p.get(ctx, false)
-	if err == nil && strings.HasPrefix(to, "https://") { // the framework redirects plain HTTP before the request reaches the health path
+	// Retry as HTTPS, because the service's framework redirects plain HTTP before the request reaches the health path.
+	if err == nil && strings.HasPrefix(to, "https://") {
 		status, to, err = p.get(ctx, true)
 	}
 	switch {
-	case err != nil && p.Protocol == model.ProtocolH2C && strings.Contains(err.Error(), "stream error"): // net/http exports no type for it
+	// Match the text, because net/http exports no type for this error.
+	case err != nil && p.Protocol == model.ProtocolH2C && strings.Contains(err.Error(), "stream error"):
 		return fmt.Errorf("GET %s: %v; a gRPC server may refuse every GET, so remove health.http", path, err)
 	case err != nil:
 		return fmt.Errorf("GET %s: %w", path, err)
-	case p.Health.HTTP == "" && status < http.StatusInternalServerError: // A front page may be missing or private.
+	// Without health.http, accept any status below 500, because a front page may be missing or require a login.
+	case p.Health.HTTP == "" && status < http.StatusInternalServerError:
 	case status == http.StatusBadRequest && p.Health.Host == "":
 		return fmt.Errorf("GET %s answered %d; if the service answers only to its own name, set health.host", path, status)
 	case status < 200 || status >= 400:
@@ -204,7 +208,7 @@ func (p *httpProbe) run(ctx context.Context) error {
 }
 
 // request returns a GET, or for an h2c service without health.http the health call of gRPC, because some gRPC servers
-// reset the stream of any other request. A server without that method answers too.
+// reset the stream of any other request. Even a server that lacks the health method answers such a call.
 func (p *httpProbe) request(ctx context.Context) (*http.Request, error) {
 	if p.Protocol != model.ProtocolH2C || p.Health.HTTP != "" {
 		return http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Address+p.Health.HTTP, nil)
@@ -217,7 +221,7 @@ func (p *httpProbe) request(ctx context.Context) (*http.Request, error) {
 	return req, err
 }
 
-// get returns the status, and where a redirect leads. With secure it imitates a balancer that terminates TLS.
+// get returns the status, and where a redirect leads. If the parameter secure is true, it imitates a balancer that terminates TLS.
 func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to string, err error) {
 	health := p.Health
 	req, err := p.request(ctx)
@@ -225,7 +229,7 @@ func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to string
 		return 0, "", err
 	}
 	req.Host = cmp.Or(health.Host, req.Host)
-	req.Close = true // an idle connection would block a server that has one thread
+	req.Close = true // Close the connection, because an idle one would block a server that has only one thread.
 	req.Header.Set("User-Agent", userAgent)
 	if secure {
 		req.Header.Set("X-Forwarded-Proto", "https")
@@ -236,7 +240,7 @@ func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to string
 		return 0, "", noAnswer{err}
 	}
 	defer res.Body.Close()
-	_, _ = io.CopyN(io.Discard, res.Body, 64<<10) // prevents a broken pipe in the service
+	_, _ = io.CopyN(io.Discard, res.Body, 64<<10) // Read the body, so that the service does not get a broken pipe.
 	if res.StatusCode/100 == 3 {
 		to = res.Header.Get("Location")
 	}

@@ -18,10 +18,10 @@ import (
 type Observer interface {
 	// Healthy is called after the first successful probe, also after Unhealthy.
 	Healthy()
-	// Steady says that the process has been healthy for health.steady.
+	// Steady is called when the process has been healthy for health.steady.
 	Steady()
 	Unhealthy(why error)
-	// Silent says whether the probes are timing out while the process has open requests.
+	// Silent is called with true while the probes time out and the process has open requests, and with false afterwards.
 	Silent(bool)
 	// Unresponsive says why the process answers neither probes nor visitors. A nil error says that it answers again. It may only
 	// be working on one long request, so this is not a failure yet.
@@ -35,7 +35,7 @@ type Probe struct {
 	run   func(context.Context) error
 	least time.Duration // the minimum interval between probes while the process starts
 	every time.Duration // the interval between probes once the process is steady
-	// watch replaces run once the process is steady, and watchEvery replaces every between its calls. Both are optional.
+	// Once the process is steady, the function watch is called instead of run, at the interval watchEvery instead of every. Both are optional.
 	watch      func(context.Context) error
 	watchEvery time.Duration
 	silence    *silence // optional
@@ -46,7 +46,7 @@ type Probe struct {
 const (
 	// The defaults of health.timeout and health.interval.
 	probeTimeout, probeInterval, checkInterval = 5 * time.Second, 2 * time.Second, 10 * time.Second
-	// missesAllowed probes in a row may fail before a steady process counts as unhealthy.
+	// missesAllowed is how many probes in a row may fail before a steady process counts as unhealthy.
 	missesAllowed = 2
 )
 
@@ -76,7 +76,7 @@ func (p Probe) Monitor(ctx context.Context, health model.Health, o Observer) err
 			o.Steady()
 			err = p.awaitFailure(ctx)
 		}
-		// A probe often fails just before the process's exit is known, and the exit status says more.
+		// Wait briefly, because a probe often fails just before the process's exit is known, and the exit status explains more.
 		if backoff.Sleep(ctx, 100*time.Millisecond) != nil {
 			return ctx.Err()
 		}

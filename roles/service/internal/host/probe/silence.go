@@ -14,7 +14,7 @@ import (
 const unresponsiveAfter = 2
 
 // pingPatience is how long a process without a configured health check may be unresponsive before its probes count as failures.
-// It is generous, because the process's only thread may be working on an export or a batch, even after the visitor has left.
+// It is generous, because the process's only thread may be working on an export or a batch job, even after the visitor has left.
 const pingPatience = 10 * time.Minute
 
 // silence follows the timeouts of one process's probes. Its methods do nothing on a nil value.
@@ -36,7 +36,7 @@ func (s *silence) beginProbe() {
 }
 
 // observe takes the result of a probe, and reports whether a failure is excused. A server with one worker may be busy with a long request, so its timeouts are
-// excused for as long as it is allowed for starting. It is reported as unresponsive meanwhile, so that it gets no further visitors.
+// excused for as long as its start may take (health.within). It is reported as unresponsive meanwhile, so that it gets no further visitors.
 func (s *silence) observe(err error) (excused bool) {
 	if s == nil {
 		return false
@@ -55,7 +55,8 @@ func (s *silence) observe(err error) (excused bool) {
 			s.observer.Unresponsive(fmt.Errorf("it has answered neither %d probes nor any visitor: %w", s.unanswered, err))
 		}
 	}
-	// On an overloaded machine, a runtime that forwards the port with a process of its own can be too slow for the check of the route.
+	// A failed check of the container's port forwarding counts like a timeout. On an overloaded machine, a runtime that forwards the port with a helper process
+	// can be too slow for that check.
 	busy := (timedOut || noRoute && !tcp) && s.target.Busy != nil && s.target.Busy()
 	if busy && s.busySince.IsZero() {
 		s.busySince = time.Now()
@@ -91,13 +92,13 @@ func (s *silence) reset() {
 // inDoubt reports whether the next probe decides if the process is unresponsive.
 func (s *silence) inDoubt() bool { return s != nil && s.unanswered == unresponsiveAfter-1 }
 
-// remaining returns how much of within is left for the process to become healthy.
+// remaining returns how much of the duration within is left for the process to become healthy.
 // The time since it was reported as unresponsive is deducted once, but one more probe is always made.
 func (s *silence) remaining(within time.Duration) time.Duration {
 	if s == nil || s.unresponsive.IsZero() {
 		return within
 	}
 	left := within - time.Since(s.unresponsive)
-	s.unresponsive = time.Time{} // Observer.Unhealthy has replaced that report.
+	s.unresponsive = time.Time{} // Clear the time, because Observer.Unhealthy has superseded the report that the process is unresponsive.
 	return max(left, min(within, probeTimeout))
 }

@@ -1,4 +1,4 @@
-// This file tests when a process whose probes time out is reported, and when it is given up.
+// This file tests when a process whose probes time out is reported, and when the keeper gives up on it.
 
 package probe
 

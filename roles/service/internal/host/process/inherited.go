@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// Predecessor describes the processes inherited from the keeper's previous binary. found reports whether Run will adopt a process for key.
+// Predecessor describes the processes inherited from the keeper's previous binary. The result found reports whether Run will adopt a process for key.
 type Predecessor interface {
 	// InheritedPort returns the process's private port.
 	InheritedPort(key string) (port int, found bool)
@@ -15,7 +15,7 @@ type Predecessor interface {
 	InheritedSecrets(key string, names []string) (values map[string]string, found bool)
 }
 
-// Inherited describes the processes that units adopt after the keeper has replaced its binary. A nil value has none.
+// Inherited describes the processes that are still running after the keeper has replaced its binary, and that units adopt. A nil value has no processes.
 // It is safe for concurrent use.
 type Inherited struct {
 	from Predecessor
@@ -24,7 +24,7 @@ type Inherited struct {
 	healthy []string
 }
 
-// NewInherited returns the inherited processes. healthy lists the keys of the units that were healthy under the previous binary.
+// NewInherited returns the inherited processes. The parameter healthy lists the keys of the units that were healthy under the previous binary.
 func NewInherited(healthy []string, from Predecessor) *Inherited {
 	return &Inherited{healthy: slices.Clone(healthy), from: from}
 }
@@ -41,7 +41,7 @@ func (i *Inherited) takeHealthy(key string) bool {
 	return was
 }
 
-// secrets is Predecessor.InheritedSecrets.
+// secrets calls Predecessor.InheritedSecrets. It finds nothing if i is nil.
 func (i *Inherited) secrets(key string, names []string) (values map[string]string, found bool) {
 	if i == nil {
 		return nil, false

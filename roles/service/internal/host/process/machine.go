@@ -62,7 +62,7 @@ type Command struct {
 	Name      string            // the name of the process or task, such as worker.2, or ""
 	Attached  *Attachment       // connects the command to an interactive caller, in place of Output
 	Image     *Image            // run in a container of this image; without Argv, run the image's command
-	Args      []string          // for the image's ENTRYPOINT, if there is no Argv
+	Args      []string          // the arguments for the image's ENTRYPOINT, if there is no Argv
 	Limits    model.Limits      // the container's resource limits
 	ImagePort int               // the port on which it listens in the container; 0 means $PORT
 	Hosts     map[string]string // further names that the container resolves, with their IP addresses
@@ -79,16 +79,16 @@ type Command struct {
 	// Interrupt asks the owner of a long-running process to drain it, stop it and run it again. It is set if Key is, and does not block.
 	Interrupt func(why string)
 
-	Copy io.Writer // also gets the masked output; Runner takes care of it
-	// Omit reports whether to leave a line of the output out of the log. It may be nil, and Runner takes care of it.
+	Copy io.Writer // receives a copy of the output, with secrets masked; Runner handles this, not the Machine
+	// Omit reports whether to leave a line of the output out of the log. It may be nil, and is applied by Runner, not by the Machine.
 	Omit func(line string) bool
 }
 
 // Attachment connects a command to an interactive caller.
 type Attachment struct {
-	Input          io.Reader // ends with the command at the latest
+	Input          io.Reader // the command's input, which is closed no later than when the command exits
 	Output, Errors io.Writer
-	Terminal       *model.Window // nil: pipes
+	Terminal       *model.Window // the size of the terminal; nil means that the command gets pipes instead
 	Controls       <-chan Control
 }
 
@@ -123,7 +123,7 @@ type Image struct {
 	Digest  string        // the digest of Name; if empty, the registry's current image is used
 }
 
-// ImageOf returns nil for a revision without an image.
+// ImageOf returns where the image of a revision comes from, or nil if the revision has no image.
 func ImageOf(f folder.Folder, rev model.Revision) *Image {
 	switch s := rev.Service; {
 	case s.Image == "":

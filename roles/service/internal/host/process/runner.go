@@ -35,11 +35,11 @@ type Runner struct {
 	PrivateAddress func() string
 
 	mu      sync.Mutex
-	maskers []recentMasker        // newest first
+	maskers []recentMasker        // the maskers for recently used sets of secrets, newest first
 	kills   map[string]forcedStop // by Command.Name: the long-running processes whose last stop needed SIGKILL
 }
 
-// Run fills in c from the revision, and runs it. The output is written, with secrets masked, to the environment's log and to the tail last.
+// Run fills in c from the revision, and runs it. The output is written, with secrets masked, to the environment's log and to the Tail in the parameter last.
 func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *output.Tail) error {
 	values, err := r.values(rev, c.Key)
 	if err != nil {
@@ -62,7 +62,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	}
 	lines := r.Output.Writer(output.Source(rev.Version, c.Name), last)
 	lines.Omit = c.Omit
-	if c.Purpose != Check { // checks repeat, and would fill the log
+	if c.Purpose != Check { // Do not log the warnings about secrets for a health check, because checks repeat and would fill the log.
 		for _, warning := range masking.Warnings(values) {
 			_, _ = fmt.Fprintf(lines, "== warning: %s\n", warning)
 		}
@@ -101,7 +101,7 @@ func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpo
 	c, blocked := Command{Purpose: purpose, Argv: argv, Until: until, Started: func() {}}, ""
 	if purpose == Before { // Test the connections for `before` too, because a migration is the first command of a deployment that needs the database.
 		c.Blocked = func(problem string) {
-			if problem != "" && problem != blocked { // The command may hang for minutes before it gives up.
+			if problem != "" && problem != blocked { // Report the blocked connection at once, because the command may hang for minutes before it gives up.
 				r.Output.Note(output.Source(rev.Version, ""), problem)
 			}
 			blocked = problem
@@ -144,7 +144,8 @@ func (r *Runner) Hide(text string) string {
 
 // LearnSecrets makes Hide mask the secrets of an instance before any of its commands has run, or has been adopted.
 func (r *Runner) LearnSecrets(i wire.Instance) {
-	if values, err := r.values(i.Revision, r.unitKey(i.ID, "")); err == nil { // the instance's first command reports the error
+	// An error is ignored here, because the instance's first command hits and reports the same error.
+	if values, err := r.values(i.Revision, r.unitKey(i.ID, "")); err == nil {
 		r.remember(values)
 	}
 }
@@ -164,7 +165,8 @@ func (r *Runner) values(rev model.Revision, key string) (map[string]string, erro
 	}
 	values := map[string]string{}
 	for _, name := range names {
-		if has[name] == "" { // some servers overwrite their environment variables, so the secret's current value is the best guess
+		// Fall back to the secret's current value, because some servers overwrite their environment variables, so the original cannot be read.
+		if has[name] == "" {
 			rev.Service.Secrets = []string{name}
 			present, _ := r.Secrets.Values(rev) // ignore the error, because the adopted process is already running
 			maps.Copy(values, present)

@@ -1,4 +1,4 @@
-// This file manages the units of one environment: one for each running instance, and the workers of one instance.
+// This file manages the units of one environment, each of which keeps one process running: one for each running instance, and the workers of one instance.
 
 package process
 
@@ -26,7 +26,7 @@ type Set struct {
 	workers   map[string]*Unit // by name, such as worker.2
 	workersOf string           // the id of the instance to which the workers belong
 
-	stopping          int // units that are still draining or stopping, and `deactivate`
+	stopping          int // the number of units that are still draining or stopping, plus running `deactivate` commands
 	stoppingExclusive int // the stopping units that must not overlap with a new process
 	stoppingWorkers   int
 }
@@ -72,7 +72,7 @@ func (s *Set) Stop(u *Unit) {
 	u.stop()
 }
 
-// Deactivate runs a revision's `deactivate`, which counts as stopping until the loop calls done.
+// Deactivate runs a revision's `deactivate` command. Stopping reports true until the command has finished and the loop has called the function done.
 func (s *Set) Deactivate(rev model.Revision, done func(error)) {
 	s.stopping++
 	s.cfg.Loop.Go(func() {
@@ -98,8 +98,8 @@ func workerNames(i *wire.Instance) map[string]string {
 // WorkersOf returns the id of the instance whose workers run or are about to start; "" if there is none.
 func (s *Set) WorkersOf() string { return s.workersOf }
 
-// ArrangeWorkers stops the workers of other instances, and starts those of target, which may be nil. With overlap they
-// may start while a web process is still draining. It reports whether this call has begun to replace any worker.
+// ArrangeWorkers stops the workers of other instances, and starts those of target, which may be nil. If the parameter overlap is true, they may start while a
+// web process is still draining. It reports whether this call has begun to replace any worker.
 func (s *Set) ArrangeWorkers(target *wire.Instance, overlap bool) (switched bool) {
 	wanted, id := workerNames(target), ""
 	if target != nil {
@@ -147,16 +147,16 @@ func (s *Set) startWorker(i wire.Instance, process, name string) {
 // Condition is a predicate on a unit's status.
 type Condition func(Status) bool
 
-// IsHealthy is a Condition.
+// IsHealthy is the Condition that a unit's process passes its probes.
 func IsHealthy(s Status) bool { return s.Healthy }
 
-// IsSteady is a Condition.
+// IsSteady is the Condition that a unit's current process has been healthy for health.steady.
 func IsSteady(s Status) bool { return s.Steady }
 
-// WasSteady is a Condition.
+// WasSteady is the Condition that some process of a unit has been healthy for health.steady.
 func WasSteady(s Status) bool { return s.WasSteady }
 
-// WorkersAre reports whether exactly the workers of an instance run, and all of them meet a condition.
+// WorkersAre reports whether the running workers are exactly those of the instance i, and all of them meet the condition ok.
 func (s *Set) WorkersAre(i *wire.Instance, ok Condition) bool {
 	for _, w := range s.workers {
 		if w.ID != i.ID || !ok(w.Status()) {
@@ -178,7 +178,7 @@ func (s *Set) HealthyKeys() (keys []string) {
 	return keys
 }
 
-// ReportWorkers adds the workers to a report about the unit that serves. target is the instance whose workers are to run.
+// ReportWorkers adds the workers to a report about the unit that serves. The parameter target is the instance whose workers are to run.
 func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance) {
 	healthy := map[string]int{}
 	if serving.Status().Healthy {

@@ -57,7 +57,7 @@ type Status struct {
 	Exits     int            // the number of Faults that were exits or failed starts
 	Problem   string         // the last fault
 	PortError string         // why the public port cannot be opened
-	Warnings  []wire.Warning // about the probe, the image or the host
+	Warnings  []wire.Warning // warnings about the probe, the image or the host
 }
 
 // Unit runs the web process of an instance, or one of its workers, or activates its files. Only the environment's loop
@@ -67,9 +67,9 @@ type Unit struct {
 	cfg    Config
 	worker string // such as worker.2; "" for an instance's main unit
 	stop   func()
-	hurry  chan struct{} // cuts a backoff short
+	hurry  chan struct{} // a signal on this channel ends the restart backoff early
 	tail   output.Tail
-	failed func() // the loop calls it after each fault; it may be nil
+	failed func() // called by the loop after each fault; it may be nil
 
 	// The unit's goroutine changes these by posting to the loop.
 	status   Status
@@ -305,7 +305,8 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 	}
 	select {
 	case <-started:
-		if u.cfg.Inherited.takeHealthy(u.Key()) { // assume that it is still healthy after the upgrade, because a busy process may be slow to answer a probe
+		// Assume that the inherited process is still healthy after the keeper's upgrade, because a busy process may be slow to answer a probe.
+		if u.cfg.Inherited.takeHealthy(u.Key()) {
 			u.assumeSteady(backend)
 		}
 		check := probe.Worker(r.Machine, target)

@@ -1,4 +1,4 @@
-// This file tests the ports of domains as a balancer uses them: its checks, and the PROXY protocol.
+// This file tests the HTTP and HTTPS ports as a load balancer uses them: its health checks, and the PROXY protocol.
 
 package proxy
 
@@ -28,13 +28,13 @@ import (
 const (
 	headerV1    = "PROXY TCP4 192.168.7.7 10.0.0.1 4000 80\r\n"
 	signatureV2 = "\r\n\r\n\x00\r\nQUIT\n"
-	addressesV2 = "\xc0\xa8\x07\x07\x0a\x00\x00\x01\x0f\xa0\x00\x50" // the same as in headerV1
+	addressesV2 = "\xc0\xa8\x07\x07\x0a\x00\x00\x01\x0f\xa0\x00\x50" // the same addresses as in headerV1, in the binary format of version 2
 	headerV2    = signatureV2 + "\x21\x11\x00\x0c" + addressesV2
 	localV2     = signatureV2 + "\x20\x00\x00\x00"
 	forgedVisit = "GET / HTTP/1.1\r\nHost: shop.test\r\nX-Forwarded-For: 203.0.113.66\r\n\r\n"
 )
 
-// balancedSite serves shop.test, whose answer is the X-Forwarded-For that the service has received.
+// balancedSite is a test proxy for shop.test. The service behind it responds with the X-Forwarded-For header that it has received.
 type balancedSite struct {
 	*Proxy
 	t     *testing.T
@@ -96,7 +96,7 @@ func (s balancedSite) exchange(address, text string) string {
 	if err != nil {
 		return "closed"
 	}
-	body, _ := io.ReadAll(res.Body) // the caller compares it
+	body, _ := io.ReadAll(res.Body) // A read error is ignored, because the caller checks the body.
 	return strings.TrimSpace(res.Status[:4] + string(body))
 }
 
@@ -203,7 +203,7 @@ func checkShedding(t *testing.T, page string) {
 	reconnects := func() bool {
 		require.Equal(t, "192.168.7.7", get(page))
 		before := dials
-		for range 5 { // GOAWAY may arrive after the next request has left
+		for range 5 { // Try several requests, because the server's GOAWAY frame may arrive only after the next request was sent.
 			get(page)
 		}
 		return dials > before

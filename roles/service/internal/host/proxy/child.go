@@ -21,7 +21,8 @@ import (
 
 func init() { childmode.Proxy.Enter(runProxy) }
 
-// runProxy runs before main, so the proxy reads no configuration, and a program that embeds the keeper needs no command for it.
+// runProxy is the entry point of the proxy process. It runs before main, so the proxy reads no configuration, and a program that embeds the keeper needs no
+// subcommand for it.
 func runProxy() int {
 	if err := serve(os.Getenv(childmode.ProxyVariable)); err != nil {
 		fmt.Fprintln(os.Stderr, "the proxy has failed:", err)
@@ -32,7 +33,7 @@ func runProxy() int {
 
 func serve(text string) error {
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // ignore signals, because the keeper must drain the services first
-	// The live heap is a few megabytes, so by default the collector would run many times a second under load.
+	// Collect garbage less often. The live heap is only a few megabytes, so by default the collector would run many times a second under load.
 	debug.SetGCPercent(400)
 	var settings routes.Settings
 	if err := json.Unmarshal([]byte(text), &settings); err != nil {
@@ -49,7 +50,8 @@ func serve(text string) error {
 	if err != nil {
 		return err
 	}
-	p := New(Config{Files: files, SecurePort: settings.SecurePort}) // the keeper's first order sets the trusted peers, before any port is open
+	// The trusted load balancers are not set here. The keeper's first order sets them, before any port is open.
+	p := New(Config{Files: files, SecurePort: settings.SecurePort})
 	open := func(port routes.PortName) (Server, error) {
 		listener, err := receiveListener(events)
 		if err != nil {

@@ -1,4 +1,4 @@
-// This file tests which answers are compressed, and that validators, ranges and streams stay correct.
+// This file tests which responses are compressed, and that ETags, ranges and streams stay correct.
 
 package proxy
 
@@ -155,7 +155,7 @@ func TestStreamsArriveAtOnceWithCompression(t *testing.T) {
 	}
 }
 
-// headerHook calls a function between the header of an answer and its body.
+// headerHook calls a function between the header of a response and its body.
 type headerHook struct {
 	http.ResponseWriter
 	call func()

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// environment serves the requests of one entry of the table.
+// environment serves the requests of one entry of the routing table.
 type environment struct {
 	host     *edge.Host
 	journal  *journal.Journal
@@ -34,7 +34,7 @@ func newEnvironment(cfg Config, host *edge.Host, pending journal.Pending) *envir
 	return e
 }
 
-// chain lists the stages in the order in which a request passes them.
+// chain builds the handler from its stages, which appear here in the sequence in which a request passes them.
 func (e *environment) chain(files static.Files) http.Handler {
 	return logRequests(e.host,
 		e.gate.Handler(e.host, // the access rule, and then the maintenance

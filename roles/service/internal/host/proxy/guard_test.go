@@ -41,7 +41,7 @@ func passwordOrOffice(t *testing.T) *wire.Access {
 	return &wire.Access{Addresses: []string{office, "2001:db8::/32"}, User: "team", Password: &verifier}
 }
 
-// guarded serves shop/production with rules. Its process answers with the Authorization header that it got.
+// guarded returns a proxy that serves shop/production with the given access rules. Its process responds with the Authorization header that it received.
 func guarded(t *testing.T, rules wire.Rules) (*Proxy, *environment) {
 	process := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		w.Header().Set("Cache-Control", "public, max-age=60, s-maxage=600")
@@ -158,7 +158,7 @@ func TestAccessRulesApplyToEveryPortAndDomainOfASite(t *testing.T) {
 func TestPasswordReachesNeitherTheProcessNorTheLog(t *testing.T) {
 	rules := wire.Rules{Access: passwordOrOffice(t)}
 	_, r := guarded(t, rules)
-	for range 2 { // Try before and after the right password has been seen.
+	for range 2 { // Try twice: before and after the proxy has cached the correct password.
 		for _, wrong := range []string{basic("team", password+"\x00"), basic("team", ""), "Basic !", "Bearer " + password, basic("other", password)} {
 			w := visitFrom(r, stranger, "/orders", "Authorization", wrong)
 			require.Equal(t, http.StatusUnauthorized, w.Code, wrong)

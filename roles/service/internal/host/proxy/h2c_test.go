@@ -36,7 +36,7 @@ func TestH2CServiceReceivesProtocolUpgradeRequests(t *testing.T) {
 
 	req, err := http.NewRequest(http.MethodGet, "http://"+address, nil)
 	require.NoError(t, err)
-	req.Header, req.Close = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"h2c"}}, true // as curl --http2 sends it
+	req.Header, req.Close = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"h2c"}}, true // These are the headers that `curl --http2` sends.
 	res, err := NewTransport(model.ProtocolHTTP).RoundTrip(req)
 	require.NoError(t, err)
 	require.NoError(t, res.Body.Close())

@@ -44,7 +44,7 @@ func rawProcess(t *testing.T, answer string, linger bool) string {
 	return l.Addr().String()
 }
 
-// shopBehind routes shop/production of twoSites to a process.
+// shopBehind returns the proxy of twoSites, with shop/production routed to the process at the address backend.
 func shopBehind(t *testing.T, backend string, change func(*routes.Entry)) (*Proxy, *environment) {
 	h, table := twoSites(t), tableOfTwoSites()
 	r, entry := h.environment("shop/production"), table["shop/production"]
@@ -150,7 +150,8 @@ func TestRequestLogRecordsRequestsAndReportsDroppedEntries(t *testing.T) {
 func TestNoPostIsLostOnAConnectionThatTheProcessCloses(t *testing.T) {
 	_, r := shopBehind(t, rawProcess(t, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok", true), nil)
 	var notes []string
-	for i := 0; i < 10 || notes == nil; i++ { // a connection may return to the pool too late for the next request
+	// Send at least ten requests, because a connection may return to the pool too late to be reused for the next one.
+	for i := 0; i < 10 || notes == nil; i++ {
 		require.Less(t, i, 10_000)
 		require.Equal(t, 200, visitWith(r, []string{"POST", "POST", "GET"}[i%3], "/orders", nil).Code)
 		_, more := recorded(t, r)

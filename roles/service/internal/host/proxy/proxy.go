@@ -1,4 +1,4 @@
-// Package proxy serves the public ports of a host. It runs as a child process of the keeper, and follows the table that
+// Package proxy serves the public ports of a host. It runs as a child process of the keeper, and follows the routing table that
 // package front sends to it. A request passes package edge, and then its environment's chain, which environment.go
 // builds.
 //
@@ -57,7 +57,7 @@ func New(cfg Config) *Proxy {
 // NewTransport returns a transport that connects to a process in the same way as the proxy.
 func NewTransport(protocol model.Protocol) *http.Transport { return upstream.NewTransport(protocol) }
 
-// environment returns the environment with a name, and creates it if it is new.
+// environment returns the environment with the given name, and creates it if it is new.
 func (p *Proxy) environment(name string) *environment {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -107,7 +107,7 @@ func (p *Proxy) Serve(listener net.Listener, port routes.PortName) Server {
 	return edge.ServeService(listener, port, p.host, p.environment(string(port)))
 }
 
-// Busy returns the value of routes.Ack.Busy.
+// Busy lists the addresses of the backends that still have open requests or connections, for routes.Ack.Busy.
 func (p *Proxy) Busy() (addresses []string) {
 	for _, e := range p.all() {
 		addresses = append(addresses, e.upstream.Busy()...)

@@ -30,7 +30,7 @@ import (
 
 var noise = func() []byte {
 	b := make([]byte, 1<<20)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // never fails
+	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // ChaCha8.Read never fails.
 	return append([]byte("<html>"), b...)
 }()
 
@@ -38,7 +38,7 @@ var noise = func() []byte {
 type drawnExchange struct {
 	method, target, headers  string
 	up, down, status         int
-	upChunk, downChunk       int // 0: with a Content-Length
+	upChunk, downChunk       int // the chunk sizes of the request and response bodies; 0 means a Content-Length instead of chunks
 	answerHeaders            string
 	trailers, early, dribble bool
 }
@@ -72,7 +72,7 @@ func draw(seed uint64) drawnExchange {
 	return x
 }
 
-// message writes a head and a body. If the function between is not nil, it is called after the first byte of the body.
+// message writes the head and the body of an HTTP message to w. If the function between is not nil, it is called after the first byte of the body.
 func message(w io.Writer, head string, size, chunk int, trailers, bodiless bool, between func()) error {
 	out := bufio.NewWriter(w)
 	var body io.Writer = out
@@ -86,7 +86,7 @@ func message(w io.Writer, head string, size, chunk int, trailers, bodiless bool,
 	default:
 		head, body = head+"Transfer-Encoding: chunked\r\n", httputil.NewChunkedWriter(out)
 	}
-	_, _ = out.WriteString(head + "\r\n") // Flush returns the first error
+	_, _ = out.WriteString(head + "\r\n") // Write errors are ignored here, because Flush returns the first one.
 	for rest := noise[:size]; len(rest) > 0 && !bodiless; {
 		n := min(chunk, len(rest))
 		if between != nil {
@@ -109,7 +109,7 @@ func message(w io.Writer, head string, size, chunk int, trailers, bodiless bool,
 	return out.Flush()
 }
 
-// describe sums up a message without the headers that belong to one connection.
+// describe summarizes an HTTP message for comparison. It omits the hop-by-hop headers.
 func describe(first string, header http.Header, body io.Reader, trailer *http.Header) string {
 	sum := crc32.NewIEEE()
 	n, err := io.Copy(sum, body)
@@ -119,7 +119,7 @@ func describe(first string, header http.Header, body io.Reader, trailer *http.He
 	if n == 0 && header.Get("Content-Length") == "0" {
 		header.Del("Content-Length")
 	}
-	text, _ := json.Marshal([]http.Header{header, *trailer}) // maps of strings always encode
+	text, _ := json.Marshal([]http.Header{header, *trailer}) // Marshal cannot fail for maps of strings.
 	return fmt.Sprintln(first, string(text), n, sum.Sum32(), err)
 }
 
@@ -157,7 +157,7 @@ func front(t *testing.T, service string) string {
 	return server.Listener.Addr().String()
 }
 
-// visitor keeps its connection for as long as the other side allows.
+// visitor is a test client that reuses its connection for as long as the server allows.
 type visitor struct {
 	address string
 	conn    net.Conn

@@ -1,4 +1,4 @@
-// This file holds the first stage of the chain, which records a line for each request.
+// This file holds the first stage of an environment's handler chain, which writes a request log line for each request.
 
 package proxy
 

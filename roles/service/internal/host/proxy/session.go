@@ -1,4 +1,4 @@
-// This file applies the keeper's orders, and sends it events.
+// This file applies the orders that the proxy gets from the keeper, and sends events back to the keeper.
 
 package proxy
 
@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// idleGrace is how long a proxy that an upgrade has replaced keeps idle connections open. drainLimit is how long it continues to serve at all.
+	// idleGrace is how long an old proxy keeps idle connections open after an upgrade has replaced it. drainLimit is how long it continues to serve at all.
 	idleGrace, drainLimit = 15 * time.Second, time.Hour
 	// usageEvery is the shortest interval between two reports of usage to the keeper.
 	usageEvery = 20 * time.Millisecond
@@ -26,7 +26,7 @@ const (
 type Server interface {
 	// Close stops accepting connections.
 	Close()
-	// Drain follows Close, and returns after the last request or when ctx is done. Idle connections stay open for grace.
+	// Drain must be called after Close. It returns after the last request or when ctx is done. Idle connections stay open for the duration grace.
 	Drain(ctx context.Context, grace time.Duration)
 }
 
@@ -68,7 +68,7 @@ func (s *Session) Run() (err error) {
 	return err
 }
 
-// obey applies the keeper's orders until the keeper exits. It closes retired once the proxy will open no more ports.
+// obey applies the keeper's orders until the keeper exits. It closes the channel retired once the proxy will open no more ports.
 func (s *Session) obey(ctx context.Context, retired chan<- struct{}) error {
 	retire := sync.OnceFunc(func() { close(retired) })
 	defer retire()
@@ -129,7 +129,7 @@ func (s *Session) open(ports []routes.Port) error {
 
 func (s *Session) send(e routes.Event) {
 	text, _ := json.Marshal(e)  // Marshal cannot fail for strings and numbers
-	_, _ = s.Events.Write(text) // if the keeper is gone, the method obey notices that
+	_, _ = s.Events.Write(text) // The error is ignored, because the method obey notices if the keeper is gone.
 }
 
 func (s *Session) sendUsage(ctx context.Context) {
@@ -142,7 +142,7 @@ func (s *Session) sendUsage(ctx context.Context) {
 	}
 }
 
-// flush sends the counts and the records that wait.
+// flush sends the pending request counts and log lines to the keeper.
 func (s *Session) flush() {
 	s.flushing.Lock()
 	defer s.flushing.Unlock()

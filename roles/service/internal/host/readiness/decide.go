@@ -7,7 +7,7 @@
 // intent to leave. It answers 503 once a snapshot from the database shows that claim, and shows hosts without a claim that can replace it. Snapshots are
 // ordered, so the host with the latest one sees the claims of all hosts that are out, and relies on none of them.
 //
-// This file holds the rule.
+// This file holds the rule that makes this decision.
 package readiness
 
 import (
@@ -24,9 +24,9 @@ type Facts struct {
 	Copies map[string]wire.CopyState
 	// Claim identifies the host's published intent to leave the load balancer, or is "".
 	Claim string
-	// Peers is the zero value if the host has no recent snapshot.
+	// Peers is the latest snapshot of the other hosts' readiness. It is the zero value if the host has no recent snapshot.
 	Peers wire.Peers
-	// AwaitsPeers is set for a short time after the keeper's start, until the first snapshot arrives.
+	// AwaitsPeers is set for a short time after the keeper's start, until the first snapshot of the other hosts' readiness arrives.
 	AwaitsPeers bool
 	// Joined is set once the host has stopped waiting for environments that are still starting. From then on they count as broken.
 	Joined bool
@@ -102,7 +102,7 @@ func (f Facts) awaitsACopy(active []wire.Peer) bool {
 	return false
 }
 
-// has reports whether one of the host's copies is in one of the states.
+// has reports whether any environment on this host is in one of the given states.
 func (f Facts) has(states ...wire.CopyState) bool {
 	for _, state := range f.Copies {
 		if slices.Contains(states, state) {
@@ -153,7 +153,7 @@ func (f Facts) betterHosts(active []wire.Peer) (better []wire.Peer) {
 	return better
 }
 
-// hasNoMore reports whether b has every fault of a, in the same or a worse form.
+// hasNoMore reports whether a has no more faults than b: b has every fault of a, in the same or a worse form.
 func hasNoMore(a, b map[string]damage) bool {
 	for environment, d := range a {
 		if d > b[environment] {

@@ -1,4 +1,4 @@
-// This file tests the rule with examples, and with random fleets whose reports are late or lost.
+// This file tests the rule for leaving the load balancer, with examples and with random fleets whose reports are late or lost.
 
 package readiness
 
@@ -155,7 +155,7 @@ func (f modelFleet) step(random *rand.Rand) {
 	}
 }
 
-// settle delivers everything without delay. It returns the answers.
+// settle delivers all pending messages between the hosts. It returns for each host whether it fails the load balancer's checks.
 func (f modelFleet) settle() (out []bool) {
 	for range 3 {
 		for _, h := range f {
@@ -210,7 +210,7 @@ func TestFaultsNeverRemoveEveryHostFromTheBalancer(t *testing.T) {
 			for i := range fleet {
 				h := &modelHost{Monitor: NewMonitor(new(lastAnswer), slog.New(slog.DiscardHandler))}
 				for e := range environments {
-					if e == 0 || seed%2 == 0 || random.IntN(3) > 0 { // the hosts of odd seeds have different environments
+					if e == 0 || seed%2 == 0 || random.IntN(3) > 0 { // With an odd seed, the hosts run different sets of environments.
 						h.environments = append(h.environments, fmt.Sprint("app", e))
 						h.SetCopy(fmt.Sprint("app", e), wire.CopyServing)
 					}
@@ -295,7 +295,7 @@ func TestHostInfersItsRemovalFromBalancerChecksAndIdleTime(t *testing.T) {
 	const s = time.Second
 	for r, want := range map[removal]bool{
 		{waited: 17 * s, checks: 3, quiet: 3 * s}:  true,
-		{waited: 6 * s, checks: 12, quiet: 6 * s}:  false, // several nodes check a site with few visitors
+		{waited: 6 * s, checks: 12, quiet: 6 * s}:  false, // a load balancer with several nodes checks a site that has few visitors
 		{waited: 25 * s, checks: 2, quiet: 25 * s}: false, // the balancer checks every 10 s
 		{waited: 25 * s, checks: 5, quiet: s}:      false,
 		{waited: 30 * s}:                           true,

@@ -1,4 +1,4 @@
-// This file collects the facts of one host, and passes each verdict to the proxy and to the daemon.
+// This file collects the facts that decide a host's readiness, and passes each result to the proxy and to the daemon.
 
 package readiness
 
@@ -31,9 +31,9 @@ type Monitor struct {
 	facts     Facts
 	answer    routes.Readiness
 	heardAt   time.Time   // when facts.Peers arrived
-	expiry    *time.Timer // nil until the first snapshot, or until a copy serves
+	expiry    *time.Timer // expires the snapshot of the other hosts; nil until the first snapshot arrives or an environment serves
 	published wire.Readiness
-	changed   chan struct{} // closed and replaced when published changes
+	changed   chan struct{} // closed and replaced when the published readiness changes
 }
 
 // NewMonitor returns the monitor of a host without environments. The caller must close it.
@@ -61,13 +61,13 @@ func (m *Monitor) SetCopy(environment string, state wire.CopyState) {
 	if state == "" {
 		delete(m.facts.Copies, environment)
 	}
-	if m.expiry == nil && m.facts.servesACopy() { // This limits the wait for the first snapshot.
+	if m.expiry == nil && m.facts.servesACopy() { // Start the timer that limits the wait for the first snapshot of the other hosts.
 		m.expiry = time.AfterFunc(wire.PeersTTL, m.expire)
 	}
 	m.decide()
 }
 
-// SetPeers records a snapshot, which counts for wire.PeersTTL.
+// SetPeers records a snapshot of the other hosts' readiness, which is valid for wire.PeersTTL.
 func (m *Monitor) SetPeers(peers wire.Peers) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -83,7 +83,7 @@ func (m *Monitor) SetPeers(peers wire.Peers) {
 func (m *Monitor) expire() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if time.Since(m.heardAt) >= wire.PeersTTL { // a snapshot may have arrived while the timer fired
+	if time.Since(m.heardAt) >= wire.PeersTTL { // Check the age again, because a new snapshot may have arrived while the timer fired.
 		m.facts.Peers, m.facts.AwaitsPeers = wire.Peers{}, false
 		m.decide()
 	}
@@ -96,7 +96,7 @@ func (m *Monitor) Published() (wire.Readiness, <-chan struct{}) {
 	return m.published, m.changed
 }
 
-// decide applies the rule. The caller holds the mutex.
+// decide recomputes the host's readiness, and publishes the result. The caller holds the mutex.
 func (m *Monitor) decide() {
 	verdict := Decide(m.facts)
 	// Other hosts rely on a host that has joined the load balancer, so it may leave again only after announcing that with a claim.

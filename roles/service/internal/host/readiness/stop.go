@@ -1,4 +1,4 @@
-// This file lets a balancer remove the host before its services stop.
+// This file waits for a load balancer to remove the host before the host's services stop.
 
 package readiness
 
@@ -21,7 +21,7 @@ const (
 
 // removal describes what has happened since the host began to fail the load balancer's checks on purpose.
 type removal struct {
-	configured time.Duration // the operator's wait, or zero
+	configured time.Duration // the wait that the operator has configured, or zero
 	waited     time.Duration
 	checks     int64         // the number of failed checks
 	quiet      time.Duration // the time since the last request of a visitor

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 )
 
-// Rescan makes the next Prune look at the disk again, since a failed stage may have left files.
+// Rescan makes the next Prune look at the disk again, since a failed attempt to stage a revision may have left files.
 func (s *Store) Rescan() { s.pruned = false }
 
 // Empty reports whether the last Prune has kept no revision.

@@ -31,7 +31,7 @@ type Machine interface {
 	CheckImage(ctx context.Context, i process.Image, s model.Service) (warning string, err error)
 	// ExtractImage copies a folder of an image to a path that does not exist. The copy appears whole, or not at all.
 	ExtractImage(ctx context.Context, i process.Image, from, to string) error
-	// RemoveImages removes the images that a folder of records names, and then that folder.
+	// RemoveImages removes the container images that are recorded in the folder records, and then deletes that folder.
 	RemoveImages(ctx context.Context, records string) error
 }
 
@@ -57,7 +57,7 @@ type Staged struct {
 	Warning     string
 }
 
-// Stage makes a job's revision ready to run. It fills in the fields of the job that are the same for all revisions.
+// Stage makes the revision of a staging job ready to run. It fills in the fields of the job that are the same for all revisions.
 func (s *Store) Stage(ctx context.Context, job staging.Job) (Staged, error) {
 	rev := job.Revision
 	if !revisionID.MatchString(rev.ID) {

@@ -8,10 +8,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Readiness is a host's answer at model.ReadyPath. The numbers are sent between two binaries, so they never change.
+// Readiness is a host's answer at model.ReadyPath. The numeric values must never change, because the keeper and its proxy may be different Forgeyard releases.
 type Readiness int32
 
-// These are the answers. Only Ready has the status 200.
+// These are the values of Readiness. Only Ready is answered with the HTTP status 200.
 const (
 	Ready    Readiness = 0
 	Starting Readiness = 1
@@ -19,7 +19,7 @@ const (
 	Degraded Readiness = 3 // other hosts serve an environment that this one cannot serve
 )
 
-// String returns the body of the answer.
+// String returns the body of the response to a readiness check.
 func (r Readiness) String() string {
 	switch r {
 	case Ready:

@@ -17,7 +17,7 @@ const (
 	EventsFD = 4
 )
 
-// MaxEvent is the size limit of an Event. It is far larger than the addresses of 1024 environments, and larger than one Record.
+// MaxEvent is the size limit of an Event. It leaves ample room for the backend addresses of 1024 environments, and for one Record.
 const MaxEvent = 128 << 10
 
 // ExitGrace is how long the proxy may continue to send answers after its pipe was closed.
@@ -35,7 +35,7 @@ type Order struct {
 	Seq    int64     `json:"seq"`
 	Table  Table     `json:"table,omitempty"`
 	Host   HostState `json:"host,omitzero"`
-	Ports  []Port    `json:"ports,omitempty"` // the keeper sends each new port's listening socket after the message, in this order
+	Ports  []Port    `json:"ports,omitempty"` // the keeper sends each new port's listening socket after the message, in the sequence of this list
 	Retire bool      `json:"retire,omitempty"`
 }
 
@@ -121,7 +121,7 @@ func (v *Visits) Add(more Visits) {
 // Refusals counts refused connections or requests.
 type Refusals struct {
 	Count int64      `json:"count"`
-	Peer  netip.Addr `json:"peer"` // the peer of the last one
+	Peer  netip.Addr `json:"peer"` // the address of the most recently refused peer
 }
 
 // Add adds later refusals.

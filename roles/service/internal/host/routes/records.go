@@ -1,4 +1,4 @@
-// This file defines the log lines that the proxy records, and the bounded queue in which they wait on both sides.
+// This file defines the log lines that the proxy records, and the bounded queue in which they wait in both the proxy and the keeper.
 
 package routes
 

@@ -34,7 +34,7 @@ type Route struct {
 	Hold       bool           `json:"hold,omitempty"`   // requests wait briefly for a process instead of failing
 	Static     []Mount        `json:"static,omitempty"` // static files, which are served before any process is asked
 	Protocol   model.Protocol `json:"protocol,omitempty"`
-	Version    string         `json:"version,omitempty"` // if it is empty, nothing is served or recorded
+	Version    string         `json:"version,omitempty"` // the version that serves; if it is empty, nothing is served or logged
 	Settings   model.Proxy    `json:"settings,omitzero"`
 	RedirectTo string         `json:"redirect_to,omitempty"`
 	HealthPath string         `json:"health_path,omitempty"` // the health check's path; responses to it do not prove that the process works
@@ -46,11 +46,11 @@ type Route struct {
 
 // Mount is one line of `static:`.
 type Mount struct {
-	Prefix string `json:"prefix"` // it begins and ends with a slash
+	Prefix string `json:"prefix"` // the URL path prefix, which begins and ends with a slash
 	Folder string `json:"folder"` // relative to the folder of a revision
 	// Revisions are folders below Settings.Files, in the order in which they are searched.
 	Revisions []string `json:"revisions"`
-	Mutable   bool     `json:"mutable,omitempty"` // the service may write to it
+	Mutable   bool     `json:"mutable,omitempty"` // true if the service may write to the folder
 }
 
 // WithoutGuarded returns a table that is safe for a proxy of 0.8.0 or older, which ignores access rules and maintenance.

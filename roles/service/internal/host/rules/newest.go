@@ -1,4 +1,4 @@
-// This file decides which rules a host keeps when a restored database orders older ones.
+// This file decides which access and maintenance rules a host keeps when a restored database sends it older ones.
 
 package rules
 
@@ -21,8 +21,8 @@ type kept[T any] struct {
 	Rule *T `json:"rule,omitempty"`
 }
 
-// follow returns the record updated for an order with the given rule editions (version numbers). enforced holds the rules that
-// applied before that order. holds is true if a restored database has lost the host's last deployment.
+// follow returns the record updated for an order with the given rule editions (version numbers). The parameter enforced has the rules that
+// applied before that order. The parameter holds is true if a restored database has lost the host's last deployment.
 func (n Newest) follow(ordered *wire.Editions, enforced wire.Rules, holds bool) Newest {
 	if ordered == nil { // Keep nothing below feature version 10, because no later change could replace a kept rule.
 		return Newest{}

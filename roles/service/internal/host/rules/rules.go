@@ -1,5 +1,5 @@
 // Package rules keeps an environment's access rule and maintenance on a host. They are on disk, because a host must boot
-// without the fleet. While the host lacks the rules that its last order names, the proxy admits nobody.
+// without the fleet. While the host lacks the rules that its last order refers to, the proxy admits nobody.
 package rules
 
 import (
@@ -24,7 +24,7 @@ type Daemon interface {
 
 // stored is the content of rules.json, which is a stored format.
 type stored struct {
-	// For is the digest that the order named. It differs from the digest of the stored rules if those changed again before they were fetched.
+	// For is the digest of the rules in the order. It differs from the digest of the stored rules if the rules changed again before they were fetched.
 	For   string     `json:"for"`
 	Rules wire.Rules `json:"rules"`
 }
@@ -78,8 +78,8 @@ func (s *Set) current() wire.Rules {
 	return s.newest.over(s.have.Rules)
 }
 
-// Follow returns what the host must store and pass to Sync after an order with the given editions. holds
-// is true if a restored database has lost the host's last deployment.
+// Follow returns what the host must store and pass to Sync after an order with the given editions. The parameter holds is true if a restored database has lost
+// the host's last deployment.
 func (s *Set) Follow(ordered *wire.Editions, holds bool) Newest {
 	return s.newest.follow(ordered, s.current(), holds)
 }
@@ -99,7 +99,7 @@ func (s *Set) Blocked() bool { return s.current().Unknown && s.problem != "" }
 // Problem says why the rules could not be fetched or stored.
 func (s *Set) Problem() string { return s.problem }
 
-// startFetch requests the rules in the background. It is not a job of the loop, because the request blocks for as long
+// startFetch requests the rules in the background. It does not use an eventloop.Job, because the request blocks for as long
 // as the link is disconnected.
 func (s *Set) startFetch() {
 	s.fetching = true

@@ -49,7 +49,7 @@ func (f Files) Read(environment, name string) (string, error) {
 	return value, nil
 }
 
-// ReadOr returns the value from the operator's file. If there is no such file, it returns the parameter stored, unless that is "".
+// ReadOr returns the value from the operator's file. If there is no such file, it returns the fallback value in the parameter stored, unless that is "".
 func (f Files) ReadOr(environment, name, stored string) (string, error) {
 	value, err := f.Read(environment, name)
 	if stored != "" && errors.As(err, new(missingFile)) {
@@ -99,7 +99,7 @@ func (s *Store) read(instance string) (values map[string]string, err error) {
 		return nil, fs.ErrNotExist
 	}
 	text, err := os.ReadFile(s.Folder.Secrets(instance))
-	if err == nil && json.Unmarshal(text, &values) != nil { // the decoder's error could quote a value
+	if err == nil && json.Unmarshal(text, &values) != nil { // Do not pass on the JSON decoder's error, because it could quote a secret value.
 		err = fmt.Errorf("%s is damaged; restart the environment", s.Folder.Secrets(instance))
 	}
 	return values, err

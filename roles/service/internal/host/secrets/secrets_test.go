@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// daemon fails with each of its errors in turn, and then sends its values.
+// daemon is a fake daemon that fails with each of its errors in turn, and then returns its secret values.
 type daemon struct {
 	errors []error
 	values map[string]string

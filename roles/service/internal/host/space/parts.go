@@ -11,12 +11,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Folder returns the part that consists of one folder.
+// Folder returns a Part that consists of one folder.
 func Folder(kind model.ContentKind, dir string) Part {
 	return Part{DiskContent: model.DiskContent{Kind: kind, Path: dir}, Roots: []string{dir}}
 }
 
-// Environments returns the parts of all environments below a folder, including the deleted ones, whose volumes stay.
+// Environments returns the Parts to measure for all environments below a folder. That includes deleted environments, whose volumes stay on disk.
 func Environments(dir string) (parts []Part) {
 	for _, project := range entries(dir, "") {
 		for _, path := range entries(project, "") {
@@ -30,7 +30,8 @@ func Environments(dir string) (parts []Part) {
 			for _, aside := range entries(f.SetAside(), "") {
 				add(model.ContentSetAside, aside, aside)
 			}
-			add(model.ContentVolumes, path, append(entries(f.Volumes(), ""), f.Data())...) // Each volume may be a disk of its own.
+			// List each volume separately, because it may be a file system of its own.
+			add(model.ContentVolumes, path, append(entries(f.Volumes(), ""), f.Data())...)
 		}
 	}
 	return parts

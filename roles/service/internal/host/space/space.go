@@ -1,4 +1,4 @@
-// Package space measures what uses a host's disk, as du -x does, but within a time limit.
+// Package space measures what takes up the space on a host's disk, as du -x does, but within a time limit.
 package space
 
 import (
@@ -21,7 +21,7 @@ const (
 	maxDepth       = 64  // bounds the number of open folders
 )
 
-// Part is one kind of files, with the paths that hold them.
+// Part is one category of files to measure, such as an environment's volumes, with the paths that hold them.
 type Part struct {
 	model.DiskContent
 	Roots []string
@@ -81,7 +81,7 @@ func idOf(info fs.FileInfo) fileID {
 	return fileID{uint64(stat.Dev), stat.Ino}
 }
 
-// walk adds up the files of one part.
+// walk adds up the sizes of the files of one Part.
 type walk struct {
 	owners map[fileID]string // the roots of all parts
 	until  time.Time
@@ -103,10 +103,11 @@ func (w *walk) add(ctx context.Context, path string, info fs.FileInfo, depth int
 
 var errLimit = errors.New("the scan has reached its limit of time or folder depth")
 
-// addEntries skips other file systems, such as the merged folders of running containers, which would count their images again.
+// addEntries adds up the entries of a folder. It skips other file systems, such as the overlay mounts of running containers, which would count their images
+// twice.
 func (w *walk) addEntries(ctx context.Context, path string, id fileID, depth int) error {
 	flags := os.O_RDONLY | syscall.O_DIRECTORY
-	if depth > 0 { // A service may replace its folder with a symlink meanwhile.
+	if depth > 0 { // Follow no symlink below the root, because a service may replace its folder with one meanwhile.
 		flags |= syscall.O_NOFOLLOW
 	}
 	dir, err := os.OpenFile(path, flags, 0)

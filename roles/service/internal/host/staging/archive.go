@@ -1,5 +1,5 @@
-// This file unpacks a release's archive as tar has made it. The artifact store's unpacker is stricter, so entries are
-// adapted on their way to it; it still keeps every write inside the tree.
+// This file unpacks an application release's tar archive. The artifact store's unpacker accepts less than tar produces, so the entries are adapted first. That
+// unpacker still keeps every write inside the target folder.
 
 package staging
 
@@ -78,7 +78,7 @@ func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
 			return out.Close()
-		} else if err != nil && !errors.Is(err, tar.ErrInsecurePath) { // the unpacker validates paths
+		} else if err != nil && !errors.Is(err, tar.ErrInsecurePath) { // An insecure path is not an error here, because the unpacker validates paths.
 			return err
 		}
 		plain := &tar.Header{Typeflag: h.Typeflag, Name: h.Name, Linkname: h.Linkname, Mode: h.Mode & 0o777, ModTime: h.ModTime}

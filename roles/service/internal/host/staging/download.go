@@ -68,7 +68,7 @@ func (s Job) download(ctx context.Context, f model.File) error {
 	}
 	defer out.Close()
 	s.copyFromPrior(out, f)
-	// The second round starts from scratch, since what an earlier try left may be damaged.
+	// Try twice. The second round starts from scratch, because the partial file from an earlier attempt may be damaged.
 	for range 2 {
 		sum := sha256.New()
 		if _, err := io.Copy(sum, io.NewSectionReader(out, 0, f.Size+1)); err != nil {
@@ -129,7 +129,7 @@ func (s Job) complete(ctx context.Context, out *os.File, sum io.Writer, f model.
 	}
 }
 
-// receive copies at most `most` bytes of a download to out. A broken connection is not an error.
+// receive copies a download to out, up to the number of bytes in the parameter most. A broken connection is not an error.
 func receive(ctx context.Context, d uplink.Delivery, out io.Writer, most int64) error {
 	defer d.Conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = d.Conn.Close() })()
@@ -138,7 +138,7 @@ func receive(ctx context.Context, d uplink.Delivery, out io.Writer, most int64) 
 	}
 	buffer := make([]byte, min(most, 256<<10))
 	for most > 0 {
-		_ = d.Conn.SetReadDeadline(time.Now().Add(uplink.Stall)) // if it is closed, Read says so
+		_ = d.Conn.SetReadDeadline(time.Now().Add(uplink.Stall)) // The error is ignored: if the connection is closed, Read reports that.
 		n, broken := d.Conn.Read(buffer[:min(most, int64(len(buffer)))])
 		if _, err := out.Write(buffer[:n]); err != nil || broken != nil {
 			return err
@@ -164,7 +164,7 @@ func (s Job) linkFromPrior(files []model.File, repair bool) []model.File {
 		if i < 0 || s.Prior.ID == s.Revision.ID || !isBlob(s.Revision, f) || !isBlob(s.Prior, s.Prior.Files[i]) {
 			return false
 		}
-		_ = os.Remove(s.downloaded(f)) // an earlier try may have left it
+		_ = os.Remove(s.downloaded(f)) // Remove the file that an earlier attempt may have left.
 		if os.Link(s.priorFile(s.Prior.Files[i].Name), s.downloaded(f)) != nil {
 			return false
 		}

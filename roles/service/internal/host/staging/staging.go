@@ -22,13 +22,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// spareDisk is what staging leaves free, in bytes, for the keeper's state and for the services.
+// spareDisk is how many bytes of disk space staging leaves free, for the keeper's state and for the services.
 const spareDisk = 64 << 20
 
 // badRelease is a staging error that would occur on every host.
 type badRelease struct{ error }
 
-// BadRelease marks an error as caused by the release, so that it is not retried.
+// BadRelease marks an error as caused by the application's release, so that it is not retried.
 func BadRelease(err error) error { return badRelease{err} }
 
 // IsBadRelease reports whether an error from Stage would occur on every host.
@@ -67,7 +67,7 @@ func openIn(dir, name string) (*os.File, error) {
 // priorFile is where the prior revision has a file.
 func (s Job) priorFile(name string) string { return filepath.Join(s.Revisions, s.Prior.ID, name) }
 
-// Stage makes the revision's folder hold its files.
+// Stage downloads and unpacks the revision's files into the revision's folder.
 func (s Job) Stage(ctx context.Context) (err error) {
 	for _, f := range s.Revision.Files {
 		if !filepath.IsLocal(f.Name) {
@@ -120,7 +120,7 @@ func (s Job) Stage(ctx context.Context) (err error) {
 	return atomicfile.Rename(tree, s.dir())
 }
 
-// room returns how many bytes may still be written, and fails if that is less than needed.
+// room returns how many bytes may still be written, and fails if that is less than the parameter needed.
 func (s Job) room(needed int64) (int64, error) {
 	free, err := s.DiskFree(s.Scratch)
 	if err == nil && free-spareDisk <= needed {
@@ -209,7 +209,7 @@ func damaged(ctx context.Context, dir string, rev model.Revision) (files []model
 	return files
 }
 
-// mayChange reports whether a service may rewrite a file of its release. Python does that to its bytecode unasked.
+// mayChange reports whether a service may rewrite a file of its release. Python, for example, rewrites its bytecode files by itself.
 func mayChange(rev model.Revision, name string) bool {
 	return filepath.Base(filepath.Dir(name)) == "__pycache__" || rev.Service.InVolume(name) ||
 		slices.ContainsFunc(rev.Service.Writable, func(dir string) bool { return strings.HasPrefix(name, filepath.Clean(dir)+"/") })

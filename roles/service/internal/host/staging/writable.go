@@ -30,7 +30,7 @@ func makeFolder(tree, name string) error {
 	return errors.Join(root.MkdirAll(name, 0o755), root.Close())
 }
 
-// makeWritable creates the folders that the service writes to. The machine gives them to the service's user.
+// makeWritable creates the folders that the service writes to. Package machine later makes the service's user their owner.
 func (s Job) makeWritable(tree string) error {
 	for _, dir := range s.Revision.Service.Writable {
 		switch err := makeFolder(tree, dir); {

@@ -1,4 +1,4 @@
-// This file tests links in the folders that a service writes to.
+// This file tests symlinks in the folders that a service writes to.
 
 package staging
 

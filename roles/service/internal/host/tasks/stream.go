@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	streamBuffer = 1 << 20 // buffered bytes in each direction; a writer blocks beyond that
+	streamBuffer = 1 << 20 // the number of bytes buffered in each direction; a writer blocks beyond that
 	streamWait   = time.Second
 	// chunkCost is the overhead that is charged for each chunk, in memory and in JSON, so that many small chunks cannot exceed the buffer's limit.
 	chunkCost = 64
@@ -35,7 +35,7 @@ type stream struct {
 	changed chan struct{} // closed and replaced at each change
 	heard   time.Time     // when the caller was last heard from
 	chunks  []model.Chunk
-	first   int64 // the number of chunks[0]
+	first   int64 // the sequence number of chunks[0]
 	size    int   // the total size of chunks, including chunkCost for each
 	// outputLimit is the amount of buffered output at which the command blocks. It is raised when the caller begins to use bulk transfers.
 	outputLimit int
@@ -67,7 +67,7 @@ func (s *stream) attachment() *process.Attachment {
 	return &process.Attachment{Input: s, Output: streamWriter{s, false}, Errors: streamWriter{s, true}, Terminal: s.request.Terminal, Controls: s.controls}
 }
 
-// end says that no output follows.
+// end marks the end of the command's output.
 func (s *stream) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,7 +97,7 @@ func (s *stream) notify() {
 	s.changed = make(chan struct{})
 }
 
-// await releases the mutex until something changes. It reports false if the time or ctx has ended first.
+// await releases the mutex until something changes. It reports false if the deadline until passes or ctx is cancelled first.
 func (s *stream) await(ctx context.Context, until time.Time) bool {
 	changed := s.changed
 	s.mu.Unlock()
@@ -150,7 +150,7 @@ func (w streamWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// forget drops the chunks below a number.
+// forget drops the output chunks whose sequence number is below the given one.
 func (s *stream) forget(below int64) {
 	for ; s.first < below && len(s.chunks) > 0; s.first++ {
 		s.size, s.chunks = s.size-len(s.chunks[0].Data)-chunkCost, s.chunks[1:]

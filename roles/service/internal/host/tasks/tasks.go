@@ -1,5 +1,5 @@
-// Package tasks runs an environment's scheduled tasks and the commands of `env exec`. It claims each command from the
-// daemon, runs the command once within its lease, and reports its result.
+// Package tasks runs an environment's scheduled tasks and the commands of `env exec`. It asks the daemon for the exclusive right to run each command (a claim),
+// runs the command once within its lease, and reports its result.
 package tasks
 
 import (
@@ -41,12 +41,12 @@ type Runner interface {
 	Run(ctx context.Context, rev model.Revision, c process.Command, last *output.Tail) error
 }
 
-// Backups runs the tasks of model.Backup. Only a backup and a check have a result.
+// Backups runs the backup tasks of model.Backup. Only a backup and a repository check return a result.
 type Backups interface {
 	Run(ctx context.Context, job BackupJob) (*wire.BackupResult, error)
 }
 
-// BackupJob is one start of such a task.
+// BackupJob is one run of a backup task.
 type BackupJob struct {
 	Task       string
 	Repository wire.Repository
@@ -67,7 +67,7 @@ type Config struct {
 	Stage func(context.Context, model.Revision) error
 }
 
-// Set is the commands of one environment. Only the environment's loop calls its methods, except Answer.
+// Set holds the tasks and `env exec` commands of one environment. Only the environment's loop calls its methods, except Answer.
 type Set struct {
 	cfg Config
 
@@ -80,7 +80,7 @@ type Set struct {
 // command is a command that the order lists, or that is still running.
 type command struct {
 	nonce    string
-	revision *model.Revision // while a claim is in progress or the command runs
+	revision *model.Revision // set while the host is asking for the right to run the command, and while the command runs
 	claimed  *wire.ClaimedCommand
 	failures int
 	retryAt  time.Time
@@ -92,7 +92,7 @@ func NewSet(cfg Config) *Set { return &Set{cfg: cfg, commands: map[string]*comma
 // Ended returns the results of commands that the coordinator has not stored yet. They must survive a reboot.
 func (s *Set) Ended() []wire.CommandReport { return s.ended }
 
-// Restore replaces what Ended returns.
+// Restore sets the unstored command results (see Ended) after a reboot.
 func (s *Set) Restore(ended []wire.CommandReport) { s.ended = ended }
 
 // Len returns the number of commands that are being claimed or are running.
@@ -108,8 +108,8 @@ func (s *Set) MayWrite() bool {
 	return false
 }
 
-// Sync claims the commands that an order lists, and runs them with the instance live.
-// It forgets those that the coordinator is done with. stopped is true if the environment is stopped, so that live is only the instance that was live last.
+// Sync claims the commands that an order lists, and runs them with the instance in the parameter live. It forgets those whose results the coordinator has
+// stored. If the parameter stopped is true, the environment is stopped, and live is the instance that was live last.
 func (s *Set) Sync(named []string, live *wire.Instance, stopped bool) {
 	s.ended = slices.DeleteFunc(s.ended, func(r wire.CommandReport) bool { return !slices.Contains(named, r.ID) })
 	maps.DeleteFunc(s.commands, func(id string, c *command) bool { return c.revision == nil && !slices.Contains(named, id) })
@@ -150,7 +150,7 @@ func (s *Set) attempt(id string, c *command, i wire.Instance, stopped bool) {
 	}
 }
 
-// run runs a command, and sends it SIGTERM at the deadline until.
+// run runs a command, and sends it SIGTERM at the deadline in the parameter until.
 func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, stopped bool, until time.Time) wire.CommandReport {
 	ctx, cancel := context.WithDeadlineCause(s.cfg.Loop.Context(), until, fmt.Errorf("it did not end within %s", time.Duration(g.Timeout)))
 	defer cancel()
@@ -225,7 +225,7 @@ func (s *Set) cancel(id, by string) bool {
 	return running
 }
 
-// StopAll stops the commands that are running, as cancel does. The caller repeats it in each pass.
+// StopAll stops the commands that are running, as cancel does. The caller must call it again in each pass of the loop.
 func (s *Set) StopAll(why error) {
 	for _, c := range s.commands {
 		if c.revision != nil {
@@ -241,7 +241,7 @@ func (s *Set) StopAll(why error) {
 	})
 }
 
-// Reports lists the commands that are running, and the first of those that have ended.
+// Reports lists the commands that are running, and the first few of those that have finished.
 func (s *Set) Reports() (reports []wire.CommandReport) {
 	for _, id := range slices.Sorted(maps.Keys(s.commands)) {
 		if g := s.commands[id].claimed; g != nil {

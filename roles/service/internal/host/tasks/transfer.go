@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// transferIdle is the pause in a command's output that ends a transfer.
+	// transferIdle is how long a command's output may pause before the bulk transfer is finished.
 	transferIdle = 20 * time.Millisecond
 	pieceSize    = 256 << 10
 )
@@ -54,7 +54,7 @@ func (s *stream) receiveInput(ctx context.Context, t wire.Transfer, conn io.Read
 	}
 }
 
-// sendOutput writes the chunks from number next on. It stops when the buffer is full, the output pauses, or a second has passed.
+// sendOutput writes the output chunks, starting with the sequence number next. It stops when the buffer is full, the output pauses, or a second has passed.
 // The chunks stay in the buffer until the caller's next request confirms them.
 func (s *stream) sendOutput(ctx context.Context, next int64, conn io.Writer) error {
 	s.mu.Lock()
@@ -70,7 +70,7 @@ func (s *stream) sendOutput(ctx context.Context, next int64, conn io.Writer) err
 			break
 		}
 		for _, chunk := range chunks {
-			_, _ = chunk.WriteTo(out) // Flush returns the error
+			_, _ = chunk.WriteTo(out) // The error is ignored here, because Flush returns it.
 		}
 		if err := out.Flush(); err != nil {
 			return err
@@ -80,7 +80,8 @@ func (s *stream) sendOutput(ctx context.Context, next int64, conn io.Writer) err
 	return nil
 }
 
-// awaitChunks returns the output chunks starting with the number from. It returns none if that chunk was dropped, or does not arrive promptly.
+// awaitChunks returns the output chunks starting with the sequence number in the parameter from. It returns none if that chunk was dropped, or does not arrive
+// promptly.
 func (s *stream) awaitChunks(ctx context.Context, from int64) []model.Chunk {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,4 +1,4 @@
-// This file tests transfers that break off, are repeated, or meet a command that does not keep up.
+// This file tests bulk transfers of a command's input and output that are interrupted, are repeated, or are faster than the command.
 
 package tasks
 

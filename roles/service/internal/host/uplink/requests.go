@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// The limits of the answers, in bytes of JSON.
+// These are the size limits of the daemon's answers, in bytes of JSON.
 const (
 	maxSecrets        = 32 << 20
 	maxRules          = 1 << 20
@@ -40,7 +40,7 @@ func (l *Link) Secrets(ctx context.Context, environment, instance string) (map[s
 	return request[map[string]string](ctx, l, wire.FetchSecrets(environment, instance), maxSecrets)
 }
 
-// Domains returns an environment's names, with their certificates.
+// Domains returns an environment's domain names, with their certificates.
 func (l *Link) Domains(ctx context.Context, environment string) (wire.Domains, error) {
 	return request[wire.Domains](ctx, l, wire.FetchDomains(environment), maxDomains)
 }
@@ -55,7 +55,7 @@ func (l *Link) Claim(ctx context.Context, environment string, c wire.Claim) (wir
 	return request[wire.ClaimedCommand](ctx, l, c.Fetch(environment), maxClaimedCommand)
 }
 
-// Repository returns the repository of a restore or a move, with its secrets.
+// Repository returns the backup repository of a restore or a move, with its secrets.
 func (l *Link) Repository(ctx context.Context, environment, rollout string) (wire.Repository, error) {
 	return request[wire.Repository](ctx, l, wire.FetchRepository(environment, rollout), maxSecrets)
 }
@@ -72,9 +72,9 @@ func request[T any](ctx context.Context, l *Link, f wire.Fetch, limit int64) (T,
 	if d.Answer.Error != "" {
 		return none, Refusal{Reason: d.Answer.Error, Temporary: d.Answer.Retry}
 	}
-	_ = d.Conn.SetReadDeadline(time.Now().Add(Stall)) // if the connection is closed, Read says so
+	_ = d.Conn.SetReadDeadline(time.Now().Add(Stall)) // The error is ignored: if the connection is closed, Read reports that.
 	if json.NewDecoder(io.LimitReader(d.Conn, limit)).Decode(&answer) != nil {
-		return none, ErrLost // the decoder's error could quote a secret
+		return none, ErrLost // Do not pass on the JSON decoder's error, because it could quote a secret.
 	}
 	return answer, nil
 }

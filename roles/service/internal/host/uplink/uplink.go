@@ -23,7 +23,7 @@ const Stall = 30 * time.Second
 type Link struct {
 	mu        sync.Mutex
 	reports   map[string]wire.Report
-	session   *Session      // nil without a link
+	session   *Session      // nil while no link process is connected
 	connected chan struct{} // closed and replaced when a session begins
 	lastNeed  uint64        // starts at a random value, so that a late answer to an earlier keeper's request matches no request of this one
 	needs     map[uint64]chan Delivery
@@ -113,7 +113,7 @@ func (l *Link) send(s *Session, line local.FromKeeper) {
 	s.notify()
 }
 
-// Report sends a report if it differs from the last one, or if always is set.
+// Report sends a report if it differs from the last one, or if the parameter always is true.
 func (l *Link) Report(r wire.Report, always bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -134,10 +134,10 @@ func (l *Link) Forget(environment string) {
 	delete(l.reports, environment)
 }
 
-// ErrLost says that an answer has not come, or has broken off.
+// ErrLost means that the daemon's answer did not arrive, or was interrupted.
 var ErrLost = errors.New("the link to the daemon broke")
 
-// Fetch waits for a link, asks it for a file, and returns its answer.
+// Fetch waits until a link process is connected, asks it to download a file, and returns its answer.
 func (l *Link) Fetch(ctx context.Context, f wire.Fetch) (Delivery, error) {
 	answer := make(chan Delivery, 1)
 	l.mu.Lock()

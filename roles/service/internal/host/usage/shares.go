@@ -30,7 +30,7 @@ type shares struct{ last, current map[processKey]share }
 func (s *shares) begin() { s.last, s.current = s.current, map[processKey]share{} }
 
 // memory returns a process's proportional set size, or its resident size if the keeper may not read that.
-// withoutShm leaves out the files in /dev/shm, which the caller counts separately.
+// If the parameter withoutShm is true, it leaves out the files in /dev/shm, which the caller counts separately.
 func (s *shares) memory(p process, withoutShm bool) int64 {
 	key := processKey{p.PID, p.started}
 	known, found := s.last[key]

@@ -17,7 +17,7 @@ func privateShm(pid int) int64 {
 	const tmpfsMagic = 0x01021994
 	path := fmt.Sprintf("/proc/%d/root%s", pid, shmPath)
 	theirs, err := os.Stat(path)
-	if ours, _ := os.Stat(shmPath); err != nil || os.SameFile(ours, theirs) { // The host may have no /dev/shm.
+	if ours, _ := os.Stat(shmPath); err != nil || os.SameFile(ours, theirs) { // The error is ignored, because the host may have no /dev/shm.
 		return 0
 	}
 	var stat syscall.Statfs_t

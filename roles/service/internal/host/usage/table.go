@@ -1,4 +1,4 @@
-// This file reads the kernel's table of processes, and finds the trees in it.
+// This file reads the kernel's table of processes, and finds the process trees in it.
 
 package usage
 

@@ -37,7 +37,7 @@ type tracked struct {
 	Command
 	root     int
 	ticks    int64
-	measured time.Time // It is zero before the first measurement.
+	measured time.Time // the time of the last measurement; zero before the first one
 	began    time.Time
 	adopted  bool
 }
@@ -51,7 +51,8 @@ type Meter struct {
 	shares    shares
 }
 
-// Track measures a command until the returned function is called. adopted says that the command started at an unknown time.
+// Track measures a command until the returned function is called. The parameter adopted is true if the command was inherited, and so started at an unknown
+// time.
 func (m *Meter) Track(c Command, adopted bool) (forget func()) {
 	t := &tracked{Command: c, began: time.Now(), adopted: adopted}
 	m.mu.Lock()

@@ -108,7 +108,7 @@ func TestCPUTimeIncludesEndedChildren(t *testing.T) {
 	require.Positive(t, first.Processes[0].CPU)
 
 	require.NoError(t, input.Close())
-	_ = cmd.Wait() // read fails at the end of its input.
+	_ = cmd.Wait() // The error is ignored, because the script's `read` fails at the end of its input.
 	for c := range m.commands {
 		require.InDelta(t, (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds(), float64(c.ticks)/ticksPerSecond, 0.08)
 	}

@@ -1,7 +1,7 @@
 // Package volumes replaces an environment's volumes and data folder as a whole, and looks at them without opening a
 // file.
 //
-// This file implements the swap of a restore. It takes several renames, so a journal says how far it has come, and Undo
+// This file replaces the volumes with restored ones (a swap). That takes several renames, so a journal says how far it has come, and Undo
 // can be repeated after a crash at any point.
 package volumes
 
@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// parts are the folders that are swapped together.
+// parts lists the folders that a restore replaces together.
 var parts = []string{folder.VolumesName, folder.DataName}
 
 // journal is the content of swap.json, which is a stored format.
@@ -44,14 +44,14 @@ func (j journal) write(f folder.Folder) error {
 	return atomicfile.Write(f.Swap(), text, 0o600)
 }
 
-// Pending returns the rollout whose swap has been neither kept nor undone, or "".
+// Pending returns the restore that has replaced the volumes and has been neither kept nor undone, or "".
 func Pending(f folder.Folder) (rollout string, err error) {
 	j, err := readJournal(f)
 	return j.Rollout, err
 }
 
-// CheckSwap fails if a part of the data lies on another disk. A rename would leave that disk in its place, or the next
-// boot would mount it over the restored files.
+// CheckSwap fails if a restore cannot replace the volumes because part of the data is on another disk. A rename would leave that disk mounted in its place, or
+// the next boot would mount it over the restored files.
 func CheckSwap(f folder.Folder) error {
 	own, err := os.Stat(string(f))
 	if err != nil {
@@ -75,7 +75,7 @@ func device(info fs.FileInfo) uint64 { return uint64(info.Sys().(*syscall.Stat_t
 // and the container runtime would follow a symlink. It returns the names of the volumes.
 func CheckFetched(dir string) (names []string, err error) {
 	paths := []string{filepath.Join(dir, folder.DataName), filepath.Join(dir, folder.VolumesName)}
-	entries, _ := os.ReadDir(paths[1]) // a snapshot need not have volumes
+	entries, _ := os.ReadDir(paths[1]) // The error is ignored, because a snapshot need not have volumes.
 	for _, entry := range entries {
 		names, paths = append(names, entry.Name()), append(paths, filepath.Join(paths[1], entry.Name()))
 	}
@@ -93,8 +93,8 @@ func CheckFetched(dir string) (names []string, err error) {
 	return names, nil
 }
 
-// Swap sets the present folders aside, and puts those that a rollout has fetched in their place. No process may use
-// either. After an error the caller must call Undo.
+// Swap moves the current volumes and data folder aside, and puts those that a restore has downloaded in their place. No process may use either. After an error
+// the caller must call Undo.
 func Swap(f folder.Folder, rollout string) error {
 	if err := (journal{Rollout: rollout}).write(f); err != nil {
 		return err
@@ -145,12 +145,12 @@ func discard(f folder.Folder, rollout string) (err error) {
 	return errors.Join(os.MkdirAll(f.Restoring(rollout), 0o700), moveParts(string(f), f.Restoring(rollout)))
 }
 
-// Keep ends a pending swap, and leaves the new folders in place.
+// Keep makes a pending replacement of the volumes permanent, so that the restored folders stay in place.
 func Keep(f folder.Folder, rollout string) error { return finish(f, rollout) }
 
 func finish(f folder.Folder, rollout string) error {
 	for _, empty := range []string{filepath.Join(f.SetAside(rollout), folder.DataName), f.SetAside(rollout), f.SetAside()} {
-		_ = syscall.Rmdir(empty) // a folder with content stays
+		_ = syscall.Rmdir(empty) // The error is ignored, because a folder that is not empty should stay.
 	}
 	if err := os.Remove(f.Swap()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -168,7 +168,7 @@ func moveParts(from, to string) error {
 	return errors.Join(atomicfile.SyncDir(to), atomicfile.SyncDir(from))
 }
 
-// Leftovers returns the download folders of all restores except the rollout active. No service has ever used them.
+// Leftovers returns the download folders of all restores except the one that is passed as active. No service has ever used them.
 func Leftovers(f folder.Folder, active string) (paths []string) {
 	entries, _ := os.ReadDir(f.Restoring()) // A missing folder counts as empty.
 	for _, entry := range entries {

@@ -1,5 +1,4 @@
-// This file tests undoing a swap that a crash has interrupted, and refusing snapshots and folders that a swap cannot
-// take.
+// This file tests undoing a replacement of the volumes that a crash has interrupted, and refusing snapshots and folders for which a replacement cannot work.
 
 package volumes
 

@@ -1,4 +1,4 @@
-// This file reads the host's firewall after a probe has failed, and names the rule that is missing. It changes no rule.
+// This file reads the host's firewall after a test of a container's outbound connectivity has failed, and names the rule that is missing. It changes no rule.
 
 package wayout
 
@@ -44,7 +44,7 @@ func readFirewall(ctx context.Context) firewall {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	list := func(program string, args ...string) string {
-		out, _ := exec.CommandContext(ctx, program, args...).Output() // Without the listing, the advice is more general.
+		out, _ := exec.CommandContext(ctx, program, args...).Output() // The error is ignored: without the listing, the advice is only more general.
 		return string(out)
 	}
 	return firewall{
@@ -110,7 +110,8 @@ var (
 	onlyKnown  = regexp.MustCompile(`(?i)state (related|established)(,(related|established))?\s`)
 )
 
-// hasUplinkRule reports whether a rule with the given action applies to the container's packets, but only to those that leave through the uplink.
+// hasUplinkRule reports whether a rule with the given action applies to the container's packets, but only to those that leave through the interface of the
+// default route (the uplink).
 // The probe's packets leave through the test tunnel instead, so a failed probe then proves nothing.
 func hasUplinkRule(rules string, action *regexp.Regexp, n network) bool {
 	for rule := range strings.Lines(rules) {

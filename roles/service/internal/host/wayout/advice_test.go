@@ -17,7 +17,7 @@ var (
 const (
 	ufwRules    = "-P FORWARD DROP\n-A FORWARD -j ufw-before-forward\n-A ufw-before-forward -j ufw-user-forward\n"
 	dockerRules = "-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i docker0 ! -o docker0 -j ACCEPT\n"
-	// viewOfIPTables is how nft lists the rules of iptables.
+	// viewOfIPTables is the output of nft for rules that were created with iptables.
 	viewOfIPTables = "table ip filter {\n\tchain FORWARD {\n\t\ttype filter hook forward priority filter; policy drop;\n\t}\n}\n"
 )
 

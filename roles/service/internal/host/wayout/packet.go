@@ -1,4 +1,4 @@
-// This file reads the probe's first packet, and writes the answer of a machine on which the port is closed.
+// This file parses the first packet of the test connection, and builds the reply that a machine would send if the port were closed.
 
 package wayout
 
@@ -30,7 +30,7 @@ func refuse(packet []byte) (source netip.Addr, answer []byte) {
 	binary.BigEndian.PutUint16(ip[10:], checksum(ip))
 
 	tcp := make([]byte, headerSize)
-	copy(tcp, slices.Concat(request[2:4], request[0:2])) // swap the source and destination ports
+	copy(tcp, slices.Concat(request[2:4], request[0:2])) // Swap the source and destination ports.
 	binary.BigEndian.PutUint32(tcp[8:], binary.BigEndian.Uint32(request[4:])+1)
 	tcp[12], tcp[13] = dataOffset, flagRST|flagACK
 	binary.BigEndian.PutUint16(tcp[16:], checksum(slices.Concat(to, from, []byte{0, protocolTCP, 0, headerSize}, tcp)))

@@ -21,7 +21,7 @@ type tunnel struct {
 	local, peer netip.Addr
 }
 
-// openTunnel takes two addresses of a range that is reserved for documentation. They are random, because a machine may have
+// openTunnel creates the tunnel device, with two addresses from a range that is reserved for documentation. They are random, because a machine may have
 // several keepers.
 func openTunnel() (*tunnel, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
@@ -31,7 +31,8 @@ func openTunnel() (*tunnel, error) {
 	local := netip.AddrFrom4([4]byte{198, 51, 100, byte(2 + 2*rand.N(126))})
 	t := &tunnel{fd: fd, local: local, peer: local.Next()}
 	if err = t.configure(); err == nil && !t.isRouted() {
-		err = errors.New("another route takes precedence over the tunnel") // The probe would leave the machine, for example through a VPN.
+		// Fail, because the test packets would leave the machine, for example through a VPN.
+		err = errors.New("another route takes precedence over the tunnel")
 	}
 	if err != nil {
 		t.close()
@@ -72,7 +73,7 @@ func (t *tunnel) close() {
 // isRouted reports whether packets for the peer go into the tunnel.
 func (t *tunnel) isRouted() bool { return SourceFor(t.peer) == t.local }
 
-// probe makes one attempt for Checker.probe.
+// probe makes one test connection from a process's network namespace to the tunnel. See Checker.probe.
 func (t *tunnel) probe(pid int) (seen netip.Addr, answered bool, err error) {
 	var socket int
 	entered := InNetworkOf(pid, func() {
@@ -86,7 +87,8 @@ func (t *tunnel) probe(pid int) (seen netip.Addr, answered bool, err error) {
 		return seen, false, ignoreRejection(err)
 	}
 	packet := make([]byte, 1500)
-	// The limit ends the loop if something else keeps sending to the peer. The tunnel also gets the kernel's own IPv6 packets.
+	// Read until the test packet arrives, because the tunnel also gets the kernel's own IPv6 packets. The limit ends the loop if something else keeps sending
+	// to the peer.
 	for left := 1000; left > 0 && await(t.fd, unix.POLLIN); left-- {
 		n, err := unix.Read(t.fd, packet)
 		if err != nil {

@@ -91,7 +91,7 @@ func (c *Checker) Check(ctx context.Context, container Container) Finding {
 		}
 	}
 	n.uplink, _ = InterfaceOf(source)
-	// The probe always uses IPv4. The usual firewalls treat the forwarding of both families alike.
+	// The test connection always uses IPv4. That is enough, because the usual firewalls treat the forwarding of IPv4 and IPv6 alike.
 	switch seen, answered, err := c.probe(container.PID); {
 	case err != nil:
 		return Finding{}
@@ -116,7 +116,7 @@ func (c *Checker) probe(pid int) (seen netip.Addr, answered bool, err error) {
 			return seen, false, err
 		}
 	}
-	const attempts = 2 // A packet can get lost while a container's link comes up.
+	const attempts = 2 // Try twice, because a packet can get lost while a container's network interface comes up.
 	for range attempts {
 		if seen, answered, err = c.tunnel.probe(pid); answered || err != nil {
 			break
@@ -160,7 +160,7 @@ func SourceFor(address netip.Addr) netip.Addr {
 // InterfaceOf returns the host's interface in whose network an address lies, and that interface's own address. It prefers an
 // interface that has the address itself. The name is "" if there is none.
 func InterfaceOf(address netip.Addr) (name string, own netip.Prefix) {
-	interfaces, _ := net.Interfaces() // After an error, no interface is found.
+	interfaces, _ := net.Interfaces() // The error is ignored, so in that case no interface is found.
 	for _, i := range interfaces {
 		networks, _ := i.Addrs()
 		for _, network := range networks {

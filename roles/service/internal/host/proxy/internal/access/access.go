@@ -64,7 +64,7 @@ type guard struct {
 	verified atomic.Pointer[[sha256.Size]byte]
 }
 
-// SetRules replaces the rules. One goroutine calls it.
+// SetRules replaces the rules. Only one goroutine may call it.
 func (gate *Gate) SetRules(rules wire.Rules) {
 	if reflect.DeepEqual(gate.rules(), rules) {
 		return
@@ -73,7 +73,7 @@ func (gate *Gate) SetRules(rules wire.Rules) {
 	if rules != (wire.Rules{}) {
 		next = &guard{Rules: rules, replaced: make(chan struct{}), verifying: make(chan struct{}, 1)}
 		if a := rules.Access; a != nil {
-			next.admitted, _ = model.ParseRanges(a.Addresses) // an invalid list admits nobody
+			next.admitted, _ = model.ParseRanges(a.Addresses) // The error is ignored, because an invalid list then admits nobody.
 		}
 		if m := rules.Maintenance; m != nil {
 			next.exempt, _ = model.ParseRanges(m.Addresses)
@@ -125,7 +125,8 @@ func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor client) b
 		w.Header().Set("Retry-After", strconv.Itoa(int(max(time.Second, m.RetryAfter)/time.Second)))
 		refuse(w, http.StatusServiceUnavailable, "text/html", cmp.Or(m.Page, defaultMaintenancePage))
 	default:
-		if a != nil && a.Password != nil { // remove the password here too, because a browser also sends it from a listed address
+		// Remove the password from the request here too, because a browser also sends it when its address is on the allow list.
+		if a != nil && a.Password != nil {
 			dropBasicCredentials(req.Header)
 		}
 		w.Private = true
@@ -142,7 +143,7 @@ func refuse(w *exchange.Exchange, status int, contentType, body string) {
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = io.WriteString(w, body) // the client may have gone
+	_, _ = io.WriteString(w, body) // The error is ignored, because the client may have disconnected.
 }
 
 // AdmitsConnection applies the rules to a tcp service, which has no way to ask for a password.

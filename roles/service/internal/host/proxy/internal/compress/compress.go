@@ -1,4 +1,4 @@
-// Package compress compresses answers with gzip or zstd, and keeps their validators correct.
+// Package compress compresses HTTP responses with gzip or zstd, and keeps their ETags correct.
 package compress
 
 import (
@@ -62,7 +62,7 @@ type codec interface {
 	Reset(io.Writer)
 }
 
-// encoder collects a codec's many small writes, each of which could otherwise become a frame of HTTP/2.
+// encoder compresses a response. It buffers the codec's many small writes, each of which could otherwise become an HTTP/2 frame.
 type encoder struct {
 	codec
 	out *bufio.Writer
@@ -72,18 +72,18 @@ var (
 	activeEncoders atomic.Int64
 	encoderPools   = map[encoding]*sync.Pool{
 		encodingGzip: {New: func() any {
-			w, _ := gzip.NewWriterLevel(nil, 4) // the level is valid
+			w, _ := gzip.NewWriterLevel(nil, 4) // NewWriterLevel cannot fail, because the level is valid.
 			return &encoder{w, bufio.NewWriterSize(nil, bufferSize)}
 		}},
 		encodingZstd: {New: func() any {
-			w, _ := zstd.NewWriter(nil, // the options are valid
+			w, _ := zstd.NewWriter(nil, // NewWriter cannot fail, because the options are valid.
 				zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(128<<10), zstd.WithEncoderConcurrency(1), zstd.WithZeroFrames(true))
 			return &encoder{w, bufio.NewWriterSize(nil, bufferSize)}
 		}},
 	}
 )
 
-// chooseEncoding returns the encoding that the values of Accept-Encoding prefer. Of two equal ones it returns zstd.
+// chooseEncoding returns the encoding that the values of Accept-Encoding prefer. If gzip and zstd are preferred equally, it returns zstd.
 func chooseEncoding(accepted []string) (best encoding) {
 	bestWeight := 0.0
 	for entry := range strings.SplitSeq(strings.ToLower(strings.Join(accepted, ",")), ",") {
@@ -137,7 +137,7 @@ func tagOfCompressed(tag string) string {
 	return "W/" + tag[:len(tag)-1] + compressedTag
 }
 
-// restoreTags undoes tagOfCompressed in a conditional header, and returns the header's earlier value if it has changed it.
+// restoreTags undoes tagOfCompressed in a conditional header, such as If-None-Match. If that changes the header, it returns the original value.
 func restoreTags(h http.Header, name string) (sent string) {
 	if sent = strings.Join(h[name], ","); !strings.Contains(sent, compressedTag) {
 		return ""
@@ -157,8 +157,8 @@ type compressor struct {
 	http.ResponseWriter
 	encoding encoding
 	head     bool
-	cached   string   // the request's If-None-Match, if it names a compressed answer
-	sized    bool     // the answer has a Content-Length, so it is no stream
+	cached   string   // the request's If-None-Match, if that refers to a compressed response
+	sized    bool     // true if the response has a Content-Length, so it is not a stream
 	encoder  *encoder // nil while the body passes unchanged
 }
 
@@ -171,7 +171,7 @@ func newCompressor(w http.ResponseWriter, req *http.Request) *compressor {
 	}
 }
 
-// Unwrap lets an upgrade reach the connection.
+// Unwrap lets a protocol upgrade, such as a WebSocket, hijack the underlying connection.
 func (c *compressor) Unwrap() http.ResponseWriter { return c.ResponseWriter }
 
 func (c *compressor) WriteHeader(status int) {
@@ -241,7 +241,7 @@ func (c *compressor) FlushError() error {
 // finish flushes and closes the encoder. It must not be called for a response that was aborted, which would then look complete.
 func (c *compressor) finish() {
 	if e := c.encoder; e != nil && e.Close() == nil {
-		_ = e.out.Flush() // the client may have gone
+		_ = e.out.Flush() // The error is ignored, because the client may have disconnected.
 	}
 }
 

@@ -17,19 +17,19 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// A daemon that does not connect within quickConnect is tried again after the others, with patientConnect.
+// A daemon that does not connect within the timeout quickConnect is tried again after the others, with the longer timeout patientConnect.
 const quickConnect, patientConnect = time.Second, 10 * time.Second
 
-// call is one request on its way to the daemons.
+// call is one console request that is being forwarded to a daemon.
 type call struct {
 	daemons *daemons
 	visitor netip.Addr // the zero value if the address cannot be trusted
-	// repeatable says that body holds the request's whole body. Otherwise the request can be sent only once.
+	// repeatable is true if the field body holds the request's whole body. Otherwise the request can be sent only once.
 	repeatable bool
 	body       []byte
 }
 
-// try is an attempt at one target.
+// try is one attempt to send the request to one address of a daemon.
 type try struct {
 	*target
 	last bool // the last attempt, in which the daemon gets more time and may not decline the request
@@ -42,7 +42,7 @@ func (c *call) RoundTrip(req *http.Request) (*http.Response, error) {
 		queue = append(queue, try{t, len(c.daemons.list) == 1})
 	}
 	var unavailable *http.Response // the first answer of a daemon that cannot serve now
-	refused := map[string]bool{}   // by node
+	refused := map[string]bool{}   // the daemons that have declined the request, by node id
 	for i := 0; i < len(queue) && req.Context().Err() == nil; i++ {
 		t := queue[i]
 		if refused[t.node] {
@@ -75,7 +75,7 @@ func isRead(req *http.Request, repeatable bool) bool {
 	return repeatable && (req.Method == http.MethodGet || req.Method == http.MethodHead)
 }
 
-// send makes one attempt. sent is false if the daemon has certainly not received the request.
+// send makes one attempt. The result sent is false if the daemon has certainly not received the request.
 func (c *call) send(req *http.Request, t try) (resp *http.Response, sent bool, err error) {
 	limit := quickConnect
 	if t.last {

@@ -1,5 +1,5 @@
 // Package console forwards the requests for the console's public name to the daemons. It decides nothing about permissions.
-// The daemons authenticate each request, and apply the name's address list.
+// The daemons authenticate each request, and apply the console's list of allowed addresses.
 //
 // This file prepares a request, and reports failures in the API's format.
 package console
@@ -33,7 +33,7 @@ var (
 	}
 )
 
-// Handler serves the public name. It is safe for concurrent use, but only one goroutine may call SetDaemons.
+// Handler serves the console's public domain name. It is safe for concurrent use, but only one goroutine may call SetDaemons.
 type Handler struct {
 	host    *edge.Host
 	daemons atomic.Pointer[daemons]
@@ -73,7 +73,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		Rewrite:       func(r *httputil.ProxyRequest) { r.Out.URL.RawQuery = r.In.URL.RawQuery },
 		Transport:     call,
 		FlushInterval: -1,
-		ErrorLog:      log.New(io.Discard, "", 0), // the errors come from clients that disconnect
+		ErrorLog:      log.New(io.Discard, "", 0), // Discard the log, because its errors come from clients that disconnect.
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			if !errors.Is(err, errLost) {
 				err = errNoDaemon

@@ -29,7 +29,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// site is a proxy, and the authority of its daemons.
+// site is a test proxy for the console, together with the certificate authority of its daemons.
 type site struct {
 	*Handler
 	t         *testing.T
@@ -195,7 +195,7 @@ func TestMutatingRequestIsNeverSentTwice(t *testing.T) {
 func TestRefusalOfAnUploadReachesTheClient(t *testing.T) {
 	s := newSite(t, model.Balancers{})
 	s.SetDaemons([]wire.Daemon{s.daemon("", func(w http.ResponseWriter, _ *http.Request) { access.WriteError(w, access.ErrDenied) })})
-	recorder := httptest.NewRecorder() // A real client could lose the answer while it is still writing.
+	recorder := httptest.NewRecorder() // Use a recorder, because a real client could lose the response while it is still writing the request.
 	s.ServeHTTP(recorder, httptest.NewRequest(http.MethodPut, "/v1/x", strings.NewReader(strings.Repeat("x", 32<<20))))
 	require.Equal(t, http.StatusForbidden, recorder.Code, recorder.Body.String())
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// daemons holds the targets of one list of daemons.
+// daemons holds the addresses to which console requests can be forwarded, built from one list of daemons.
 type daemons struct {
 	list    []wire.Daemon
 	targets []*target

@@ -51,9 +51,9 @@ type proxiedConn struct {
 func (c *proxiedConn) readHeader() {
 	const bufferSize = 256 // the longest header of version 1 has 107 bytes
 	c.visitor, c.buffered = c.Conn.RemoteAddr(), bufio.NewReaderSize(c.Conn, bufferSize)
-	_ = c.SetReadDeadline(time.Now().Add(headerTimeout)) // it fails only if the read below does
+	_ = c.SetReadDeadline(time.Now().Add(headerTimeout)) // The error is ignored, because in that case the read below fails too.
 	_, err := c.buffered.Peek(1)
-	began := err == nil // A balancer's TCP health check sends nothing.
+	began := err == nil // Note whether any byte has arrived, because a load balancer's TCP health check sends nothing.
 	header, err := proxyproto.Read(c.buffered)
 	_ = c.SetReadDeadline(time.Time{})
 	switch {
@@ -64,14 +64,14 @@ func (c *proxiedConn) readHeader() {
 			c.host.refuseHeader(c.Conn.RemoteAddr())
 		}
 		_ = c.Close()
-	case header.Command.IsProxy(): // the addresses of a LOCAL header must be ignored
+	case header.Command.IsProxy(): // Use only a header with the PROXY command, because the addresses of a LOCAL header must be ignored.
 		if source, ok := header.SourceAddr.(*net.TCPAddr); ok {
 			c.visitor, c.relayed = source, true
 		}
 	}
 }
 
-// RemoteAddr returns the address that the header names, or else that of the peer.
+// RemoteAddr returns the client address from the PROXY header, or else the address of the peer.
 func (c *proxiedConn) RemoteAddr() net.Addr {
 	c.once.Do(c.readHeader)
 	return c.visitor

@@ -7,7 +7,7 @@ import (
 	"runtime"
 )
 
-// batchedBelow is the size of the buffer in which net/http collects frames. A larger write has nothing to gain.
+// batchedBelow is the size of the buffer in which net/http collects frames. A larger write would gain nothing from being combined with others.
 const batchedBelow = 4 << 10
 
 // batchingListener wraps each connection in a batchingConn.

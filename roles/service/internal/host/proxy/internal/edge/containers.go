@@ -1,5 +1,5 @@
 // This file recognises the containers of this host. Other hosts see them under this host's address, because the runtime translates
-// it, and rules treat them in the same way here.
+// it, and access rules treat them in the same way on this host.
 
 package edge
 
@@ -14,7 +14,7 @@ import (
 // bridgeName matches the interfaces that Podman and Docker create for their networks.
 var bridgeName = regexp.MustCompile(`^((cni-)?podman\d+|docker\d+|br-[0-9a-f]{12})$`)
 
-// bridges caches the address ranges of those interfaces.
+// bridges caches the address ranges of the container bridge interfaces.
 type bridges struct {
 	mu     sync.Mutex
 	readAt time.Time

@@ -35,7 +35,7 @@ func NewHost(pending journal.Pending) *Host {
 	return h
 }
 
-// Apply replaces the state. An open connection keeps the address that its PROXY header has named.
+// Apply replaces the state. An open connection keeps the address from its PROXY header.
 func (h *Host) Apply(s routes.HostState) error {
 	trust, err := newTrust(s.Balancers)
 	if err != nil {
@@ -79,7 +79,7 @@ func (h *Host) serveReadiness(w http.ResponseWriter) {
 	if readiness != routes.Ready {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
-	_, _ = io.WriteString(w, readiness.String()+"\n") // the balancer notices a broken connection
+	_, _ = io.WriteString(w, readiness.String()+"\n") // The error is ignored, because the load balancer notices a broken connection itself.
 }
 
 func (h *Host) addVisits(more routes.Visits) {

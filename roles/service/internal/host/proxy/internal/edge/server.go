@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
-// These limits apply to the shared ports. The port of a `listen` has more generous ones.
+// These limits apply to the HTTP and HTTPS ports that domains share. An environment's own `listen` port has more generous limits.
 const (
 	headerTimeout  = 10 * time.Second // also limits the TLS handshake
 	maxHeaderBytes = 64 << 10
@@ -28,7 +28,7 @@ type Server struct {
 	served   chan struct{}
 	leaving  atomic.Bool
 	conns    atomic.Int64
-	requests atomic.Int64 // includes WebSockets and TCP connections, which the HTTP server does not track
+	requests atomic.Int64 // the number of open requests, including WebSockets and TCP connections, which the HTTP server does not track
 }
 
 // Service is an environment that has a port of its own.
@@ -40,7 +40,7 @@ type Service interface {
 	ServeTCP(net.Conn)
 }
 
-// ServeSites starts the server of a shared port.
+// ServeSites starts the server of the HTTP or HTTPS port that all domains share.
 func ServeSites(listener net.Listener, port routes.PortName, sites *Sites) *Server {
 	s := newServer(listener, sites.host, sites)
 	s.http.ReadHeaderTimeout, s.http.MaxHeaderBytes = headerTimeout, maxHeaderBytes
@@ -56,7 +56,7 @@ func ServeService(listener net.Listener, port routes.PortName, host *Host, servi
 	s := newServer(listener, host, service)
 	s.http.Protocols = new(http.Protocols)
 	s.http.Protocols.SetHTTP1(true)
-	s.http.Protocols.SetUnencryptedHTTP2(true) // for clients of gRPC
+	s.http.Protocols.SetUnencryptedHTTP2(true) // gRPC clients need HTTP/2 without TLS.
 	go s.serve(balancedListener{sortingListener{listener, service, &s.requests}, host, port})
 	return s
 }
@@ -76,7 +76,7 @@ func newServer(listener net.Listener, host *Host, handler http.Handler) *Server 
 			handler.ServeHTTP(w, req)
 		}),
 		ConnState: s.countConnection, ReadHeaderTimeout: time.Minute,
-		ErrorLog:                     log.New(io.Discard, "", 0), // the errors come from scanners and from clients that disconnect
+		ErrorLog:                     log.New(io.Discard, "", 0), // Discard the log, because its errors come from scanners and from clients that disconnect.
 		DisableGeneralOptionsHandler: true,                       // pass "OPTIONS *" on to the service
 		IdleTimeout:                  15 * time.Minute,           // longer than a balancer's idle timeout, so that the balancer closes first
 	}
@@ -141,7 +141,7 @@ func (s *Server) Drain(ctx context.Context, grace time.Duration) {
 type sortingListener struct {
 	net.Listener
 	service Service
-	open    *atomic.Int64 // counts the connections that are passed on
+	open    *atomic.Int64 // counts the open connections that are forwarded as plain TCP
 }
 
 func (l sortingListener) Accept() (net.Conn, error) {
@@ -151,7 +151,7 @@ func (l sortingListener) Accept() (net.Conn, error) {
 			return conn, err
 		}
 		l.open.Add(1)
-		go func() { // Server.Drain waits for it
+		go func() { // Server.Drain waits for this goroutine.
 			defer l.open.Add(-1)
 			l.service.ServeTCP(conn)
 		}()

@@ -1,4 +1,4 @@
-// This file routes by name. It chooses certificates by SNI, answers ACME challenges, and redirects to HTTPS or to the main domain.
+// This file routes requests by domain name. It chooses certificates by SNI, answers ACME challenges, and redirects to HTTPS or to the main domain.
 
 package edge
 
@@ -45,7 +45,7 @@ func NewSites(host *Host, securePort int) *Sites {
 	return ss
 }
 
-// Replace replaces all sites. If two have the same name, the one that got it last wins. Only one goroutine may call it.
+// Replace replaces all sites. If two sites have the same domain name, the one that received the name most recently wins. Only one goroutine may call it.
 func (ss *Sites) Replace(list []Site) {
 	before, all := *ss.names.Load(), names{}
 	for _, s := range list {
@@ -114,7 +114,7 @@ func (ss *Sites) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case challenged && s.Thumbprint != "" && challengeToken.MatchString(token):
 		w.Header().Set("Content-Type", "text/plain")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		_, _ = io.WriteString(w, token+"."+s.Thumbprint) // the authority reports a broken connection
+		_, _ = io.WriteString(w, token+"."+s.Thumbprint) // The error is ignored, because the certificate authority reports a broken connection itself.
 	case challenged && s.Thumbprint != "":
 		http.NotFound(w, req)
 	case main != nil && main != s && main.Environment == s.Environment && (main.certificate != nil || main.TLS == model.TLSNone):
@@ -144,7 +144,7 @@ func (ss *Sites) redirect(w http.ResponseWriter, req *http.Request, host string,
 	if port != "" && port != "80" {
 		host = net.JoinHostPort(host, port)
 	}
-	status := http.StatusPermanentRedirect // keeps the method and the body
+	status := http.StatusPermanentRedirect // Status 308 makes the client keep the method and the body.
 	if req.Method == http.MethodGet || req.Method == http.MethodHead {
 		status = http.StatusMovedPermanently
 	}

@@ -1,4 +1,4 @@
-// This file finds the visitor's address. It decides which peers may name it in X-Forwarded-*, Forwarded or X-Real-IP, or with the
+// This file finds the visitor's address. It decides which peers may supply that address in X-Forwarded-*, Forwarded or X-Real-IP, or with the
 // PROXY protocol.
 
 package edge
@@ -16,13 +16,13 @@ import (
 // Trust says which peers are the team's own balancers. The zero value trusts private and loopback addresses,
 // but over TLS only for the visitor's address, and accepts the PROXY protocol from nobody.
 type Trust struct {
-	explicit   bool // an operator has named the peers
+	explicit   bool // true if an operator has listed the trusted peers
 	notPrivate bool
 	ranges     []netip.Prefix
 	senders    []netip.Prefix // the peers that may use the PROXY protocol
 }
 
-// newTrust returns the trust that b describes, or an error for an invalid entry.
+// newTrust returns the Trust for the load balancer settings b, or an error for an invalid entry.
 func newTrust(b model.Balancers) (t Trust, err error) {
 	t = Trust{explicit: len(b.TrustedProxies) > 0}
 	// With the PROXY protocol, a private address may be that of a visitor, so private addresses are not trusted by default.
@@ -57,7 +57,8 @@ func (t *Trust) DropForged(req *http.Request) {
 	// A TCP balancer has a private address too, but cannot edit encrypted requests, so the visitor wrote those headers.
 	trustRest := trustAddress && (req.TLS == nil || t.explicit)
 	for name := range req.Header {
-		if !strings.HasPrefix(name, "X") && !strings.HasPrefix(name, "F") { // net/http has made the first letter a capital
+		// Checking for capitals is enough, because net/http has capitalized the first letter of each header name.
+		if !strings.HasPrefix(name, "X") && !strings.HasPrefix(name, "F") {
 			continue
 		}
 		// CGI, WSGI and Rack treat an underscore in a header name as a hyphen, so a visitor could forge a header that way.
@@ -92,7 +93,7 @@ func (t *Trust) ClientOf(req *http.Request) string {
 }
 
 // VisitorOf returns the address that access rules apply to, or the zero value if it cannot be trusted. Unlike ClientOf, it believes X-Forwarded-For
-// only from peers that an operator has named, because a TCP balancer with a private address passes a forged one on.
+// only from peers that an operator has listed, because a TCP balancer with a private address passes a forged one on.
 func (t *Trust) VisitorOf(req *http.Request) netip.Addr {
 	if req.Header["X-Forwarded-For"] == nil {
 		return AddressOf(req.RemoteAddr)

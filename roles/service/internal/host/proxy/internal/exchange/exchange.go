@@ -29,9 +29,9 @@ type Exchange struct {
 	// Route is the route by which the request is served. It changes if the request is retried.
 	Route *routes.Route
 	Retry Retry
-	// Local is set if the proxy makes the answer itself, for example from a file.
+	// Local is set if the proxy produces the response itself, for example from a file.
 	Local bool
-	// Private is set if rules have admitted the request, so that shared caches must not store the answer.
+	// Private is set if an access or maintenance rule has admitted the request, so that shared caches must not store the answer.
 	Private bool
 
 	upload  *upload // nil if the request has no body
@@ -44,7 +44,7 @@ type Exchange struct {
 	length  int64 // the Content-Length, or -1
 }
 
-// Retry is the state of a request that may be served again by the next route.
+// Retry is the state of a request that may be retried once the route changes, for example to a new process.
 type Retry struct {
 	// Wanted is set when the route has changed before anything was written.
 	Wanted bool
@@ -71,13 +71,13 @@ func Begin(w http.ResponseWriter, req *http.Request, route *routes.Route, j *jou
 // Unwrap lets httputil flush.
 func (x *Exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
-// Hijack is how httputil passes an upgrade on.
+// Hijack hands the connection to httputil for a protocol upgrade, such as a WebSocket.
 func (x *Exchange) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	x.status = http.StatusSwitchingProtocols
 	return http.NewResponseController(x.ResponseWriter).Hijack()
 }
 
-// Of returns the exchange of a stage's writer.
+// Of returns the Exchange behind the ResponseWriter that a stage has received.
 func Of(w http.ResponseWriter) *Exchange { return w.(*Exchange) }
 
 // Status returns the status of the answer.
@@ -92,7 +92,7 @@ func (x *Exchange) Truncated() bool { return x.written < x.length }
 // Note records a line for the environment's output.
 func (x *Exchange) Note(text string) { x.Journal.Note(x.Route.Version, text) }
 
-// Waited returns how long the process has had the complete request without answering. sent is when forwarding began.
+// Waited returns how long the process has had the complete request without answering. The parameter sent is when forwarding began.
 func (x *Exchange) Waited(sent, now time.Time) time.Duration {
 	switch u := x.upload; {
 	case u == nil:
@@ -125,7 +125,7 @@ func (x *Exchange) WriteHeader(status int) {
 		if status == http.StatusNoContent { // some frameworks send a Content-Length with a 204, which is an error in HTTP/2
 			delete(h, "Content-Length")
 		} else if length := h["Content-Length"]; len(length) == 1 {
-			x.length, _ = strconv.ParseInt(length[0], 10, 64) // the transport has checked it
+			x.length, _ = strconv.ParseInt(length[0], 10, 64) // The error is ignored, because the transport has validated the header.
 		}
 		for _, guessed := range []string{"Content-Type", "Date"} {
 			if _, sent := h[guessed]; !sent && !x.Local {
@@ -155,7 +155,7 @@ func (x *Exchange) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// keepFromSharedCaches marks an answer as private, or a CDN could pass it on to visitors whom the rules refuse.
+// keepFromSharedCaches marks a response as private. Otherwise a CDN could pass it on to visitors whom the access rules refuse.
 func keepFromSharedCaches(h http.Header) {
 	directives := []string{"private"}
 	for part := range strings.SplitSeq(strings.Join(h["Cache-Control"], ","), ",") {
@@ -178,7 +178,7 @@ type upload struct {
 }
 
 func (u *upload) Read(p []byte) (int, error) {
-	if u.ended.Load() { // the transport reads once more, possibly after the server has closed the body
+	if u.ended.Load() { // Return early, because the transport reads once more after the end, possibly after the server has closed the body.
 		return 0, io.EOF
 	}
 	n, err := u.body.Read(p)

@@ -17,7 +17,7 @@ func Describe(req *http.Request) string {
 func PathOf(req *http.Request) string {
 	path, _, _ := strings.Cut(req.RequestURI, "?")
 	if !strings.HasPrefix(path, "/") {
-		return req.URL.EscapedPath() // the request names a whole URL, which may have a password
+		return req.URL.EscapedPath() // The request line has an absolute URL, which may contain a password, so log only the path.
 	}
 	return path
 }

@@ -108,7 +108,7 @@ func (j *Journal) TakeTraffic() (t wire.Traffic) {
 	return t
 }
 
-// TakeRecords removes and returns the log lines. version is the version that serves now.
+// TakeRecords removes and returns the log lines. The parameter version is the version that serves now.
 func (j *Journal) TakeRecords(version string) []routes.Record {
 	j.mu.Lock()
 	defer j.mu.Unlock()

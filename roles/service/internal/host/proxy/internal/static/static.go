@@ -38,7 +38,7 @@ func (files Files) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// isPrivate reports whether a file must not be served because it is probably in the folder by accident, as .env would be.
+// isPrivate reports whether a file must not be served because it probably ended up in the folder by accident, as .env would be.
 func isPrivate(m routes.Mount, name string) bool {
 	return m.Folder == "." && name == model.DefaultServiceFile || slices.ContainsFunc(strings.Split(name, "/"), func(part string) bool {
 		return strings.HasPrefix(part, ".") && part != ".well-known"
@@ -68,7 +68,7 @@ func (files Files) open(m routes.Mount, revision, name string) (*os.File, fs.Fil
 	return f, info, nil
 }
 
-// serve reports whether a file has answered the request. The longest prefix comes first among the mounts.
+// serve answers the request from a static file, and reports whether it did. The mounts are sorted with the longest prefix first.
 func (files Files) serve(w http.ResponseWriter, req *http.Request, route *routes.Route) bool {
 	if req.Method != http.MethodGet && req.Method != http.MethodHead {
 		return false
@@ -114,7 +114,7 @@ func asksForPage(req *http.Request) bool {
 	return strings.Contains(req.Header.Get("Accept"), "text/html") && mime.TypeByExtension(path.Ext(req.URL.Path)) == ""
 }
 
-// setCacheControl applies proxy.cache_control to a file. A cached page would hide the next deployment, so browsers must revalidate it.
+// setCacheControl applies proxy.cache_control to a file. A cached page would hide the next deployment, so browsers must revalidate HTML pages.
 func setCacheControl(h http.Header, value, name string) {
 	if value == "" {
 		return
@@ -151,7 +151,7 @@ func (files Files) SendErrorPage(w *exchange.Exchange, status int) bool {
 			w.Header().Set("Content-Type", mime.TypeByExtension(path.Ext(name)))
 			w.Header().Set("Cache-Control", "no-store")
 			w.WriteHeader(status)
-			_, _ = io.Copy(w, f) // the client may have gone
+			_, _ = io.Copy(w, f) // The error is ignored, because the client may have disconnected.
 			return true
 		}
 	}

@@ -18,12 +18,12 @@ type unanswered struct{ error }
 
 func (u unanswered) Unwrap() error { return u.error }
 
-// attempt is the transport of a single request.
+// attempt is one attempt to forward a request to a process. It acts as the http.RoundTripper for that request.
 type attempt struct {
 	backend   *backend
 	endpoints *endpoints
 	exchange  *exchange.Exchange
-	request   *http.Request // as the client has sent it
+	request   *http.Request // the request as the client sent it
 	began     time.Time
 	err       error // why the process gave no answer
 
@@ -61,7 +61,7 @@ func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 	case awaitsStatus(res):
 		res.Body = &grpcBody{res.Body, res, func(failed bool) {
 			a.count(failed)
-			a.exchange.Journal.Signal() // a gRPC call may finish long after its header was reported
+			a.exchange.Journal.Signal() // Signal the journal again, because a gRPC call may finish long after its header was reported.
 		}}
 	default:
 		a.count(res.StatusCode >= 500 || isServerFault(res.Header.Get(grpcStatus)))

@@ -34,7 +34,7 @@ func newBackend(address string, transport http.RoundTripper) *backend {
 	b.proxy = httputil.ReverseProxy{
 		Rewrite:    func(r *httputil.ProxyRequest) { rewrite(r, address) },
 		BufferPool: buffers{},
-		ErrorLog:   log.New(io.Discard, "", 0), // the errors come from clients that disconnect
+		ErrorLog:   log.New(io.Discard, "", 0), // Discard the log, because its errors come from clients that disconnect.
 	}
 	return b
 }

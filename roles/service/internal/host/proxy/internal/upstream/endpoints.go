@@ -70,7 +70,7 @@ type endpoints struct {
 
 type lateAnswer struct {
 	at         time.Time
-	quickSince int // the number of quick answers since then, up to outlierAfter
+	quickSince int // the number of quick responses since the last late one, up to outlierAfter
 }
 
 // sightings holds a record for each endpoint that has been seen, for at most maxEndpoints endpoints.
@@ -105,7 +105,7 @@ func (h *endpoints) note(e endpoint, p pace, now time.Time) {
 	}
 }
 
-// paceOf classifies an endpoint as quick, slow or unknown. started is when the current process began to serve.
+// paceOf classifies an endpoint as quick, slow or unknown. The parameter started is when the current process began to serve.
 func (h *endpoints) paceOf(e endpoint, started, now time.Time) pace {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -41,7 +41,7 @@ func explain(err error, r *routes.Route) (status int, cause string) {
 		return http.StatusGatewayTimeout, fmt.Sprintf("the process did not begin its answer within proxy.timeout (%s)", time.Duration(r.Settings.Timeout))
 	case neverSent(err):
 		return http.StatusBadGateway, "the process does not accept connections: " + err.Error()
-	case strings.Contains(err.Error(), `malformed HTTP response "\x00\x00`): // net/http has no types for these two errors
+	case strings.Contains(err.Error(), `malformed HTTP response "\x00\x00`): // Match the text, because net/http has no types for these two errors.
 		return http.StatusBadGateway, "the process answers in HTTP/2, as gRPC servers do; add protocol: h2c to service.yaml"
 	case strings.Contains(err.Error(), "malformed"):
 		return http.StatusBadGateway, "the process has sent a malformed HTTP answer"
@@ -52,14 +52,14 @@ func explain(err error, r *routes.Route) (status int, cause string) {
 	return http.StatusBadGateway, strings.TrimRight(text, ": ")
 }
 
-// fail answers in place of the process, and records why.
+// fail sends the proxy's own error response in place of the process's, and logs the cause.
 func (u *Upstream) fail(x *exchange.Exchange, req *http.Request, err error) {
 	if req.Context().Err() != nil {
 		return // the client has disconnected
 	}
 	status, cause := explain(err, x.Route)
 	x.Note(fmt.Sprintf("%d for %s: %s", status, journal.Describe(req), cause))
-	if u.cfg.Host.ShedsClients() { // the host may have left the balancer while this request waited
+	if u.cfg.Host.ShedsClients() { // Check again, because the host may have left the load balancer while this request waited.
 		x.Header().Set("Connection", "close")
 	}
 	if !u.cfg.ErrorPage(x, status) {

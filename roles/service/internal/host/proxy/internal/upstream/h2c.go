@@ -25,7 +25,7 @@ func newH2CTransport(streams *http.Transport) h2cTransport {
 func (t h2cTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if upgrade := req.Header.Get("Upgrade"); upgrade != "" && !strings.EqualFold(upgrade, "h2c") {
 		return t.upgrades.RoundTrip(req)
-	} else if upgrade != "" { // the process may not speak HTTP/1.1, and a server is free to ignore this offer
+	} else if upgrade != "" { // Drop a request to upgrade to h2c. The process may not speak HTTP/1.1, and a server is free to ignore such a request.
 		req = req.Clone(req.Context())
 		req.Header.Del("Upgrade")
 		req.Header.Del("Connection")
@@ -50,7 +50,7 @@ type interruptible struct {
 func newInterruptible(body io.Reader) interruptible {
 	r, w := io.Pipe()
 	return interruptible{r, sync.OnceFunc(func() {
-		go func() { // ends with the client's request at the latest
+		go func() { // This goroutine exits no later than the client's request ends.
 			buffer := buffers{}.Get()
 			defer buffers{}.Put(buffer)
 			_, err := io.CopyBuffer(w, body, buffer)

@@ -20,7 +20,7 @@ const (
 	slowestPage = 30 * time.Second
 )
 
-// wait describes a request without an answer.
+// wait describes a request that is still waiting for its response.
 type wait struct {
 	lasted         time.Duration // the time since the process received the whole request
 	abandoned      bool          // the client has given up
@@ -44,7 +44,8 @@ func (w wait) verdict() waitVerdict {
 	switch {
 	case w.lasted < longWait, w.lasted < hangAfter && !w.abandoned:
 		return waitShort
-	case w.pace == paceSlow && w.page && w.lasted < slowestPage: // an overloaded service is slow first, and then hangs
+	// It is too early to count this page as hung, but it is no long poll either: an overloaded service is slow first, and hangs later.
+	case w.pace == paceSlow && w.page && w.lasted < slowestPage:
 		return waitShort
 	case w.pace == paceSlow && !w.page:
 		return waitIntended

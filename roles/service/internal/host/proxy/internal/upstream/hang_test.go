@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// delayed is a process that reads a request, and answers after the time in its header Takes.
+// delayed is a process that reads a request, and answers after the duration in the request's header "Takes".
 type delayed struct{}
 
 func (delayed) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -32,7 +32,7 @@ func (delayed) RoundTrip(req *http.Request) (*http.Response, error) {
 		_, _ = io.Copy(io.Discard, req.Body)
 	}
 	takes, _ := time.ParseDuration(req.Header.Get("Takes"))
-	if req.Header.Get("Upgrade") != "" { // the socket is silent for that time, and then ends
+	if req.Header.Get("Upgrade") != "" { // For a WebSocket, stay silent for that duration, and then close the socket.
 		return &http.Response{StatusCode: http.StatusSwitchingProtocols, Header: req.Header, Body: silentSocket(takes)}, nil
 	}
 	select {
@@ -100,7 +100,7 @@ func TestHungRequestsCountAsErrorsButLongPollsDoNot(t *testing.T) {
 	onceLate := append(visits{{path: "/api", takes: 6}}, slices.Repeat(visits{{path: "/api", after: 7}}, outlierAfter)...)
 	for name, c := range map[string]struct {
 		oldVersion, newVersion visits
-		failsAt                time.Duration // in seconds; 0: never
+		failsAt                time.Duration // when the requests start to count as failed, in seconds; 0 means never
 	}{
 		"a visitor gives up":            {nil, visits{{path: "/", takes: forever, leaves: 15}}, 15},
 		"a client never gives up":       {nil, visits{{path: "/", takes: forever}}, 90},

@@ -22,7 +22,7 @@ const (
 type reusingTransport struct {
 	pooled, fresh *http.Transport
 	state         atomic.Int32
-	gaveUp        func() // called when the state becomes reuseFails
+	gaveUp        func() // called when the state changes to reuseFails
 }
 
 func newReusingTransport(pooled *http.Transport, gaveUp func()) *reusingTransport {
@@ -36,7 +36,8 @@ func (t *reusingTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	case state == reuseWorks:
 		res, err := t.pooled.RoundTrip(req)
 		if err != nil && req.Context().Err() == nil && !neverSent(err) && !timedOut(err) {
-			t.state.CompareAndSwap(reuseWorks, reuseUntried) // the connection may have been closed, or the request may have killed a worker
+			// The cause is unclear: the connection may have been closed, or the request may have killed a worker. So test reuse again.
+			t.state.CompareAndSwap(reuseWorks, reuseUntried)
 		}
 		return res, err
 	case state == reuseFails || !isSafe(req):

@@ -12,7 +12,7 @@ import (
 func rewrite(r *httputil.ProxyRequest, address string) {
 	r.Out.URL.Scheme, r.Out.URL.Host = "http", address
 	r.Out.URL.RawQuery = r.In.URL.RawQuery // httputil drops parameters that Go cannot parse
-	r.Out.Trailer = r.In.Trailer           // their values arrive after httputil has copied the request
+	r.Out.Trailer = r.In.Trailer           // Share the trailers, because their values arrive only after httputil has copied the request.
 	// Go re-encodes a path that contains a character such as |, and that would turn %2F into a slash. So pass the original path on.
 	switch path, _, _ := strings.Cut(r.In.RequestURI, "?"); {
 	case strings.HasPrefix(path, "//"): // Go would send such an opaque path as a host name.

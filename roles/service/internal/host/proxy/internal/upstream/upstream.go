@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
-// Host tells an upstream about the balancer in front of it.
+// Host tells an Upstream about the load balancer in front of this host.
 type Host interface {
 	// ShedsClients reports whether answers must ask their clients to close the connection.
 	ShedsClients() bool
@@ -49,7 +49,7 @@ type route struct {
 	replaced chan struct{}
 }
 
-// New returns an upstream that answers 503.
+// New returns an Upstream that answers 503 until Set gives it a process.
 func New(cfg Config) *Upstream {
 	u := &Upstream{cfg: cfg, draining: map[*backend]bool{}}
 	u.route.Store(&route{replaced: make(chan struct{})})
@@ -82,7 +82,7 @@ func (u *Upstream) startDrain(b *backend) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.draining[b] = true
-	go func() { // It exits after the backend's last request.
+	go func() { // This goroutine exits after the backend's last request.
 		b.drain()
 		u.mu.Lock()
 		defer u.mu.Unlock()
@@ -106,7 +106,7 @@ func (u *Upstream) Busy() (addresses []string) {
 // TakeOutcomes returns the counts of the current backend, and resets them.
 func (u *Upstream) TakeOutcomes() (o routes.Outcomes) {
 	if b := u.route.Load().backend; b != nil {
-		o.Suspects = b.suspects.Swap(0) // read this first, so that a request which has just failed is never missing from both counts
+		o.Suspects = b.suspects.Swap(0) // Read the suspects first, so that a request which has just failed is never missing from both counts.
 		o.Backend, o.Answered, o.Failed = b.address, b.answered.Swap(0), b.failed.Swap(0)
 	}
 	return o
@@ -130,7 +130,7 @@ func (u *Upstream) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	switch {
 	case x.Route != &now.Route:
 		x.Retry.Wanted = true
-	case now.Static != nil && now.backend == nil && !now.Hold: // a site without a process
+	case now.Static != nil && now.backend == nil && !now.Hold: // The environment serves only static files, and has no process.
 		http.Error(w, http.StatusText(http.StatusNotFound), http.StatusNotFound)
 	case now.Unresponsive && u.cfg.Host.LeftBalancer():
 		// Do not forward to the unresponsive process.
@@ -161,14 +161,15 @@ func (u *Upstream) forward(x *exchange.Exchange, req *http.Request, now *route) 
 	case neverSent(err):
 		u.hold(x, req, now, err)
 	case !x.Retry.Repeated && isSafe(req) && !timedOut(err):
-		x.Retry.Repeated = true // Repeat it only once, because this request may be what kills the process.
+		x.Retry.Repeated = true // Repeat the request only once, because it may be what kills the process.
 		u.hold(x, req, now, err)
 	default:
 		u.fail(x, req, err)
 	}
 }
 
-// hold makes a request wait for the route to change, as when a process restarts. If that does not happen in time, it fails the request with the error cause.
+// hold makes a request wait for the route to change, as when a process restarts. If that does not happen in time, it fails the request with the error that is
+// passed as cause.
 func (u *Upstream) hold(x *exchange.Exchange, req *http.Request, now *route, cause error) {
 	if x.Retry.Limit == nil {
 		x.Retry.Limit = time.After(routes.HoldLimit)
