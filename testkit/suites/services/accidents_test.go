@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// backUp simulates a database backup. It copies the tables of services and secrets, and the tables in more.
+// backUp simulates a database backup. It copies the tables of services and secrets, and the tables listed in the parameter more.
 // The returned function puts the rows back while the only daemon is stopped.
 func (w *world) backUp(more ...string) (restore func()) {
 	sql := `BEGIN; SET LOCAL session_replication_role = replica; ALTER TABLE forge.rollout_receipts DISABLE TRIGGER rollout_receipts_immutable;`

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// follows finds phrase in the text, runs the next line of commands after it, and returns the last
+// follows acts on printed advice: it finds phrase in the text, runs the next command line after it, and returns the last
 // command's output. replacements holds pairs of a placeholder and its value.
 func (p *pipeline) follows(text, phrase string, replacements ...string) (out string) {
 	p.w.t.Helper()

@@ -55,7 +55,7 @@ esac
 
 var guideBlock = regexp.MustCompile("(?s)```(yaml|sh)\n(?:# (\\S+)\n)?(.*?)```")
 
-// guide returns the page's files by name, and its command lines.
+// guide returns the example files of a manual page by name, and the page's command lines.
 func guide(t testing.TB, name string) (files map[string]string, lines []string) {
 	page, err := os.ReadFile("../../../docs/" + name)
 	require.NoError(t, err)

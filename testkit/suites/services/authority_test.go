@@ -43,7 +43,7 @@ const (
 	stepDownload  = "/certZ/"
 )
 
-// The authority cannot validate the first name, and answers the orders of the second with 429.
+// The test certificate authority cannot validate the first domain, and answers ACME orders for the second with 429.
 const unreachable, limited = "unreachable.test", "limited.test"
 
 type authority struct {
@@ -53,10 +53,10 @@ type authority struct {
 
 	mu       sync.Mutex
 	lookups  int
-	orders   map[string]int // by name
+	orders   map[string]int // the number of ACME orders, by domain name
 	issued   int
-	began    time.Time       // when the last order began
-	took     time.Duration   // the time from the last order to its certificate's download
+	began    time.Time       // when the last ACME order began
+	took     time.Duration   // the time from the last ACME order to its certificate's download
 	held     map[string]bool // the steps whose next response is delayed until resume is signalled
 	resume   chan struct{}
 	renewNow bool // the next renewal information names a time in the past, so the renewal is due at once
@@ -151,7 +151,8 @@ func (a *authority) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case renew:
 		answer.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(answer, `{"suggestedWindow": {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}}`)
-	case strings.Contains(path, "renewalInfo"): // Pebble's own suggestion could be any moment of such a short lifetime, possibly during the test
+	// Replace Pebble's renewal window. With such a short lifetime it could fall at any moment, possibly during the test.
+	case strings.Contains(path, "renewalInfo"):
 		answer.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(answer, `{"suggestedWindow": {"start": "2090-01-01T00:00:00Z", "end": "2090-01-02T00:00:00Z"}}`)
 	default:

@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// filesVariable replaces the number of files, for a quick check of the benchmark itself.
+	// filesVariable names the environment variable that overrides the number of files, for a quick check of the benchmark itself.
 	filesVariable = "FORGEYARD_BENCH_FILES"
 	uploadSize    = 100_000
 	// changeEvery makes every hundredth file change between two backups.
@@ -35,7 +35,7 @@ const (
 	handAddress = "127.0.0.1:8099"
 )
 
-// backupBench has two repositories in one bucket. Forgeyard and the commands by hand back up the same volume, each to its own.
+// backupBench has two repositories in one bucket. Forgeyard and a manually run restic back up the same volume, each to its own repository.
 type backupBench struct {
 	backupTeam
 	b       *testing.B
@@ -83,7 +83,7 @@ func newBackupBench(b *testing.B) *backupBench {
 	require.NoError(b, err, filesVariable)
 	m := &backupBench{b: b, files: files, random: rand.NewChaCha8([32]byte{}), seconds: map[string][]float64{}}
 	m.team = newTeam(b, fleet.Options{Nodes: 1, Hosts: 2, Fsync: true, Unrelayed: true, Secrets: true, KeeperFlags: []string{"--users"}}, "")
-	m.sh("chmod 711 . host-1 host-2") // so that the service's user reaches its volume
+	m.sh("chmod 711 . host-1 host-2") // Open up the parent folders, so that the service's user can reach its volume.
 	m.bucket = miniotest.New(b, nil)
 	m.repository = "s3:" + m.useBucket(m.bucket)
 	m.run("env", "set", m.write("production.yaml", m.sh("cat production.yaml")+fmt.Sprintf(
@@ -117,7 +117,7 @@ func (m *backupBench) writeUploads(first, step int, age time.Duration) {
 	content := make([]byte, uploadSize)
 	for n := first; n < m.files; n += step {
 		path := filepath.Join(m.uploads(0), strconv.Itoa(n/changeEvery), strconv.Itoa(n))
-		_, _ = m.random.Read(content) // it never fails
+		_, _ = m.random.Read(content) // Reading random bytes never fails.
 		require.NoError(m.b, os.MkdirAll(filepath.Dir(path), 0o755))
 		require.NoError(m.b, os.WriteFile(path, content, 0o644))
 		require.NoError(m.b, os.Chtimes(path, time.Time{}, time.Now().Add(-age)))

@@ -103,7 +103,7 @@ func (m backupTeam) requireFailure(cause string) {
 
 func checkBackups(t *testing.T) {
 	m := backupTeam{team: newTeam(t, fleet.Options{Nodes: 1, Hosts: 1, Secrets: true, KeeperFlags: []string{"--users"}}, "")}
-	m.sh("chmod 711 . host-1") // so that the service's user reaches its data folder
+	m.sh("chmod 711 . host-1") // Open up the parent folders, so that the service's user can reach its data folder.
 	bucket := m.newBucket()
 	m.repository, m.folder = "s3:"+bucket+"/db", filepath.Join(m.Hosts()[0].Dir(), "environments", production)
 	uploads := filepath.Join(m.folder, "volumes/uploads")
@@ -178,12 +178,12 @@ func (m backupTeam) checkLinksExposeNothing() {
 	require.NoError(m.t, swapping.Start())
 	swaps := func() int64 {
 		var info syscall.Stat_t
-		_ = syscall.Stat(filepath.Join(uploads, "swaps"), &info) // it does not exist at first
+		_ = syscall.Stat(filepath.Join(uploads, "swaps"), &info) // The error is ignored, because the file does not exist at first.
 		return info.Size
 	}
 	m.await("the service swaps", func() bool { return swaps() > 0 })
 	before := swaps()
-	_, out := m.try("env", "backup", production) // a file that changes its type under restic may fail the backup
+	_, out := m.try("env", "backup", production) // Ignore the exit status, because a file that changes its type while restic runs may fail the backup.
 	require.Greater(m.t, swaps(), before, out)
 	require.NoError(m.t, os.WriteFile(filepath.Join(uploads, "enough"), nil, 0o644))
 	require.NoError(m.t, swapping.Wait())
@@ -198,7 +198,7 @@ func newRESTRepository(t *testing.T) string {
 		var err error
 		switch file := filepath.Join(dir, r.URL.Path); {
 		case strings.HasSuffix(r.URL.Path, "/"):
-			entries, _ := os.ReadDir(file) // a folder is created with its first file
+			entries, _ := os.ReadDir(file) // The error is ignored, because a folder is created only with its first file.
 			names := []string{}
 			for _, entry := range entries {
 				names = append(names, entry.Name())

@@ -1,5 +1,5 @@
 // This file extends the property test of badday_test.go with a gate, a secret, a certificate, a task and restores of
-// the database. The world's environment plays staging here, and the environment behind its gate plays production.
+// the database. The test fleet's default environment acts as staging here, and the environment behind its gate acts as production.
 
 package services
 
@@ -75,7 +75,7 @@ func (d *gatedDay) setUp() {
 	d.ship()
 }
 
-// offer sends a version to both channels, and returns when the first environment has it.
+// offer promotes a new version, with the given flaw, to both channels. It returns once the staging environment has that version.
 func (d *gatedDay) offer(flaw string) release.Promotion {
 	return d.pushToGate(strings.Replace(billing, "serve,", "serve, "+flaw+",", 1))
 }

@@ -30,7 +30,8 @@ const firstSeed = 5
 
 const (
 	migrates = "before: [true, take=6s, ignore-sigterm]\ntimeout: 10s\n" + good
-	// migratesLong is a service whose migration runs longer than a rollout's token lasts, and which ignores SIGTERM for its whole drain time.
+	// migratesLong is a service whose migration runs longer than the 30 s that a host waits for new orders (record.TokenTTL), and which ignores SIGTERM for its
+	// whole drain time.
 	migratesLong = "before: [true, take=50s, ignore-sigterm]\ntimeout: 55s\ndrain: 20s\nrun: [serve]\nhealth: {steady: 500ms}"
 	crashes      = "run: [serve, exit-at-start]" + probed
 	answers500   = "run: [serve, answer-500]" + probed
@@ -82,7 +83,7 @@ type day struct {
 	*world
 	*rand.Rand
 	impaired map[*hosttest.Host]string
-	whole    bool   // each service also has a worker and a task
+	whole    bool   // true if each service also has a worker and a task
 	wanted   string // the version that must be live in the end; "" if that depends on timing
 }
 
@@ -141,7 +142,7 @@ func (d *day) round() {
 		d.rollBack()
 	case draw == 1:
 		d.pushAny()
-		<-time.After(45 * time.Second) // longer than a rollout's token lasts
+		<-time.After(45 * time.Second) // Wait longer than a host stays in a rollout without new orders (record.TokenTTL).
 	}
 	d.heal()
 }

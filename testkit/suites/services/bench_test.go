@@ -32,7 +32,7 @@ import (
 
 const trials = 9
 
-// reportMedians reports the median of each measurement. It omits the first trial, which warms the caches.
+// reportMedians reports the median of each measurement. It omits the first run, which warms the caches.
 func reportMedians(b *testing.B, figures map[string][]time.Duration) {
 	for unit, all := range figures {
 		slices.Sort(all[1:])
@@ -63,7 +63,7 @@ func (m *team) switches(text string) func() (first, last time.Time) {
 	}
 }
 
-// ownStart is how long the service takes from its start to its first answer.
+// ownStart measures how long the service alone takes from its start to its first response.
 func ownStart(b *testing.B) time.Duration {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(b, err)
@@ -126,8 +126,8 @@ func BenchmarkVariableBesideRestart(b *testing.B) {
 	b.ReportMetric(median("var-set-p50-ms")/median("restart-p50-ms"), "x-restart")
 }
 
-// BenchmarkPushToLive measures from the return of git push until all hosts answer with the new text, less the time
-// of the jobs' commands and the example's steady time.
+// BenchmarkPushToLive measures from the return of git push until all hosts answer with the new text, minus the time of the jobs' commands and the example's
+// health.steady.
 func BenchmarkPushToLive(b *testing.B) {
 	m := newTeam(b, fleet.Options{Fsync: true, Git: true}, "")
 	repo, head := pushes.NewRepo(b, filepath.Join(m.GitDir(), "hello.git")), ""

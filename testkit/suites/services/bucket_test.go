@@ -34,7 +34,7 @@ import (
 type bucketTeam struct {
 	*team
 	proxy  *farbucket.Proxy
-	client *minio.Client // client bypasses the proxy.
+	client *minio.Client // client connects to MinIO directly, without the proxy.
 	bucket string
 	sites  int
 }
@@ -125,7 +125,8 @@ func (m *bucketTeam) count(f func()) farbucket.Counts {
 	return m.proxy.Counts()
 }
 
-// requireConcurrent checks that an operation sends its bucket requests concurrently. It compares the counts for a few items with those for ten times as many.
+// requireConcurrent checks that an operation sends its bucket requests concurrently. It compares the request counts for a few items with those for ten times as
+// many.
 func (m *bucketTeam) requireConcurrent(what string, few, many farbucket.Counts) {
 	m.t.Logf("%s: %+v, and for ten times as many: %+v", what, few, many)
 	require.LessOrEqual(m.t, many.Requests, 12*few.Requests, what)
@@ -201,7 +202,7 @@ func TestShipAndDoctorReportAnUnresponsiveBucket(t *testing.T) {
 	awaitFinding("FY-CHECK-065", true)
 	awaitFinding("FY-CHECK-030", false)
 	cancel()
-	_ = ship.Wait() // It may have succeeded meanwhile, or have been killed.
+	_ = ship.Wait() // The error is ignored, because the command may have succeeded meanwhile, or may have been killed.
 	m.run(shipSite(m.site(2), "--no-deploy")...)
 }
 

@@ -151,7 +151,7 @@ func BenchmarkIdleBucket(b *testing.B) {
 	collection := m.count(func() { m.run("gc", "run") })
 	idle := m.count(func() {
 		for end := time.Now().Add(window); time.Now().Before(end); <-time.After(15 * time.Second) {
-			for _, n := range m.Nodes() { // An idle fleet is still monitored.
+			for _, n := range m.Nodes() { // Poll each daemon, because even an idle fleet is monitored.
 				resp, err := http.Get(n.Endpoint() + "/metrics")
 				require.NoError(b, err)
 				require.NoError(b, resp.Body.Close())

@@ -76,7 +76,7 @@ func BenchmarkLeaseInBurst(b *testing.B) {
 	for range runnable {
 		spin := exec.CommandContext(spinning, "sh", "-c", "while :; do :; done")
 		require.NoError(b, spin.Start())
-		b.Cleanup(func() { _ = spin.Wait() }) // it has been killed
+		b.Cleanup(func() { _ = spin.Wait() }) // The error is ignored, because the process has been killed.
 	}
 	starved, _ := m.leases(thirty)
 

@@ -81,7 +81,7 @@ func TestCanaryWithAHighErrorRateRevertsTheRollout(t *testing.T) {
 
 		r = w.request(model.Deploy, model.RolloutRequest{Version: w.release(good)})
 		w.serve(r.Version, w.Hosts[0])
-		<-time.After(35 * time.Second) // longer than a rollout's token lasts
+		<-time.After(35 * time.Second) // Wait longer than a host stays in a rollout without new orders (record.TokenTTL).
 		require.Equal(t, []string{old}, w.Hosts[1].Running(production))
 		w.ends(r, model.Live)
 		w.serve(r.Version, w.Hosts...)

@@ -1,4 +1,4 @@
-// This file tests, in virtual time, how the hosts get the console's public name, and that no environment can take that name.
+// This file tests, in virtual time, how the hosts get the console's public domain name, and that no environment can take that domain.
 
 package services
 
@@ -22,8 +22,8 @@ import (
 
 const localConsole = "console.localhost"
 
-// withConsole returns a change to the daemons' settings that reads the name at each start. The simulated API has no TLS and
-// only pretends to be remote, so these tests send no request through the name.
+// withConsole returns a function that sets the console's domain in a daemon's settings. It reads *name each time that a daemon starts. The simulated API has no
+// TLS and only pretends to be remote, so these tests send no request to that domain.
 func withConsole(name *string) func(*config.Config) {
 	return func(cfg *config.Config) { cfg.Console.Name = *name }
 }

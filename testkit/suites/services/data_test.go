@@ -141,7 +141,7 @@ func (w *world) startClient() *client {
 	c, hosts := &client{stop: func() { cancel(); writing.Wait() }}, slices.Clone(w.Hosts)
 	w.t.Cleanup(c.stop)
 	writing.Go(func() {
-		// An odd interval, so that a write never coincides with a keeper's timer.
+		// Use an odd interval, so that a write never coincides with a keeper's timer.
 		for ; ctx.Err() == nil; <-time.After(397*time.Millisecond + time.Microsecond) {
 			var serving []string
 			for _, h := range hosts {

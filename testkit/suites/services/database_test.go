@@ -64,7 +64,7 @@ type orderWriter struct {
 	stop      func()
 }
 
-// writeOrders starts an orderWriter, whose row numbers begin at first.
+// writeOrders starts an orderWriter, whose row numbers begin at the parameter first.
 func writeOrders(t *testing.T, first int64, url string) *orderWriter {
 	ctx, cancel := context.WithCancel(t.Context())
 	var writing sync.WaitGroup
@@ -95,7 +95,7 @@ const database = "db/production"
 type guideDatabase struct {
 	*team
 	image, service string // the image's archive, and the text of service.yaml
-	restore        string // the last command
+	restore        string // the guide's last command, which restores the database
 }
 
 func followDatabaseGuide(t *testing.T, rt *runtimes.Runtime) guideDatabase {
@@ -110,7 +110,7 @@ func followDatabaseGuide(t *testing.T, rt *runtimes.Runtime) guideDatabase {
 	local := strings.NewReplacer(":5432", ":"+port, exampleBucket, m.newBucket(), hourly, distantCron())
 	m.write("database.yaml", local.Replace(files["database.yaml"])+"rollout: {watch: 0s}\n")
 	m.write("password.txt", "only-for-the-shop")
-	const recipeLines = 2 // TestRecipesCopyProductionWithoutTouchingIt runs the recipe.
+	const recipeLines = 2 // Leave out the lines of the recipe, which TestRecipesCopyProductionWithoutTouchingIt runs.
 	for _, line := range lines[recipeLines : len(lines)-1] {
 		m.sh(strings.Replace(line, "--file service.yaml", "--file service.yaml --file "+image, 1))
 	}

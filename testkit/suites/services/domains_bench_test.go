@@ -39,7 +39,7 @@ https://shop.test:%d {
 }
 `
 
-// nginxConfig keeps its connections to the process, and writes an access log as the proxy does.
+// nginxConfig makes nginx keep its connections to the process open and write an access log, as Forgeyard's proxy does.
 const nginxConfig = `daemon off; worker_processes auto; pid nginx.pid; events {}
 http {
 	access_log access.log; client_body_temp_path tmp; proxy_temp_path tmp; keepalive_requests 100000000;
@@ -114,7 +114,8 @@ func BenchmarkHTTPSBesideCaddy(b *testing.B) {
 	}
 }
 
-// BenchmarkCertificate measures the time from `env set` until the hosts have a certificate. It excludes the authority's time from the order to the download.
+// BenchmarkCertificate measures the time from `env set` until the hosts have a certificate. It excludes the certificate authority's time from the ACME order to
+// the download.
 func BenchmarkCertificate(b *testing.B) {
 	domains, figures := []string{"shop.test"}, map[string][]time.Duration{}
 	m := newNamed(b, domains...)

@@ -30,7 +30,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/programs"
 )
 
-// named is a team whose shop/production has domains and no listen.
+// named is a test team whose environment shop/production is served under domain names, and has no `listen`.
 type named struct {
 	*team
 	*authority
@@ -167,7 +167,7 @@ func (m named) deploySite(version string) {
 	m.run("env", "deploy", "blog/production", version, "--wait")
 }
 
-// proxies returns the status files of a keeper's proxies.
+// proxies returns the /proc status files of a keeper's proxies.
 func proxies(h *fleet.Host) (statuses []string) {
 	all, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range all {
@@ -290,7 +290,7 @@ func TestCertificateIsIssuedOnceDespiteFailoverAtAnyACMEStep(t *testing.T) {
 			return func() error { return m.Heal(n.Name) }
 		},
 	} {
-		// Certificates are ordered for four domains, and each order is paused at a different step.
+		// Certificates are ordered for four domains, and each ACME order is paused at a different step.
 		release := make(chan struct{})
 		m.with(func() {
 			m.held, m.resume = map[string]bool{stepOrder: true, stepChallenge: true, stepFinalize: true, stepDownload: true}, release

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// phases lists the points at which a fault is injected. It strikes just before the phase is stored, so the hosts are still in the previous phase.
+// phases lists the points at which a fault is injected. The fault is injected just before the phase is stored, so the hosts are still in the previous phase.
 var phases = []model.Phase{model.Stage, model.Prepare, model.Before, model.Canary, model.Apply, model.Verify, model.Commit, receipt}
 
 func TestRolloutGoesLiveDespiteAFaultInAnyPhase(t *testing.T) {
@@ -70,7 +70,7 @@ func TestRolloutGoesLiveDespiteAFaultInAnyPhase(t *testing.T) {
 	}
 }
 
-// This is the one case of TestRolloutGoesLiveDespiteAFaultInAnyPhase that make test runs.
+// This is the only case of TestRolloutGoesLiveDespiteAFaultInAnyPhase that `make test` runs.
 func TestRolloutIsDecidedOnceWhenItsCoordinatorIsReplaced(t *testing.T) {
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.awaitHealthy()
@@ -121,7 +121,7 @@ func (w *world) loseCoordinator(fault string, r model.Rollout, resume func()) {
 	}
 }
 
-// The host reverts by its own clock, so the rollout must not go live without it.
+// The host reverts when its own timer expires, so the rollout must not go live without that host.
 func TestRolloutFailsIfAHostIsPartitionedBeforeItCommits(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

@@ -1,4 +1,4 @@
-// This file tests the gate of a channel, with hosts that are cut off and versions that fail late.
+// This file tests the gate of a channel, with hosts in a network partition and versions that fail late.
 
 package services
 

@@ -1,4 +1,4 @@
-// This file tests that the default watch detects a version whose requests hang.
+// This file tests that the default post-deployment watch period detects a version whose requests hang.
 
 package services
 

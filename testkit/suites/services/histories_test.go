@@ -1,4 +1,4 @@
-// This file tests backups and restores while another copy of the fleet uses the repository, and after the fleet's
+// This file tests backups and restores while another copy of the fleet uses the backup repository, and after the fleet's
 // database was restored.
 
 package services
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// onRequestOnly gives the environment a backup without a schedule, and returns the repository's folder of its snapshots.
+// onRequestOnly gives the environment a backup without a schedule, and returns the folder in the repository that holds its snapshots.
 func (w *world) onRequestOnly(keep int) (snapshots string) {
 	withBackup := w.withBackup()
 	w.set(func(s *model.Settings) {

@@ -1,5 +1,5 @@
-// This file tests the home of a database: labels, restores of the fleet's own database, lost disks, and commands in a
-// stopped environment.
+// This file tests the choice of the one host that holds a database's data (its home). It covers labels, restores of the fleet's own database, lost disks, and
+// commands in a stopped environment.
 
 package services
 

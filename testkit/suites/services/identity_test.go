@@ -46,7 +46,7 @@ func TestPromotionGateComparesReleaseFilesAndIgnoresStops(t *testing.T) {
 
 		t.Log("a rollback after a stop shuts the gate")
 		w.decide(model.Stop, "")
-		createAgain(second, good) // the same files are the same release
+		createAgain(second, good) // Create the release again with the same files, which makes it the same release.
 		w.decide(model.Rollback, second)
 		require.Contains(t, w.promotionEnds(promote(third), release.Failed).Reason, "has rolled "+third+" back")
 		require.Equal(t, 1, w.count(`SELECT count(*) FROM forge.rollouts WHERE undoes IS NOT NULL`))

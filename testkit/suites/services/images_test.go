@@ -68,7 +68,8 @@ func TestImagesBehaveAsUnderDocker(t *testing.T) {
 		m.await("the filling has begun", func() bool { _, err := os.Stat(partial); return err == nil })
 		require.NoError(t, h.Keeper.Kill())
 		require.NoDirExists(t, filepath.Join(dir, "volumes/storage"))
-		_ = os.WriteFile(filepath.Join(partial, "starts"), []byte("from th"), 0o644) // unless the copy already belongs to another user
+		// The write fails if the partial copy already belongs to another user, which is harmless.
+		_ = os.WriteFile(filepath.Join(partial, "starts"), []byte("from th"), 0o644)
 		require.NoError(t, h.Keeper.Start())
 		m.await("the rollout has been reverted", func() bool { return m.holds(`SELECT finished_at IS NOT NULL FROM forge.rollouts WHERE version = '2'`) })
 		require.Empty(t, m.rollout("deploy", "2", "--wait").Receipt.Warning)
@@ -104,7 +105,7 @@ func TestImagesBehaveAsUnderDocker(t *testing.T) {
 		m.await("the host has forgotten the environment", func() bool { _, err := os.Stat(filepath.Join(dir, "state.json")); return err != nil })
 		require.FileExists(t, filepath.Join(dir, "volumes/storage/starts"))
 		if rt.Kind == runtimes.RootlessPodman {
-			rt.Sh(t, "podman unshare rm -r "+dir+"/volumes") // its files belong to subordinate ids
+			rt.Sh(t, "podman unshare rm -r "+dir+"/volumes") // Delete the volumes through Podman, because their files belong to subordinate user ids.
 		}
 	})
 }
@@ -115,7 +116,8 @@ func ownerOf(t testing.TB, path string) uint32 {
 	return info.Sys().(*syscall.Stat_t).Uid
 }
 
-// checkContainersKeepTheirUser needs a keeper with --users and --images 'shop/*'. dir is the folder of shop/production.
+// checkContainersKeepTheirUser checks the user ids under which containers run. It needs a keeper with --users and --images 'shop/*'. dir is the folder of
+// shop/production.
 func (m *team) checkContainersKeepTheirUser(rt *runtimes.Runtime, dir string) {
 	const subordinate = 0x70010000 // the first subordinate id of the host's second environment
 	user := map[runtimes.Kind]int{runtimes.Podman: subordinate, runtimes.Docker: 60707}[rt.Kind]
@@ -141,7 +143,8 @@ func (m *team) checkContainersKeepTheirUser(rt *runtimes.Runtime, dir string) {
 		require.EqualValues(t, user, ownerOf(t, other+"/data/mine"), "root in the container is the environment's user")
 		require.EqualValues(t, subordinate+60706, ownerOf(t, other+"/data"))
 	}
-	for _, folder := range []string{"", "/..", "/../..", "/../../..", "/../../../..", "/../../../../.."} { // a process must reach its revision
+	// Open up each parent folder, so that a process can reach its revision.
+	for _, folder := range []string{"", "/..", "/../..", "/../../..", "/../../../..", "/../../../../.."} {
 		require.NoError(t, os.Chmod(filepath.Clean(other+folder), 0o755))
 	}
 	m.run("release", "create", "shop", "plain", "--file", m.write("service.yaml", worker))

@@ -47,7 +47,7 @@ func (w *world) row(suffix string) (found actors.ActorInfo) {
 	return found
 }
 
-// troubledRows returns doctor's findings about the actor tree, one on each line.
+// troubledRows returns doctor's findings about failing actors, one on each line.
 func (w *world) troubledRows() (lines string) {
 	var report diagnosis.Report
 	w.via.Call(http.MethodGet, "/v1/cluster/doctor", nil, &report)
@@ -76,7 +76,7 @@ func TestFailingEnvironmentDoesNotBlockOthers(t *testing.T) {
 		_, epoch := w.ActiveAbove(role, 0, w.Nodes...)
 		version := w.release(good + "\ntasks: {bill: {run: [true], cron: '* * * * *'}}")
 
-		// No coordinator writes such rows: a rollout that reverts without having begun, and a command that runs without a lease.
+		// Insert rows that no coordinator would write: a rollout that reverts without having begun, and a command that runs without a lease.
 		w.exec(`SET session_replication_role = replica;
 			INSERT INTO forge.rollouts (id, environment, action, project, selector, policy, requested_by, state, progress)
 			VALUES (repeat('0', 26), 'shop/panics', 'deploy', 'shop', '{}', '{}', 'test', 'running', '{"phase": "revert"}');
@@ -149,7 +149,7 @@ func TestUndecodableRowFailsOnlyItsEnvironment(t *testing.T) {
 		w.writeSecretKey()
 		w.set(func(s *model.Settings) { s.Name, s.Listen, s.Domains = domain, "", []string{"bad.localhost"} })
 		w.certificateOf("bad.localhost")
-		// No domain can be added while an environment is unreadable, so this one loses its certificate and needs a new one.
+		// This domain is added first, because none can be added while an environment is unreadable. It later loses its certificate, and needs a new one.
 		w.set(func(s *model.Settings) { s.Domains = []string{"sound.localhost"} })
 		lost := w.certificateOf("sound.localhost")
 		_, epoch := w.ActiveAbove(role, 0, w.Nodes...)

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// keep waits until every host has reported since the restore, and checks how many rules each of them keeps.
+// keep waits until every host has reported since the database restore, and checks how many newer access or maintenance rules each has kept.
 func (w *world) keep(rules int) {
 	w.t.Helper()
 	w.Await("all hosts confirm", func() bool { return w.environment().AwaitingRules == nil })

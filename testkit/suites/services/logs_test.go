@@ -22,7 +22,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// chatty is a service that writes 116 MiB of output. The line to find comes after the first 25 MiB, so the host still has it, but far from the end of the log.
+// chatty is a service that writes 116 MiB of output. The line to find comes after the first 25 MiB, so it is within the 100 MiB that the host keeps, but far
+// from the end of the log.
 const chatty = `
 secrets: [TOKEN]
 health: {steady: 100ms}

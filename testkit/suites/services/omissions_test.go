@@ -28,7 +28,7 @@ func (w *world) fileWith(text string) string {
 	return file
 }
 
-// settingsFile writes the environment's plain settings and some more lines.
+// settingsFile writes an environment file with the basic settings and the given extra lines, and returns its path.
 func (w *world) settingsFile(lines ...string) string {
 	return w.fileWith("name: " + production + "\nhosts: [" + rollouts.Label + "]\nlisten: 8080\nrollout: {watch: 5s}\n" + strings.Join(lines, "\n"))
 }

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// frontend uses production, which is the internal service of these tests.
+	// frontend is an application that depends on the environment production, which acts as the internal service in these tests.
 	frontend      = "shop/frontend"
 	frontendLabel = "frontend"
 	slowInternal  = "run: [serve, take=8s]\nhealth: {http: /up, within: 20s, steady: 500ms}\ndrain: 1s"

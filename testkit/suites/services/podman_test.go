@@ -25,7 +25,7 @@ type podman []string
 const baseImage = "localhost/base:test"
 
 func newPodman(t testing.TB, registry string) podman {
-	dir, err := os.MkdirTemp("", "podman") // short enough for sockets
+	dir, err := os.MkdirTemp("", "podman") // Avoid t.TempDir, whose paths are too long for Unix sockets.
 	require.NoError(t, err)
 	var p podman
 	for name, text := range map[string]string{
@@ -59,7 +59,7 @@ func (p podman) forHosts(t testing.TB) podman {
 	return p
 }
 
-// run runs a line for sh, and returns its output.
+// run runs a shell command line, and returns its output.
 func (p podman) run(t testing.TB, line string) string {
 	t.Helper()
 	var stderr strings.Builder
@@ -70,7 +70,7 @@ func (p podman) run(t testing.TB, line string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// importBase makes baseImage. more is a line for sh that adds files to it.
+// importBase creates the image baseImage. The parameter more is a shell command line that adds files to it.
 func (p podman) importBase(t testing.TB, more string) podman {
 	p.run(t, fmt.Sprintf(`cd %s; mkdir bin; cp "$(command -v busybox)" bin; for name in $(busybox --list); do [ -e "bin/$name" ] || ln -s busybox "bin/$name"; done
 		%s

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 )
 
-// visitPrivateSite is a part of TestThreeHostsServeDomainsWithAutomaticHTTPS. browse returns the document that Chromium shows for a URL.
+// visitPrivateSite is a part of TestThreeHostsServeDomainsWithAutomaticHTTPS. The function browse returns the document that Chromium shows for a URL.
 func (m named) visitPrivateSite(browse func(url string) string) {
 	const blog, password = "blog/production", "open-sesame"
 	t, dir := m.t, filepath.Join(m.t.TempDir(), "site")
@@ -55,7 +55,8 @@ func (m named) visitPrivateSite(browse func(url string) string) {
 	require.NotContains(t, requests, password)
 }
 
-// replaceKeeperByOlder must run after visitPrivateSite. It starts the last keeper release that lacks access rules, at first with the host's link down.
+// replaceKeeperByOlder must run after visitPrivateSite. It starts the keeper of the last Forgeyard release without access rules, at first with the host's link
+// down.
 func (m named) replaceKeeperByOlder(h *fleet.Host) {
 	const withoutRules = released.Eighth
 	if !released.InTier(withoutRules) {
@@ -68,7 +69,7 @@ func (m named) replaceKeeperByOlder(h *fleet.Host) {
 	args := strings.Split(strings.TrimSuffix(string(command), "\x00"), "\x00")[1:]
 	old, err := fleet.StartProcess("older keeper", binary, args, nil, filepath.Dir(h.Dir()), filepath.Join(t.TempDir(), "keeper.log"))
 	require.NoError(t, err)
-	defer func() { _ = old.Kill() }() // it has ended, unless the test has failed
+	defer func() { _ = old.Kill() }() // The error is ignored, because the old keeper has already exited unless the test has failed.
 	transport := m.transport(h, false)
 	transport.DisableKeepAlives = true
 	visit := func(name string) error {

@@ -50,7 +50,7 @@ func TestProcessesOfAServiceDeployAndRollBackTogether(t *testing.T) {
 		}
 		live := w.try(application("a", "a"), model.Live).Version
 		whole(live)
-		w.serve(live, w.Hosts...) // The processes run before the hosts learn that they are live.
+		w.serve(live, w.Hosts...) // Wait until the hosts serve the version, because the processes start before the hosts learn that it is live.
 		stop := w.visit()
 
 		r := w.try(application("a", "exit-at-start"), model.Reverted)
@@ -160,7 +160,7 @@ func (w *world) taskHost() (h *hosttest.Host) {
 	return h
 }
 
-// requireEachDueTimeOnce checks the rows of a task that is due every minute against what the hosts have started.
+// requireEachDueTimeOnce checks that a task that is due every minute has run once for each due time, by comparing its rows with what the hosts have started.
 func (w *world) requireEachDueTimeOnce() {
 	w.t.Helper()
 	started := 0

@@ -48,7 +48,7 @@ func inTab[T any](b tab, action chromedp.Action[T]) T {
 	return result
 }
 
-// open fails if Chromium does not trust the certificate.
+// open navigates to a URL. It fails the test if Chromium does not trust the certificate.
 func (b tab) open(url string) { b.t.Helper(); inTab(b, chromedp.Navigate(url)) }
 
 // when waits until the loaded page has an element that matches selector, and for which the JavaScript expression is true. The expression calls the element e.
@@ -56,7 +56,7 @@ func (b tab) when(selector, expression string) {
 	b.t.Helper()
 	script := fmt.Sprintf(`(e => document.readyState == "complete" && Boolean(e && (%s)))(document.querySelector(%q))`, expression, selector)
 	b.await(selector+": "+expression, func() bool {
-		holds, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool](script)) // It fails during a navigation.
+		holds, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool](script)) // The error is ignored, because the evaluation fails while the page is navigating.
 		return holds
 	})
 }
@@ -84,7 +84,7 @@ func (b tab) look(page string) {
 func TestChromiumFollowsAChatLinkAndEndsAMaintenance(t *testing.T) {
 	links := make(chan string, 16)
 	chat := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body) // A truncated body has no link.
+		body, _ := io.ReadAll(r.Body) // A read error is ignored, because a truncated body then simply contains no link.
 		if link := regexp.MustCompile(`database upgrade.*(https://[^"\\]+)`).FindSubmatch(body); link != nil {
 			links <- string(link[1])
 		}

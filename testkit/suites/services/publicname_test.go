@@ -93,7 +93,8 @@ func (l laptop) status(path string, header http.Header) int {
 	return resp.StatusCode
 }
 
-// The fleet's API has no TLS and trusts loopback, which is the dangerous case. testkit/suites/hosts tests the name with a TLS API.
+// The fleet's API has no TLS and trusts loopback, which is the dangerous case for a public console. testkit/suites/hosts tests the console's domain with a TLS
+// API.
 func TestRemoteUserReachesTheAPIThroughTheConsolesPublicDomain(t *testing.T) {
 	a := startAuthority(t)
 	a.options.Console = fmt.Sprintf("(name: %q)", publicConsole)

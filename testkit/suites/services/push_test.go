@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
 
-// imageShop is a repository that is built with the recipe of docs/application.md, and deployed to a host with a store of its own.
+// imageShop is a repository that is built with the recipe of docs/application.md, and deployed to a host with an image store of its own.
 type imageShop struct {
 	*team
 	agent, host *runtimes.Runtime
@@ -30,7 +30,7 @@ type imageShop struct {
 	head        string
 }
 
-// newImageShop starts a fleet. more is a script that adds files to the base image, and jobs are more lines of .forgeyard.yaml.
+// newImageShop starts a fleet. The parameter more is a script that adds files to the base image, and the parameter jobs holds extra lines for .forgeyard.yaml.
 func newImageShop(t testing.TB, rt *runtimes.Runtime, opts fleet.Options, more, jobs string) *imageShop {
 	s := &imageShop{agent: rt, host: rt.SecondStore(t)}
 	base := rt.PublishBase(t, more)
@@ -200,10 +200,10 @@ func TestPushedImagesAreIsolatedAndGarbageCollected(t *testing.T) {
 	}, runtimes.Podman)
 }
 
-// prune deletes a run's outputs, as its retention does after a month.
+// prune deletes a run's outputs, as the retention policy does after a month.
 func (m *team) prune(run string) { m.sudo(`DELETE FROM forge.artifacts WHERE run_id = $1`, run) }
 
-// sudo changes the database, bypassing its fences.
+// sudo runs SQL directly on the database, bypassing the fences that protect a role's writes.
 func (m *team) sudo(sql string, args ...any) {
 	conn, err := pgx.Connect(m.t.Context(), m.DSN("postgres"))
 	require.NoError(m.t, err)

@@ -37,7 +37,7 @@ const firstEndedSQL = `
 SELECT EXISTS (SELECT FROM forge.rollouts WHERE finished_at IS NOT NULL) OR EXISTS (SELECT FROM forge.builds WHERE state = 'failed')`
 
 func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
-	const rounds, rest = 5, 4 * time.Second // the agent cleans up its images during the rest
+	const rounds, rest = 5, 4 * time.Second // The pause between rounds lets the agent clean up its images.
 	// The base has files of 50 kB that compress to a third of their size, like those of a Linux distribution.
 	base := fmt.Sprintf("mkdir lib; { head -c %dMB /dev/urandom; head -c %dMB /dev/zero; } | split -a 5 -b 50kB - lib/", megabytes*3/10, megabytes*7/10)
 	s := newImageShop(b, rt, fleet.Options{Fsync: true, Unrelayed: true}, base, "")

@@ -56,7 +56,7 @@ func TestCraneAndKoCanPushImages(t *testing.T) {
 		succeeds(push + pull)
 		m.sh(damage)
 		succeeds(push + pull)
-		m.sh(damage + `touch -r before "$blob"`) // only a download can find this damage
+		m.sh(damage + `touch -r before "$blob"`) // Keep the file's modification time, so that only a download can detect the damage.
 		fails(push+pull, "the download of a layer broke off: FY-CAS-002")
 		succeeds(push + pull)
 

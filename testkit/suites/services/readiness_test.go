@@ -109,7 +109,7 @@ func TestHostWithAFrozenProcessLeavesTheBalancer(t *testing.T) {
 		w.deployWithADomain()
 		frozen := w.Hosts[1]
 		frozen.Freeze(production)
-		var early sync.WaitGroup // An open request postpones the restart, because the process may only be busy.
+		var early sync.WaitGroup // Keep one request open from the start. An open request postpones the restart, because the process may only be busy.
 		defer early.Wait()
 		early.Go(func() { frozen.Request(production) })
 		w.awaitReadiness("200 503 200", 15*time.Second)

@@ -49,7 +49,7 @@ func putBinaryInPath(t *testing.T) {
 
 func newRecipeTeam(t *testing.T, rt *runtimes.Runtime) recipeTeam {
 	putBinaryInPath(t)
-	rt.Sh(t, "ip address add "+model.LocalAddress+"/32 dev lo") // as the keeper's unit does
+	rt.Sh(t, "ip address add "+model.LocalAddress+"/32 dev lo") // Add the local address, as the keeper's systemd unit does.
 	m := recipeTeam{team: newSoloTeam(t, rt, fleet.Options{Secrets: true, KeeperFlags: []string{"--users", "--private-address", model.LocalAddress}}, "")}
 	m.bucket = "s3:" + m.newBucket()
 	// Debian's redis-server is a link to redis-check-rdb.
@@ -73,7 +73,7 @@ func newRecipeTeam(t *testing.T, rt *runtimes.Runtime) recipeTeam {
 	return m
 }
 
-// in runs a line of shell in a container of an environment, and returns its standard output.
+// in runs a shell command line in a container of an environment, and returns its standard output.
 func (m recipeTeam) in(environment, line string) string {
 	m.t.Helper()
 	m.write("line", line)

@@ -68,7 +68,7 @@ func TestLostHostComesBackFromItsBackup(t *testing.T) {
 	})
 }
 
-// The fleet's own backup is taken at any moment, so its database may hold work that the lost host has finished since.
+// The backup of Forgeyard's own database can be taken at any moment, so the restored database may list unfinished work that the lost host has finished since.
 func TestHomeComesBackWhenItIsLostWithTheFleetDatabase(t *testing.T) {
 	sample.Costly(t)
 	slowDump := strings.Replace(dumping, "dump: [true,", "dump: [true, take=20s,", 1)
@@ -204,7 +204,7 @@ type fault struct {
 func cutOff(w *world, h *hosttest.Host) {
 	w.Net.Isolate(h.Address())
 	h.Reboot()
-	<-time.After(45 * time.Second) // longer than a rollout's token lasts
+	<-time.After(45 * time.Second) // Wait longer than a host stays in a rollout without new orders (record.TokenTTL).
 	w.Heal()
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// latest waits until the newest rollout is one of a version, and returns it.
+// latest waits until the newest rollout is for the given version, and returns that rollout.
 func (w *world) latest(version string) model.Rollout {
 	w.t.Helper()
 	var l model.RolloutList
@@ -113,7 +113,7 @@ func TestBeforeCommandNeverRunsTwiceAtOnce(t *testing.T) {
 		w.Net.Isolate(runner.Address())
 		w.awaitPresent(2)
 		next := w.request(model.Deploy, model.RolloutRequest{Version: w.release(migrates), Absent: new(1)})
-		within(2*time.Minute, func() bool { return w.Hosts[1].Ran() != nil }) // asking the API all that time would be slow
+		within(2*time.Minute, func() bool { return w.Hosts[1].Ran() != nil }) // Poll the simulated host, because polling the API for that long would be slow.
 		w.ends(r, model.Failed)
 		w.ends(next, model.Live)
 		require.Equal(t, []string{"before " + production + " " + next.Version}, w.Hosts[1].Ran())

@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
 
-// newSoloTeam starts the smallest fleet, whose one host uses a runtime. keeperArgs are further options of its run command.
+// newSoloTeam starts the smallest fleet, whose one host uses a runtime. keeperArgs holds extra options for the runtime's run command.
 func newSoloTeam(t testing.TB, rt *runtimes.Runtime, opts fleet.Options, keeperArgs string) *team {
 	opts.Nodes, opts.Hosts = 1, 1
 	opts.KeeperFlags = append([]string{"--container-runtime", rt.Program(), "--container-args", keeperArgs}, opts.KeeperFlags...)
@@ -162,7 +162,7 @@ func (m *team) checkJobsWithServices(rt *runtimes.Runtime) {
 // checkDetachKeysArrive checks that Ctrl-P and Ctrl-Q reach the command. By default the runtimes' clients would detach on those keys.
 func (m *team) checkDetachKeysArrive() {
 	const echoKeys = `sh -c 'stty raw -echo; echo ready; for key in 1 2; do head -c1 | od -An -tx1; done'`
-	cmd := m.shell(`exec script -qec "forgeyard env exec -it shop/production -- ` + echoKeys + `" /dev/null`) // script provides the terminal
+	cmd := m.shell(`exec script -qec "forgeyard env exec -it shop/production -- ` + echoKeys + `" /dev/null`) // The program script(1) provides the terminal.
 	keys, err := cmd.StdinPipe()
 	screen, noScreen := cmd.StdoutPipe()
 	require.NoError(m.t, errors.Join(err, noScreen, cmd.Start()))

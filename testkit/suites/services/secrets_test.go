@@ -80,7 +80,8 @@ CREATE TRIGGER released BEFORE UPDATE ON forge.hosts FOR EACH ROW WHEN (NEW.name
 		require.Contains(t, w.ends(elsewhere, model.Reverted).Reason, "forgeyard secret set PASSWORD --env shop/staging")
 		require.Empty(t, secretFiles(stranger))
 		for host, want := range map[string]string{stranger.Name: "no order of this host", web[0].Name: "sesame"} {
-			answer, _ := w.fetch(pki.KindHost, host, production, bytes.NewBufferString("secrets:"+one.ID)) // the stream's end is an error
+			// The error is ignored, because fetch reports even the normal end of the stream as an error.
+			answer, _ := w.fetch(pki.KindHost, host, production, bytes.NewBufferString("secrets:"+one.ID))
 			require.Contains(t, answer, want)
 		}
 

@@ -32,8 +32,8 @@ import (
 type pipeline struct {
 	w     *world
 	token string
-	admin bool // it uses the administration socket
-	// answered sees each request after its daemon has answered. If it returns an error, the answer is lost.
+	admin bool // true if the pipeline uses the administration socket
+	// answered is called for each request after the daemon has answered it. If it returns an error, the answer is dropped.
 	answered func(r *http.Request) error
 	uploaded int64
 	columns  int // width of the terminal, or 0 without one
@@ -221,7 +221,7 @@ func TestShipTokenCannotBypassItsEnvironmentOrPromotionGate(t *testing.T) {
 type step struct {
 	method, path string
 	nth          int
-	watching     bool // only the requests during the watch count
+	watching     bool // true if only the requests during the watch period count
 }
 
 var shipSteps = []step{
@@ -276,7 +276,8 @@ func TestShipSurvivesLosingTheLeader(t *testing.T) {
 			w.awaitHealthy()
 			leader := w.Leader()
 			ci, struck := w.at(s, leader.Kill)
-			ci.exits(0, passed, append(w.shipping(good), "--endpoint", "http://"+leader.Name)...) // the leader is asked first
+			// Put the leader first among the endpoints, so that it is asked first.
+			ci.exits(0, passed, append(w.shipping(good), "--endpoint", "http://"+leader.Name)...)
 			require.True(t, struck(), "%+v", s)
 			require.Equal(t, i+1, w.rolloutCount())
 			require.NoError(t, leader.Start(daemon.Start{}))

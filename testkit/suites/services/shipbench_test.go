@@ -27,7 +27,8 @@ func BenchmarkShip(b *testing.B) { benchmarkNewLayer(b, 231, "local", "layout", 
 
 func BenchmarkShipLarge(b *testing.B) { benchmarkNewLayer(b, 2000, "local", "layout") }
 
-// benchmarkNewLayer ships one small new layer on a base of the given size in megabytes. Only Podman writes layouts.
+// benchmarkNewLayer ships one small new layer on a base of the given size in megabytes. The path "layout" is measured only with Podman, because Docker writes
+// no OCI layouts.
 func benchmarkNewLayer(b *testing.B, megabytes int, paths ...string) {
 	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
 		const rounds = 9
@@ -42,7 +43,7 @@ func benchmarkNewLayer(b *testing.B, megabytes int, paths ...string) {
 				s.build(image, page)
 				switch s.prelude = ""; path {
 				case "layout":
-					image = s.dir + "/layout" // skopeo adds only the new layer to it
+					image = s.dir + "/layout" // skopeo adds only the new layer to this layout.
 					rt.Sh(b, fmt.Sprintf("podman push shop %s; rm -f %s/index.json; skopeo copy docker://%[1]s oci:%[2]s", s.base+":layout", image))
 				case "save":
 					s.breakPush(1)
@@ -127,7 +128,7 @@ func newSlowLine(b *testing.B, target string) *slowLine {
 			relaying.Go(func() {
 				defer near.Close()
 				defer context.AfterFunc(b.Context(), func() { _ = near.Close() })()
-				<-time.After(2 * lineDelay) // the handshake of TCP
+				<-time.After(2 * lineDelay) // Simulate the round trip of the TCP handshake.
 				if far, err := net.Dial("tcp", target); err == nil {
 					relaying.Go(func() { copySlowly(far, near, up, &line.sent) })
 					copySlowly(near, far, down, &line.received)
@@ -144,7 +145,7 @@ func copySlowly(to, from net.Conn, limit *ratelimit.Limiter, count *atomic.Int64
 		due  time.Time
 	}
 	packets := make(chan packet, 32)
-	go func() { // exits when from is closed
+	go func() { // This goroutine exits when the connection `from` is closed.
 		defer close(packets)
 		for {
 			data := make([]byte, lineChunk)
@@ -158,7 +159,7 @@ func copySlowly(to, from net.Conn, limit *ratelimit.Limiter, count *atomic.Int64
 	}()
 	for p := range packets {
 		<-time.After(time.Until(p.due))
-		_, _ = to.Write(p.data) // the other direction notices a broken connection
+		_, _ = to.Write(p.data) // The error is ignored, because the copy in the other direction notices a broken connection.
 	}
 	_ = to.Close()
 }

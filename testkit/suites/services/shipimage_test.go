@@ -60,10 +60,10 @@ type shipShop struct {
 	*team
 	builder, host *runtimes.Runtime
 	base, service string
-	prelude       string // shell code before each ship
+	prelude       string // shell code that runs before each `forgeyard ship`
 }
 
-// newShipShop starts a fleet. more is a script that adds files to the base image.
+// newShipShop starts a fleet. The parameter more is a script that adds files to the base image.
 func newShipShop(t testing.TB, rt *runtimes.Runtime, opts fleet.Options, more string) *shipShop {
 	s := &shipShop{builder: rt, host: rt.SecondStore(t), base: rt.PublishBase(t, more)}
 	opts.KeeperEnv = s.host.Env
@@ -79,7 +79,7 @@ func (s *shipShop) build(name, page string) {
 	s.builder.Sh(s.t, fmt.Sprintf("$RUNTIME build --quiet -t %s %s/context", name, s.dir))
 }
 
-// ship returns the command's output and its duration, and requires that the page is served at once.
+// ship runs `forgeyard ship`, and returns its output and its duration. It requires that the page is served at once.
 func (s *shipShop) ship(page string, flags ...string) (string, time.Duration) {
 	s.t.Helper()
 	began := time.Now()
@@ -216,7 +216,8 @@ func (s *shipShop) checkJobsOfTheGuide() {
 }
 
 func TestShipWorksWithTheCLIOfThePreviousRelease(t *testing.T) {
-	previous := released.Binary(t) // built outside the namespaces, and found in the cache inside them
+	// The previous Forgeyard release was already built outside the test's namespaces, so this call finds its binary in the cache.
+	previous := released.Binary(t)
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		s := newShipShop(t, rt, fleet.Options{}, "")
 		s.build("shop", "old")

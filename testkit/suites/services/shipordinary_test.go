@@ -82,7 +82,7 @@ func TestShipPullsWithTheCallersLogin(t *testing.T) {
 		const ship = "forgeyard ship " + production + " --commit none --image " + image
 		s := newShipShop(t, rt, fleet.Options{}, "")
 		rt.StartPrivateRegistry(t, "ci", password)
-		login := "export DOCKER_CONFIG=" + s.dir + "/login; " // The host does not have this variable.
+		login := "export DOCKER_CONFIG=" + s.dir + "/login; " // Only the CLI gets DOCKER_CONFIG, so the host does not have the registry login.
 		s.build(image, "private")
 		rt.Sh(t, fmt.Sprintf("%s echo %s | $RUNTIME login -u ci --password-stdin %s; $RUNTIME push %s", login, password, runtimes.PrivateRegistry, image))
 
@@ -105,7 +105,7 @@ func TestShipPullsWithTheCallersLogin(t *testing.T) {
 }
 
 // keepDataByTheGuide moves a file from the image's VOLUME /data, which the service does not keep, into
-// a real volume. writeService is the command that ship has advised.
+// a real volume. The parameter writeService is the command that `forgeyard ship` has advised.
 func (s *shipShop) keepDataByTheGuide(writeService string) {
 	t := s.t
 	s.host.Sh(t, "$RUNTIME exec $($RUNTIME ps -qf label=forgeyard.process=run) sh -c 'echo precious >/data/file'")

@@ -1,4 +1,4 @@
-// This file runs ship and env var set beside an absent host, and after a restore of the database.
+// This file tests `forgeyard ship` and `env var set` while a host is disconnected, and after a restore of the database.
 
 package services
 

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// open opens a host's stream under a certificate, and sends its first frame. The caller must call end.
+// open opens a host's stream under a certificate, and sends its first frame. The caller must call the returned function end.
 func (w *world) open(ctx context.Context, kind pki.Kind, name, opening string) (stream *transport.Stream, end func(), err error) {
 	identity := w.Identity(kind, name)
 	endpoint, err := transport.Listen(transport.Config{
@@ -62,11 +62,12 @@ func TestOnlyHostsMayDownloadAndOnlyTheirOwnReleases(t *testing.T) {
 		require.JSONEq(t, `{"error": "no order of this host names that file"}`, answer)
 		answer, err = w.fetch(pki.KindAgent, "web1", production, own.Digest)
 		require.Empty(t, answer)
-		require.ErrorIs(t, err, &transport.Error{Code: transport.CodeWrongFamily}) // Package transport tests a client that skips its own check.
+		// Here the client refuses the stream itself. Package transport tests that the daemon also refuses a client that skips this check.
+		require.ErrorIs(t, err, &transport.Error{Code: transport.CodeWrongFamily})
 	})
 }
 
-// The host behaves like a keeper of the first release: it reports no capability, and reports every environment that it has ever had.
+// The host behaves like a keeper of the first Forgeyard release: it reports no capability, and reports every environment that it has ever had.
 func TestOldHostsReportsAreStoredOnlyForItsOwnEnvironments(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

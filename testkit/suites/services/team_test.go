@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// service has no graceful stop, so a request that is open at SIGTERM is lost.
+// service is the HTTP server that the tests deploy. It has no graceful shutdown, so a request that is open at SIGTERM is lost.
 func service(version string) error {
 	if len(os.Args) > 2 {
 		return fmt.Errorf("cannot start: %s", os.Args[2])
@@ -63,13 +63,13 @@ type team struct {
 	*fleet.Fleet
 	t         testing.TB
 	dir       string
-	addresses []string // the public one of each host
+	addresses []string // the public address of each host
 	versions  int
 }
 
-// newTeam starts a fleet, and creates the environment shop/production. more holds extra lines for the environment's file.
+// newTeam starts a fleet, and creates the environment shop/production. The parameter more holds extra lines for the environment's file.
 func newTeam(t testing.TB, opts fleet.Options, more string) *team {
-	dir, err := os.MkdirTemp("", "services") // short enough for sockets
+	dir, err := os.MkdirTemp("", "services") // Avoid t.TempDir, whose paths are too long for Unix sockets.
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, runner.RemoveTree(dir)) })
 	m := &team{t: t, dir: dir}
@@ -116,7 +116,7 @@ func (m *team) run(args ...string) string {
 func (m *team) rollout(verb string, args ...string) (r model.Rollout) {
 	m.t.Helper()
 	out := m.run(append([]string{"env", verb, production, "-o", "json"}, args...)...)
-	require.NoError(m.t, json.NewDecoder(strings.NewReader(out)).Decode(&r), out) // a warning may follow
+	require.NoError(m.t, json.NewDecoder(strings.NewReader(out)).Decode(&r), out) // Decode only the first JSON value, because a warning may follow it.
 	return r
 }
 

@@ -53,7 +53,7 @@ func TestExecSurvivesTheLossOfDaemonsDuringATransfer(t *testing.T) {
 		_, err = io.CopyN(got, out, size/4)
 		require.NoError(t, err)
 		require.NoError(t, n.Kill())
-		_, err = io.CopyN(got, out, size/5) // more than all buffers hold
+		_, err = io.CopyN(got, out, size/5) // Read more than all the buffers on the way can hold.
 		require.NoError(t, err)
 		require.NoError(t, n.Resume(t.Context()))
 	}

@@ -23,7 +23,7 @@ import (
 
 // checkUsage deploys a web process, and two workers that hold memory and sometimes compute.
 func (m *team) checkUsage(rt *runtimes.Runtime) {
-	// The comment makes the workers of this test recognizable among all processes of the machine.
+	// A unique comment in the awk program makes the workers of this test recognizable among all processes of the machine.
 	mark := fmt.Sprint("# ", os.Getpid(), " ", time.Now().UnixNano())
 	archive := rt.Build(m.t, "localhost/shop", "USER 1234")
 	service := m.write("service.yaml", `image: image

@@ -1,4 +1,4 @@
-// This file tests that a rollout which fails names the used environment that is down.
+// This file tests that the reason of a failed rollout mentions a dependency (`uses`) that is down.
 
 package services
 

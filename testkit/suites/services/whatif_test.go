@@ -69,7 +69,7 @@ func TestWhatIfPredictsTheLossOfEachMachine(t *testing.T) {
 			if i < len(w.Nodes) {
 				w.Nodes[i].Kill()
 			}
-			<-time.After(15 * time.Second) // until then the hosts of the dead daemon still count as present
+			<-time.After(15 * time.Second) // Wait 15 s, because until then the hosts of the dead daemon still count as connected.
 			w.awaitPresent(5)
 			require.Equal(t, forecast.After.Reachable, w.via.Status().Quorum.VotersHealthy)
 			happened := map[string]diagnosis.Impact{production: observe(production, machines[0]), application: observe(application, machines[1], machines[3])}

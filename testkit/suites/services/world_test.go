@@ -51,7 +51,7 @@ type world struct {
 	*bubble.Fleet
 	t        *testing.T
 	sql      *pgx.Conn
-	via      *bubble.Node // the daemon that is asked
+	via      *bubble.Node // the daemon to which the test sends its requests
 	admin    *http.Client // a client of the administration socket of the daemon that was started last
 	trap     atomic.Pointer[trap]
 	versions int
@@ -124,7 +124,7 @@ func (w *world) label(host string, change model.LabelRequest) {
 	w.via.Call(http.MethodPost, "/v1/hosts/"+host+"/labels", change, nil)
 }
 
-// set stores the environment with a change to its plain settings.
+// set stores the environment's basic settings, after the function change has modified them.
 func (w *world) set(change func(*model.Settings)) {
 	s := model.Settings{Name: production, Hosts: []string{rollouts.Label}, Listen: ":8080", Rollout: model.Policy{Watch: new(model.Duration(5 * time.Second))}}
 	change(&s)
@@ -170,7 +170,7 @@ func (w *world) ends(r model.Rollout, state model.State) (now model.Rollout) {
 	return now
 }
 
-// try releases a service and deploys it; the rollout must end in the state.
+// try releases a service and deploys it; the rollout must finish in the given state.
 func (w *world) try(service string, state model.State) model.Rollout {
 	w.t.Helper()
 	return w.ends(w.request(model.Deploy, model.RolloutRequest{Version: w.release(service)}), state)
