@@ -55,7 +55,7 @@ type Config struct {
 	Releases  Releases
 	// ReadFile replaces the parser of build files; nil is runfile.ReadBuild.
 	ReadFile func(name string, r io.Reader) (model.File, error)
-	// WhyWaiting returns why a run's jobs wait, or "" if none does. noAgent reports that no agent can take one of them
+	// WhyWaiting returns why a run's jobs wait, or "" if none does. The result noAgent is true if no agent can take one of them
 	// now.
 	WhyWaiting func(ctx context.Context, run string) (reason string, noAgent bool, err error)
 }

@@ -6,7 +6,7 @@ package model
 type Changes struct {
 	Meta
 	Repository string          `json:"repository"`
-	From       string          `json:"from"`           // the commit of the other build
+	From       string          `json:"from"`           // the commit of the build that is compared with
 	To         string          `json:"to"`             // the commit of this build
 	Commits    []ChangedCommit `json:"commits"`        // newest first
 	More       bool            `json:"more,omitempty"` // whether there are more commits than those listed

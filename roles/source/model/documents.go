@@ -65,10 +65,10 @@ const (
 	Invalid    State = "invalid"  // the build file is invalid
 	NoFile     State = "no_file"  // the commit has no build file
 	Filtered   State = "filtered" // the build file's triggers and filters select no job
-	Declined   State = "declined" // declined by a person or by admission, or for lack of a pool
+	Declined   State = "declined" // declined by a person, by the admission policy, or because there is no agent pool for it
 	Cancelled  State = "cancelled"
 	Superseded State = "superseded" // a newer commit was pushed to its ref, or the ref was deleted
-	Missed     State = "missed"     // a schedule's due time passed while no coordinator worked
+	Missed     State = "missed"     // a schedule's due time passed while no coordinator was running
 )
 
 // States lists every state.
@@ -176,7 +176,7 @@ type Status struct {
 type BuildList struct {
 	Meta
 	Builds []Build `json:"builds"`
-	Next   string  `json:"next,omitempty"` // give it as "after" for the next page
+	Next   string  `json:"next,omitempty"` // the value of the "after" parameter for the next page
 }
 
 // StartRequest is the body of POST /v1/builds.

@@ -142,8 +142,8 @@ func (f File) leftOut(c Change) map[string]bool {
 	return left
 }
 
-// Select applies the file's triggers and filters. A job whose need is filtered out runs without it. A release whose
-// job is filtered out is left out, and a pull request has none.
+// Select applies the file's triggers and filters. If a job in another job's `needs` is filtered out, the other job runs without it. A release whose job is
+// filtered out is left out, and a pull request makes no release.
 func (f File) Select(c Change) Selection {
 	if why := f.On.refusal(c); why != "" {
 		return Selection{Filtered: why}

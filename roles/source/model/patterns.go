@@ -74,7 +74,7 @@ func cutMark(pattern string) (mark, rest string) {
 
 var (
 	regularExpression = regexp.MustCompile(`^/.*/$|^\^|\$$|\\d|\(.*\|.*\)`)
-	plusOfVersion     = regexp.MustCompile(`^[^+]*\]\+[*?A-Za-z][^+]*$`) // as in v1.2.3+build
+	plusOfVersion     = regexp.MustCompile(`^[^+]*\]\+[*?A-Za-z][^+]*$`) // matches a pattern in which + is literal, as in v1.2.3+build
 	notInRef          = regexp.MustCompile(`[\s~:]`)
 )
 
@@ -94,7 +94,7 @@ func patternAdvice(field, pattern string) string {
 }
 
 // doubts returns warnings about ref patterns that probably do not match what their author meant, and reports whether the filter can
-// still select any ref. If it can, the filter is not refused, because it worked in releases before 0.4.0.
+// still select any ref. If it can, the filter is not refused, because it worked in Forgeyard before 0.4.0.
 func (f Filter) doubts() (doubts []string, selects bool) {
 	judge := func(field string, patterns Patterns) {
 		for i, written := range patterns {
@@ -112,7 +112,7 @@ func (f Filter) doubts() (doubts []string, selects bool) {
 	return doubts, selects
 }
 
-// Warnings name the patterns of a valid file that do not select what their author means.
+// Warnings returns a warning for each pattern in a valid file that does not select what its author probably means.
 func (f File) Warnings() (warnings []string) {
 	add := func(place string, filter Filter) {
 		doubts, _ := filter.doubts()

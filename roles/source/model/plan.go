@@ -17,7 +17,7 @@ import (
 
 // Plan is a build's run and releases, as determined by its file and its repository's rights.
 type Plan struct {
-	Run         runs.RunSpec     `json:"run"` // without its source
+	Run         runs.RunSpec     `json:"run"` // the run, without its source tree
 	Confinement runs.Confinement `json:"confinement"`
 	Git         bool             `json:"git,omitempty"`
 	Submodules  []string         `json:"submodules,omitempty"`
@@ -26,7 +26,7 @@ type Plan struct {
 }
 
 // NewPlan applies a repository's rights to the selected part of a build file. The warnings list what the file requested
-// but was denied. describe is the output of `git describe` for the commit.
+// but was denied. The parameter describe is the output of `git describe` for the commit.
 func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defaultBranch string) (p Plan, warnings []string) {
 	someSecrets, maySecret := rights.SecretsOf(b.Ref, defaultBranch)
 	p = Plan{

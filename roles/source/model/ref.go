@@ -48,7 +48,7 @@ func (r Ref) MergeQueue() *PullRequest {
 	if m == nil {
 		return nil
 	}
-	number, _ := strconv.ParseInt(m[2], 10, 64) // 0 if the branch does not name one
+	number, _ := strconv.ParseInt(m[2], 10, 64) // The number stays 0 if the branch's name contains no pull request number.
 	return &PullRequest{Number: number, Title: "merge queue of " + m[1], Branch: r.Branch(), Target: m[1]}
 }
 
@@ -121,10 +121,10 @@ func (r Ref) TagRank() string {
 	version, _, _ := strings.Cut(r.Tag()[start[0]:], "+")
 	end := strings.IndexFunc(version+"-", func(c rune) bool { return c != '.' && (c < '0' || c > '9') })
 	core, suffix := strings.TrimRight(version[:end], "."), version[end:]
-	for strings.HasSuffix(core, ".0") { // 1.4 is 1.4.0
+	for strings.HasSuffix(core, ".0") { // Strip trailing zeros, so that 1.4 and 1.4.0 rank equally.
 		core = strings.TrimSuffix(core, ".0")
 	}
-	// Both separators sort below ".", and a pre-release's below that of the release.
+	// Both separators sort below ".", and the separator of a pre-release sorts below that of the final release.
 	if suffix == "" {
 		suffix = ","
 	} else {

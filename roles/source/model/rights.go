@@ -14,15 +14,15 @@ import (
 
 // Rights are the rights of a repository's builds.
 type Rights struct {
-	Labels     []string       `json:"labels"`              // added to every job
+	Labels     []string       `json:"labels"`              // the agent labels that are added to every job
 	Queue      string         `json:"queue,omitempty"`     // "" means the default queue
 	Pool       string         `json:"pool,omitempty"`      // the pool of agents; "" means those without a pool
 	ForkPool   string         `json:"fork_pool,omitempty"` // the pool for pull requests from forks; if "", they are not built
 	Secrets    []SecretRight  `json:"secrets"`
-	Submodules []string       `json:"submodules"` // repositories of the same forge
+	Submodules []string       `json:"submodules"` // the repositories on the same forge that builds may fetch as submodules
 	Releases   []ReleaseRight `json:"releases"`
-	// PreferTrusted restricts the jobs that make a release to a trusted agent, if one could run them. Repositories that
-	// were added before feature version 5 do not have it.
+	// PreferTrusted restricts the jobs that make a release to a trusted agent, if one could run them. It is not set for repositories that were added before
+	// feature version 5.
 	PreferTrusted bool `json:"prefer_trusted,omitempty"`
 	// RequireTrusted makes those jobs wait for a trusted agent even if none could run them.
 	RequireTrusted bool `json:"require_trusted,omitempty"`

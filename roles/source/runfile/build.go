@@ -97,10 +97,10 @@ func (b buildFields) decode(path string, f *File, made matrices) error {
 func loosenBuild(name string, v *ron.Value) {
 	null, single := yamlfile.IsNull(*v), *v
 	switch {
-	case name == "on" && v.Kind == ron.String: // on: push
+	case name == "on" && v.Kind == ron.String: // This is the shorthand `on: push`.
 		v.Kind, v.Items = ron.List, []ron.Value{single}
 		loosenBuild(name, v)
-	case name == "on" && v.Kind == ron.List: // on: [push, pull_request]
+	case name == "on" && v.Kind == ron.List: // This is the shorthand `on: [push, pull_request]`.
 		for _, event := range v.Items {
 			all := event
 			all.Kind, all.Text = ron.Map, ""

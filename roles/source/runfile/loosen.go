@@ -40,7 +40,7 @@ func loosenConcurrency(v *ron.Value) {
 		v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("group", *v)}
 	}
 	for i, f := range v.Fields {
-		if yamlfile.Key(f) == "cancel" || yamlfile.Key(f) == "cancel-in-progress" { // GitHub Actions' spelling
+		if yamlfile.Key(f) == "cancel" || yamlfile.Key(f) == "cancel-in-progress" { // Also accept GitHub Actions' spelling, cancel-in-progress.
 			v.Fields[i].Key = yamlfile.Like(f.Key, ron.String, "cancel")
 			yamlfile.AsBool(&v.Fields[i].Value)
 		}
@@ -106,7 +106,7 @@ func loosenJobField(name string, v *ron.Value) error {
 		if v.Kind == ron.Map || v.Kind == ron.List {
 			return v.Errorf("when: write success, failure or always; to limit a job to branches or events, use the key `only`")
 		}
-		v.Text = strings.TrimPrefix(v.Text, "on_") // GitLab's spelling
+		v.Text = strings.TrimPrefix(v.Text, "on_") // Also accept GitLab's spelling, such as on_failure.
 	case "argv":
 		if v.Kind == ron.String {
 			return v.Errorf("argv is a list of a program and its arguments; for a command line write run instead")

@@ -45,7 +45,7 @@ type matrices map[string][]string
 // expander expands the matrices of one file, and limits the size of the result.
 type expander struct {
 	made matrices
-	size int // bytes
+	size int // the size of the expanded jobs so far, in bytes
 }
 
 // maxExpanded limits the size of a file after matrix expansion, where each value counts valueCost bytes extra. It is well above the largest valid run.
@@ -148,7 +148,7 @@ func (e *expander) substitute(v ron.Value, c combination, keys []string) (_ ron.
 	return v, err
 }
 
-// addVariables gives a job each value as MATRIX_KEY, unless it sets that variable itself.
+// addVariables passes each matrix value to a job as the variable MATRIX_KEY, unless the job sets that variable itself.
 func addVariables(job *ron.Value, c combination) {
 	at := slices.IndexFunc(job.Fields, func(f ron.Field) bool { return yamlfile.Key(f) == "env" })
 	if at < 0 {

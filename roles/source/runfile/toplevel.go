@@ -24,7 +24,7 @@ func shareEnv(run *ron.Value) error {
 			job := &jobs.Items[i]
 			own, given := yamlfile.FieldOf(*job, "env")
 			if given && own.Kind != ron.Map && !yamlfile.IsNull(own) {
-				continue // the decoder says what is wrong with it
+				continue // Skip it here, because the decoder reports what is wrong with it.
 			}
 			merged := shared.Value
 			merged.Fields = append(slices.DeleteFunc(slices.Clone(merged.Fields), func(f ron.Field) bool {

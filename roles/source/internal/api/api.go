@@ -1,5 +1,5 @@
-// Package api serves the routes of repositories and builds. Any daemon can serve them, because they only store requests
-// and change notifications, on which the coordinator acts.
+// Package api serves the routes of repositories and builds. Any daemon can serve them, because they only store requests and webhook hints, on which the
+// coordinator acts.
 package api
 
 import (
@@ -33,7 +33,7 @@ type Config struct {
 	HasBlobs      bool
 	Runnable      bool // whether this daemon is configured to run the role
 	EnsureChannel func(ctx context.Context, project, channel string) error
-	// WhyWaiting returns why a run's jobs wait, or "" if none does. noAgent reports that no agent can take one of them
+	// WhyWaiting returns why a run's jobs wait, or "" if none does. The result noAgent is true if no agent can take one of them
 	// now.
 	WhyWaiting func(ctx context.Context, run string) (reason string, noAgent bool, err error)
 	Logger     *slog.Logger
@@ -59,7 +59,7 @@ func (a API) Routes() []access.Route {
 	}
 	cancel := post(build+"/cancel", access.BuildCancel, "build.cancel", access.JSON(a.cancel),
 		access.Doc{Summary: "Cancel a build, or decline a fork's", Response: buildDoc})
-	cancel.Activity = 0 // as with runs, maintenance does not forbid stopping work
+	cancel.Activity = 0 // As with runs, cancelling is allowed during cluster maintenance.
 	routes := []access.Route{
 		get("/v1/repositories", access.JSON(a.listRepositories),
 			access.Doc{Summary: "List repositories and forges", Response: access.JSONOf[model.RepositoryList]()}),

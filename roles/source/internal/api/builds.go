@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Sizes of a page.
+// These are the default and the maximum number of builds on a page.
 const (
 	defaultLimit = 50
 	maxLimit     = 500

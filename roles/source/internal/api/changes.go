@@ -1,4 +1,4 @@
-// This file lists the commits between two builds, from this daemon's mirror.
+// This file lists the commits between two builds, from this daemon's Git mirror.
 
 package api
 

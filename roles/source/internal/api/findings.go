@@ -27,7 +27,7 @@ const (
 	CodeStuck       = "FY-SRC-024"
 )
 
-// problem is one kind of trouble: how often it occurs, and its oldest case.
+// problem is one kind of problem with repositories, with the number of its cases and the details of the oldest one.
 type problem struct {
 	Code, Repository, Detail string
 	Count                    int
@@ -58,7 +58,8 @@ func (p problem) evidence() string {
 }
 
 func (a API) problems(ctx context.Context) (problems []problem, repositories int, err error) {
-	if ok, _ := a.Store.Writable(); !ok || a.View().Feature < fsm.Feature3 { // An unwritable database has its own finding.
+	// Report nothing if the database is unwritable, because a separate finding covers that.
+	if ok, _ := a.Store.Writable(); !ok || a.View().Feature < fsm.Feature3 {
 		return nil, 0, nil
 	}
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {

@@ -78,8 +78,8 @@ func (a API) showRepository(_ http.ResponseWriter, r *http.Request) (int, model.
 }
 
 // addSQL adds a repository. One that is added again continues its build numbers, so it never releases a version twice.
-// A scoped caller ($6) may set neither pools nor secrets, so its repository gets no secrets, and inherits the pools of
-// the last row with that name.
+// A scoped caller ($6) may set neither pools nor secrets, so its repository gets no secrets, and keeps the agent pools that a removed repository of that name
+// had.
 const addSQL = `
 INSERT INTO forge.repositories (name, forge, rights, added_by, webhook, last_build)
 VALUES ($1, $2, $3::jsonb || $4::jsonb || CASE WHEN NOT $6 THEN '{}' ELSE '{"secrets": []}' || coalesce((
@@ -122,7 +122,7 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 	}
 	var added int64
 	rights := model.DefaultRights()
-	rights.PreferTrusted = a.View().Feature >= fsm.Feature5 // an older coordinator would ignore it
+	rights.PreferTrusted = a.View().Feature >= fsm.Feature5 // Set PreferTrusted only from feature version 5 on, because an older coordinator would ignore it.
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Affected(b, &added, addSQL, in.Name, in.Forge, rights, in.Rights, caller(r), !access.CallerOf(ctx).May(access.RepoManage))
 	})
@@ -148,7 +148,8 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 	return status, repo, err
 }
 
-// refuseOtherSpelling keeps a repository from being built twice: GitHub and Gitea ignore the case of a name.
+// refuseOtherSpelling refuses a name that differs from an existing repository's only in case. GitHub and Gitea ignore case, so the repository would be built
+// twice.
 func (a API) refuseOtherSpelling(ctx context.Context, f *forge.Forge, name string) error {
 	if f.API == nil {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// delivery is a build's release in one environment of its project.
+// delivery describes the progress of a build's release towards one environment of its project.
 type delivery struct {
 	Facts outcome.Facts
 	// These fields describe the release's promotion to the channel that the environment follows. State is "" if there is no such promotion.

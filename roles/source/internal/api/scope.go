@@ -55,7 +55,7 @@ func (a API) mayGrant(ctx context.Context, in model.RightsRequest) error {
 		return model.ErrRight.Because("pools and secrets belong to the whole fleet, so changing them needs %s without a limit",
 			access.RepoManage).Hinted("ask an admin")
 	}
-	for _, name := range *cmp.Or(in.Submodules, &[]string{}) { // Builds can read the files of these repositories.
+	for _, name := range *cmp.Or(in.Submodules, &[]string{}) { // Check each submodule repository, because builds can read its files.
 		if err := who.Demand(access.RepoManage, name); err != nil {
 			return err
 		}

@@ -1,5 +1,5 @@
-// A webhook is only a hint that a repository has changed, and its URL names the repository. So the body is never parsed
-// or kept: it only passes through the check of its signature.
+// This file receives webhooks. A webhook is only a hint that a repository has changed, and its URL identifies the repository. So the body is never parsed or
+// kept, and is read only to check its signature.
 
 package api
 
@@ -16,7 +16,7 @@ import (
 
 const (
 	hookPath    = "/v1/repository-hooks/"
-	maxHookBody = 25 << 20 // GitHub's limit
+	maxHookBody = 25 << 20 // the maximum size of a webhook's body at GitHub
 )
 
 type webhook struct{ API }

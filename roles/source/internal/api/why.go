@@ -25,7 +25,7 @@ func (e explanation) say(cause model.Cause, message, hint string) model.Explanat
 	return e.Explanation
 }
 
-// stalled explains why the coordinator is not working. It returns false if the coordinator is working.
+// stalled returns an explanation if the SourceCoordinator is not running. It returns false if the coordinator is working.
 func (a API) stalled(e explanation) (model.Explanation, bool) {
 	switch view := a.View(); {
 	case access.Write.BlockedBy(view.Maintenance):

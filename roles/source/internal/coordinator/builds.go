@@ -79,13 +79,13 @@ type ending struct {
 func (e *ending) Error() string { return e.reason }
 
 // movableSQL selects the builds that can advance, which excludes those that wait for a person or for a job. It takes
-// only a few of each repository's pending builds, so that a push of many tags does not fill git's slots; those that
+// only a few of each repository's pending builds, so that a push of many tags does not use up the limit on concurrent git processes; those that
 // have failed before come last.
 //
 // Builds enter a concurrency group in their order, or an older one could cancel a newer one. So a build that has a
 // group waits for the repository's earlier pending builds, but not for ever: one of them may keep failing.
 //
-// With the snapshot of the previous scan ($1), it counts only the jobs of runs with newer events, and of the builds
+// With the PostgreSQL snapshot of the previous scan ($1), it counts only the jobs of runs with newer events, and of the builds
 // that the previous scan returned ($2), whose workers may have been busy.
 const movableSQL = `
 SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state, b.reason, b.approved_by IS NOT NULL, coalesce(b.cancelled_by, ''),
@@ -110,8 +110,7 @@ SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state
        ELSE true END
  ORDER BY b.ordinal`
 
-// changedRunsSQL lists the runs with events that the snapshot $1 did not see. The next full scan finds those beyond its
-// limits.
+// changedRunsSQL lists the runs with events that the PostgreSQL snapshot $1 did not see. Runs beyond this query's limits are found by the next full scan.
 const changedRunsSQL = `
 (SELECT run_id FROM forge.outbox WHERE xid >= pg_snapshot_xmax($1::text::pg_snapshot) ORDER BY xid, seq LIMIT 5000)
 UNION ALL
@@ -127,7 +126,7 @@ type buildKey struct {
 
 func (c *Coordinator) newBuilder(pool *loop.Pool[buildKey]) loop.Step {
 	pool.Patience = workerPatience
-	var snapshot *string // the previous scan's snapshot; if nil, the next scan counts the jobs of all running builds
+	var snapshot *string // the PostgreSQL snapshot of the previous scan; if nil, the next scan counts the jobs of all running builds
 	var recheck []string
 	var fullAt time.Time
 	return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
@@ -139,7 +138,7 @@ func (c *Coordinator) newBuilder(pool *loop.Pool[buildKey]) loop.Step {
 		var before string
 		var movable []build
 		var awaits bool
-		c.awaitsOthers.Store(true) // a run that ends during the scan must wake the loop
+		c.awaitsOthers.Store(true) // Set the flag before the scan, so that a run that finishes during the scan wakes the loop.
 		err := c.fenced(ctx, g, func(b *pgx.Batch) {
 			query.PlanOnce(b)
 			query.Row(b, &before, `SELECT pg_current_snapshot()::text`)

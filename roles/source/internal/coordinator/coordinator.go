@@ -1,5 +1,5 @@
-// Package coordinator is the SourceCoordinator role: it keeps builds in step with refs, and commit statuses in step
-// with builds. roles/source/DESIGN.md describes the flow.
+// Package coordinator is the SourceCoordinator role: it starts builds when Git refs change, and reports their results as commit statuses.
+// roles/source/DESIGN.md describes the flow.
 package coordinator
 
 import (
@@ -42,7 +42,7 @@ const workerPatience = 35 * time.Minute
 // Step names a point in the processing of a build at which tests can pause or kill the coordinator.
 type Step string
 
-// The steps. Each is reached when the work that it names is done and not yet recorded.
+// These are the values of Step. Each is reached when its work is done but not yet recorded in the database.
 const (
 	Fetched   Step = "fetched"
 	Resolved  Step = "resolved"
@@ -56,7 +56,7 @@ const (
 	Sent      Step = "sent"
 )
 
-// Steps lists the steps in the order of the flow.
+// Steps lists the values of Step in the sequence in which a build passes them.
 func Steps() []Step {
 	return []Step{Fetched, Due, Resolved, Packed, Submitted, RunEnded, Released, Admitted, Sending, Sent}
 }
@@ -112,7 +112,7 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 		return loop.Config{Name: name, Wake: wake, Rest: rest, Retry: poll, Writable: c.Store.Writable, Logger: c.Logger}
 	}
 	build := config("build", c.build, 10*time.Millisecond)
-	build.Burst = 8 // the steps of one build follow each other closely
+	build.Burst = 8 // Allow a burst of wake-ups, because the steps of one build follow each other closely.
 	outcomes := config("outcomes", c.outcomes, 100*time.Millisecond)
 	outcomes.Step = c.reportOutcomes
 	housekeeping := config("housekeeping", nil, 0)

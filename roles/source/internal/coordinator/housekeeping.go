@@ -1,4 +1,4 @@
-// This file does the housekeeping: it cancels runs that a former coordinator submitted after their build had ended, and deletes old rows.
+// This file cleans up. It cancels runs that a former coordinator submitted after their build had finished, and deletes old rows.
 
 package coordinator
 
@@ -16,7 +16,7 @@ import (
 const (
 	housekeepingEvery = 5 * time.Second
 	pruneEvery        = 10 * time.Minute
-	pruneBatch        = 1000 // rows of a table in one transaction
+	pruneBatch        = 1000 // the maximum number of rows that one transaction deletes from a table
 )
 
 // lateRunsSQL finds runs that were submitted after their build had ended. That can happen if a former coordinator was
@@ -75,8 +75,8 @@ func (c *Coordinator) prune(ctx context.Context, g cluster.RoleGuard) (more bool
 		// The statuses of a removed repository get an hour to reach its forge.
 		const removed = `SELECT id FROM forge.repositories WHERE removed_at < coordination.clock() - interval '1 hour'`
 		b.Queue(`UPDATE forge.statuses SET due_at = NULL WHERE due_at IS NOT NULL AND repository_id IN (` + removed + `)`)
-		// The last row of a name is kept if it has a pool, so that a scoped caller cannot escape the pool by adding the
-		// name again.
+		// Keep the last row of a removed repository if it has an agent pool. Otherwise a caller with limited permissions could escape the pool by adding the
+		// repository again.
 		b.Queue(`DELETE FROM forge.repositories r WHERE id IN (` + removed + `) AND NOT EXISTS (SELECT FROM forge.builds b WHERE b.repository_id = r.id)
 			AND (coalesce(rights->>'pool', '') = '' OR EXISTS (SELECT FROM forge.repositories n WHERE lower(n.name) = lower(r.name) AND n.id > r.id))`)
 	})

@@ -22,7 +22,7 @@ func (c *Coordinator) TidyMirrors(ctx context.Context) error {
 		if len(held) == 0 {
 			continue
 		}
-		var gone []int64 // empty while PostgreSQL is unavailable
+		var gone []int64 // the removed repositories; the list stays empty while PostgreSQL is unavailable
 		unread := c.Store.Batch(ctx, func(b *pgx.Batch) {
 			query.Column(b, &gone, `SELECT unnest($1::bigint[]) EXCEPT SELECT id FROM forge.repositories WHERE removed_at IS NULL`, held)
 		})

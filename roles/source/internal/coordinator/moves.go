@@ -199,7 +199,7 @@ func (s *comparison) advance(ctx, calls context.Context, now heads, ofKind func(
 	})
 }
 
-// moveSQL inserts a build only if the stored ref has changed, so a repeated observation costs nothing. A ref that the
+// moveSQL stores a ref's new commit, and inserts a build for it only if the commit has changed, so seeing the same commit again has no effect. A ref that the
 // first scan has stored without a build does not count as a new branch, and has nothing to compare paths with.
 const moveSQL = `
 WITH moved AS (
@@ -226,7 +226,7 @@ func (s *comparison) queueMove(b *pgx.Batch, h head) {
 	}
 }
 
-// maxTitle bounds the texts that a pull request's author chooses, in bytes.
+// maxTitle is the maximum length, in bytes, of the texts that a pull request's author chooses, such as its title.
 const maxTitle = 256
 
 func (s *comparison) pulls(ctx context.Context) (heads, error) {
@@ -234,7 +234,7 @@ func (s *comparison) pulls(ctx context.Context) (heads, error) {
 	if s.forge.API == nil {
 		return open, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*callTimeout) // This covers all pages.
+	ctx, cancel := context.WithTimeout(ctx, 10*callTimeout) // This timeout covers all pages of the list of pull requests.
 	defer cancel()
 	list, err := s.forge.API.Pulls(ctx, s.Name)
 	if err != nil {

@@ -31,7 +31,7 @@ type observed struct {
 	repository
 	Hints           int64
 	DefaultBranch   string
-	New             bool // its refs have never been read
+	New             bool // true if the repository's refs have never been read
 	Error           string
 	SchedulesCommit string
 	ForgeID         string
@@ -95,7 +95,7 @@ func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration
 	}
 	if o.clock.Observe(now) {
 		if err := o.rewind(ctx, g); err != nil {
-			o.clock = loop.Clock{} // the next step tries again
+			o.clock = loop.Clock{} // Reset the clock, so that the next iteration tries again.
 			return 0, err
 		}
 	}
@@ -133,7 +133,7 @@ func (o *observer) unstamped() (ids []int64) {
 	return ids
 }
 
-// WatchFolders wakes the observer after each push to a repository in a local folder, until ctx is done.
+// WatchFolders wakes the loop that polls repositories after each push to a repository in a local folder, until ctx is done.
 func (c *Coordinator) WatchFolders(ctx context.Context) error {
 	if err := c.Git.Watch(ctx, c.observe.Notify); err != nil { // Watching can fail, for example at the user's limit of inotify instances.
 		c.Logger.Warn("local repositories cannot be watched, and are only polled", "err", err)
@@ -142,7 +142,7 @@ func (c *Coordinator) WatchFolders(ctx context.Context) error {
 	return nil
 }
 
-// start polls a repository if it is due or is known to have changed, and returns its forge's interval.
+// start polls a repository if it is due or is known to have changed, and returns its forge's polling interval.
 func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) time.Duration {
 	p, now := o.polls[r.ID], o.Now()
 	if p == nil {
@@ -170,7 +170,7 @@ func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) t
 	})
 	if started {
 		wait := every
-		if p.due.IsZero() { // After a takeover all repositories are polled at once, so spread out their next polls.
+		if p.due.IsZero() { // After this daemon has taken over the role, all repositories are polled at once, so spread out their next polls.
 			wait = every/2 + rand.N(every/2)
 		}
 		p.hints, p.due = r.Hints, now.Add(wait)

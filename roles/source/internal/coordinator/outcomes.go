@@ -17,8 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// environmentContext is the prefix of the status contexts of environments. These statuses are not finalised with their
-// build.
+// environmentContext is the prefix of the status contexts of environments. Unlike other commit statuses, these may stay pending after their build has finished.
 const environmentContext = "forgeyard/env/"
 
 // unreported is a released version whose rollout result in an environment may have changed, so that its commit status needs an update.
@@ -68,7 +67,7 @@ func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (
 		if u.result().Settled || u.Build == "" {
 			done = append(done, u.IDs...)
 		}
-		// The coordinator of a release before 0.4.0 would finalise a pending status together with its build.
+		// The coordinator of Forgeyard before 0.4.0 would finalise a pending status together with its build.
 		if f := c.Forges[u.Forge]; u.Build != "" && (f == nil || f.API != nil) && c.View().Feature >= fsm.Feature4 {
 			latest[place{u.RepositoryID, u.Commit, u.Environment}] = u
 		}

@@ -1,4 +1,4 @@
-// This file decides which paths count as changed. A filter must never hide a difference from what the ref has last built or released.
+// This file decides which paths count as changed. A path filter must never skip a file that differs from what the ref last built or released.
 
 package coordinator
 

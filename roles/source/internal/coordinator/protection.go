@@ -55,7 +55,7 @@ func (b build) exposureWarning(jobs []string, noSecrets bool) string {
 }
 
 // grantSecretsCommand returns the command that gives this build's ref a right to secrets. It repeats the current rights,
-// because the flag replaces the whole list, and adds the pattern that lets the ref release.
+// because the flag replaces the whole list, and adds the ref pattern under which this ref may release.
 func (b build) grantSecretsCommand() string {
 	rights := slices.Clone(b.Rights.Secrets)
 	if i := slices.IndexFunc(b.Rights.Releases, func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }); i >= 0 {

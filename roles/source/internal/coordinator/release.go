@@ -1,4 +1,4 @@
-// This file lets a successful build create its releases and request their promotions, in the order in which its ref has moved.
+// This file lets a successful build create its releases and request their promotions, in the order of the pushes to its ref.
 
 package coordinator
 
@@ -25,7 +25,8 @@ func (c *Coordinator) release(ctx, calls context.Context, g cluster.RoleGuard, b
 	if err != nil {
 		return err
 	}
-	if err := model.CheckReleases(plan.Releases); err != nil { // An earlier Forgeyard release may have stored such a plan.
+	// Check the releases again, because an earlier Forgeyard release may have stored a plan with conflicting ones.
+	if err := model.CheckReleases(plan.Releases); err != nil {
 		return &ending{model.Failed, "release: " + err.Error()}
 	}
 	version := cmp.Or(plan.Version, b.Ref.Version(b.Number, b.Commit))
@@ -75,7 +76,7 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 			q.Queue(`UPDATE forge.builds SET warnings = warnings || $2::text[] WHERE id = $1`, b.ID, storable([]string{notShipped(b, made)}))
 		}
 	}
-	if !b.Rights.MayRelease(b.Ref, b.DefaultBranch, spec.Project, spec.Promote) { // the right was taken away meanwhile
+	if !b.Rights.MayRelease(b.Ref, b.DefaultBranch, spec.Project, spec.Promote) { // The right to release was withdrawn while the build ran.
 		made.Version, made.Note = "", spec.NoRight(b.Ref)
 		return c.write(ctx, g, record)
 	}
@@ -120,7 +121,7 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 		record(q)
 	})
 	switch query.State(err) {
-	case "FY501", "FY502", query.UniqueViolation: // Another promotion got in first. The next attempt sees it.
+	case "FY501", "FY502", query.UniqueViolation: // Another promotion was stored first. The next attempt takes it into account.
 		return errChannelBusy
 	}
 	if err == nil {
@@ -148,8 +149,8 @@ func notShipped(b build, made model.Release) string {
 	return text
 }
 
-// versionMovedTag gives a tag without a number, such as nightly, a branch-style version if its name is already taken as
-// a version.
+// versionMovedTag handles a tag without a number, such as nightly, that has moved. If the tag's name is already taken as a version, the build gets a version
+// like that of a branch.
 func (c *Coordinator) versionMovedTag(ctx context.Context, g cluster.RoleGuard, b build, plan *model.Plan) error {
 	if b.Ref.Tag() == "" || b.Ref.TagRank() != "" || len(plan.Releases) == 0 {
 		return nil

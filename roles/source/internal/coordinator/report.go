@@ -124,7 +124,7 @@ func queueFailure(b *pgx.Batch, r repository, s dueStatus, failure error) {
 		pause = nil
 	case errors.As(failure, &limited):
 		pause = &limited.For
-	case s.Failures > 60: // It has failed for an hour.
+	case s.Failures > 60: // Sending has been failing for an hour.
 		pause = new(15 * time.Minute)
 	}
 	b.Queue(`UPDATE forge.statuses SET failures = failures + 1, error = $5, due_at = coordination.clock() + $6::interval`+thisVersionSQL,

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// rightsDigestSQL is a hash of everything that determines what a ref of the repository r may do.
+// rightsDigestSQL is the SQL expression for a hash of everything that determines what a ref of the repository r may do.
 const rightsDigestSQL = `md5(r.rights::text || r.default_branch)`
 
 // withdrawn returns an *ending if the plan uses a right that has been withdrawn, and nil otherwise. Releases are
@@ -118,7 +118,8 @@ func (c *Coordinator) awaitIdentity(ctx, calls context.Context, g cluster.RoleGu
 		return nil
 	}
 	usesRight := len(plan.Releases)+len(plan.Submodules) > 0 || slices.ContainsFunc(plan.Run.Jobs, func(j runs.JobSpec) bool { return len(j.Secrets) > 0 })
-	if !usesRight && !plan.Confinement.NoSecrets { // a job can read the secrets of its agent without naming them
+	// Check for agents that have secrets too, because a job can read its agent's secrets without naming them.
+	if !usesRight && !plan.Confinement.NoSecrets {
 		err := c.fenced(ctx, g, func(q *pgx.Batch) {
 			query.Row(q, &usesRight, `SELECT EXISTS (SELECT FROM forge.agents WHERE $1 = ANY (labels))`, runs.FeatureSecrets)
 		})

@@ -20,9 +20,8 @@ const (
 	maxCatchUp  = 24 * time.Hour   // after a longer outage, all scheduled times older than this are recorded as a single missed build
 )
 
-// setScheduleSQL keeps the next due time of an unchanged schedule, so that a push just after that time loses no firing.
-// The time is replaced only by an earlier one. Releases before 0.4.0 could miss such a time, because they required both day
-// fields of a cron line to match.
+// setScheduleSQL keeps the next due time of an unchanged schedule, so that a push just after that time does not skip the scheduled build. The time is replaced
+// only by an earlier one. Forgeyard before 0.4.0 could miss such an earlier time, because it required both day fields of a cron line to match.
 const setScheduleSQL = `
 INSERT INTO forge.schedules AS s (repository_id, name, cron, zone, next_at) VALUES ($1, $2, $3, $4, $5)
 ON CONFLICT (repository_id, name) DO UPDATE SET cron = excluded.cron, zone = excluded.zone, next_at = excluded.next_at

@@ -23,7 +23,7 @@ import (
 
 const (
 	leastBase  = 256 << 10 // the uncompressed size in bytes below which a tree is stored whole, because a base would save nothing
-	maxChanges = 1 << 30   // the stored size in bytes; the limit is the same as for any source
+	maxChanges = 1 << 30   // the maximum stored size of the changes to a base, in bytes; it is the same as for any source
 )
 
 // storedBase is a row of forge.source_bases.
@@ -56,8 +56,8 @@ func (c *Coordinator) pack(
 	if err != nil {
 		return source, nil, err
 	}
-	// Create a new base once the changes stored against the old one add up to the size of a base. Whatever the commits
-	// change, that keeps the total within a small factor of the minimum.
+	// Create a new base once the changes stored against the old one add up to the size of a base. That keeps the total storage, whatever the commits change,
+	// within a small factor of the minimum.
 	whole, changed := tree.Cost(nil), tree.Cost(base)
 	worn := row.Spent+changed >= whole
 	switch {
@@ -87,7 +87,7 @@ func (c *Coordinator) pack(
 	})
 }
 
-// changesSQL records a source that consists of changes. It keeps an existing assembled source, because a tag and a branch
+// changesSQL records a source that is stored as changes to a base. If the row exists, its assembled source is kept, because a tag and a branch
 // at the same commit share the row, and a job may be fetching it.
 const changesSQL = `
 INSERT INTO forge.source_changes (digest, base_id) VALUES ($1, (SELECT id FROM base))
@@ -122,7 +122,7 @@ func (c *Coordinator) readBase(ctx context.Context, row storedBase) (*git.Base, 
 	return git.ReadBase(artifact.Digest(row.Digest), listing)
 }
 
-// putBase stores a tree and its listing. The row that it returns has no id yet.
+// putBase stores a source tree and its file list as a new base. The row that it returns has no id yet.
 func (c *Coordinator) putBase(ctx context.Context, tree *git.Tree) (storedBase, *git.Base, error) {
 	digest, err := c.putWhole(ctx, func(w io.Writer) error { return tree.PackBase(ctx, w) })
 	if err != nil {
@@ -160,7 +160,7 @@ func (c *Coordinator) submoduleFetcher(b build, f *forge.Forge, allowed []string
 			return "", git.Commit{}, nil
 		}
 		remote, err := c.remoteOf(ctx, f, name)
-		if forge.NotFound(err) { // A GitHub App has no installation for another owner's public repository.
+		if forge.NotFound(err) { // Fetch the submodule anonymously, because a GitHub App has no installation for another owner's public repository.
 			remote, err = f.Anonymous(name), nil
 		}
 		var sub git.Commit
@@ -191,7 +191,7 @@ WITH due AS MATERIALIZED (
   DELETE FROM forge.source_changes c USING due WHERE c.digest = due.digest AND NOT due.named)
 SELECT count(*) FROM due`
 
-// queuePruneSources deletes the bases that no kept run needs. Garbage collection then removes their blobs.
+// queuePruneSources deletes the base source trees that no kept run needs. Garbage collection then removes their blobs.
 func queuePruneSources(q *pgx.Batch, seen *int64) {
 	query.Row(q, seen, pruneChangesSQL, pruneBatch)
 	q.Queue(`DELETE FROM forge.source_bases b WHERE NOT EXISTS (SELECT FROM forge.source_changes c WHERE c.base_id = b.id)`)

@@ -44,13 +44,13 @@ func givesUp(err error, age time.Duration) bool {
 var errInOrder = errors.New("the build enters its concurrency group in order")
 
 func (c *Coordinator) start(ctx, calls context.Context, g cluster.RoleGuard, b build) (err error) {
-	if b.HasPlan { // an earlier attempt may have submitted the run already.
+	if b.HasPlan { // An earlier attempt may already have submitted the run.
 		if b.Run, err = c.findRun(ctx, b); err != nil {
 			return err
 		}
 	}
 	var warnings []string
-	checked := b.Run == "" // Without a run, the method submit checks the rights later.
+	checked := b.Run == "" // If there is no run yet, the method submit checks the rights later.
 	if b.Run == "" {
 		b.Run, warnings, err = c.submit(ctx, calls, g, b)
 		if errors.Is(err, errInOrder) {
@@ -167,7 +167,7 @@ func (c *Coordinator) storedPlan(ctx context.Context, g cluster.RoleGuard, b bui
 	return plan, made, err
 }
 
-// readFile reads a commit's build file. If the file is missing or invalid, the error is an ending, which ends the build.
+// readFile reads a commit's build file. If the file is missing or invalid, the error is an *ending, which finishes the build.
 func (c *Coordinator) readFile(ctx context.Context, commit git.Commit) (model.File, error) {
 	name, text, err := commit.ReadFile(ctx, model.FileNames(), ron.MaxSize)
 	switch {

@@ -45,8 +45,8 @@ func (b build) jobStatus(name string, state model.StatusState, text string) stat
 	return s
 }
 
-// endedJobStatus returns the status of a finished job, which is not a failure unless the job fails the build. passing
-// is true if no job has failed the build yet.
+// endedJobStatus returns the status of a finished job, which is not a failure unless the job fails the build. The parameter passing is true if no job has
+// failed the build yet.
 func (b build) endedJobStatus(j job, passing bool) status {
 	switch {
 	case j.State == runner.JobSucceeded:
@@ -78,9 +78,8 @@ func (b build) describe(text string) string {
 	return string(chars)
 }
 
-// wantSQL stores the statuses to send. Several builds can share a commit. The newest result wins, and a build without a
-// result never replaces that of another. A job's first pending status is delayed by $6. If $7 is true, a status is sent
-// only if its state has changed.
+// wantSQL stores the statuses to send. Several builds can share a commit. The newest result wins, and a build without a result never replaces another build's
+// result. A job's first pending status is delayed by $6. If $7 is true, a status is sent only if its state has changed.
 const wantSQL = `
 INSERT INTO forge.statuses AS s (repository_id, commit, build, context, state, description, link, verdict, due_at)
 SELECT $1, $2, $3, n.context, n.state, n.description, n.link, n.verdict,
@@ -121,7 +120,7 @@ func (c *Coordinator) queueFinalStatuses(q *pgx.Batch, b build, e ending, jobs [
 		summary = b.summary(model.StatusSuccess, "succeeded")
 	case model.Failed, model.Invalid:
 		summary.State = model.StatusFailure
-	case model.Filtered: // a required check must not block a change that needs no job
+	case model.Filtered: // Report success, because a required check must not block a change that needs no job.
 		summary = b.summary(model.StatusSuccess, "no job to run: "+e.reason)
 		summary.Verdict = false
 	default:

@@ -37,7 +37,7 @@ func statusOf(err error) int {
 // NotFound reports whether the forge has answered that there is no such thing.
 func NotFound(err error) bool { return statusOf(err) == http.StatusNotFound }
 
-// Permanent reports whether the same request can never succeed.
+// Permanent reports whether err shows that repeating the request can never succeed.
 func Permanent(err error) bool {
 	return statusOf(err) == http.StatusUnprocessableEntity || statusOf(err) == http.StatusBadRequest
 }

@@ -22,7 +22,7 @@ import (
 // Pull is an open pull request.
 type Pull struct {
 	model.PullRequest
-	Commit string // its head
+	Commit string // the head commit of the pull request
 }
 
 // Status is a commit status as a forge holds it.
@@ -33,7 +33,7 @@ type Status struct {
 	URL         string
 }
 
-// API is what a forge offers besides Git.
+// API is the forge's HTTP API for pull requests, commit statuses and webhooks.
 type API interface {
 	// RepositoryID returns the repository's id, which stays the same when it is renamed.
 	RepositoryID(ctx context.Context, repo string) (string, error)
@@ -42,7 +42,7 @@ type API interface {
 	// IsOpen reports whether one pull request is open.
 	IsOpen(ctx context.Context, repo string, number int64) (bool, error)
 	SetStatus(ctx context.Context, repo, commit string, s Status) error
-	// Statuses returns the newest status of each context.
+	// Statuses returns the newest status of each context (the name of a check).
 	Statuses(ctx context.Context, repo, commit string) (map[string]Status, error)
 	// SetHook creates or updates the repository's webhook for the given URL. If the secret is empty, it removes the webhook.
 	SetHook(ctx context.Context, repo, url, secret string) error
@@ -65,10 +65,10 @@ type Forge struct {
 const (
 	defaultPoll = time.Minute
 	pageSize    = 100
-	maxPages    = 200 // guards against a server whose pages never end
+	maxPages    = 200 // a limit on pages, in case a server's list never ends
 )
 
-// New makes a forge. It reads the secrets to check them, and again at each use, so a renewed file needs no restart.
+// New makes a forge. The forge's secrets are read now to validate them, and again at each use, so a renewed file needs no restart.
 func New(cfg config.Forge, transport http.RoundTripper, now func() time.Time) (*Forge, error) {
 	f := &Forge{Name: cfg.Name, Poll: cmp.Or(cfg.Poll, defaultPoll), cfg: cfg, base: cfg.URL, user: cmp.Or(cfg.User, "x-access-token")}
 	for _, ref := range []config.SecretRef{cfg.Token, cfg.Secret} {
@@ -113,7 +113,8 @@ func (f *Forge) HookSecret() (string, error) { return readSecret(f.cfg.Secret) }
 // URL is where git fetches a repository.
 func (f *Forge) URL(repo string) string { return f.base + repo + ".git" }
 
-// Pages returns the URLs of a commit's and a pull request's pages at the forge. pull is 0 if there is no pull request. A plain Git server has no such pages.
+// Pages returns the URLs of a commit's and a pull request's pages at the forge. The parameter pull is 0 if there is no pull request. A plain Git server has no
+// such pages.
 func (f *Forge) Pages(repo, commit string, pull int64) (commitURL, pullURL string) {
 	if f.API == nil {
 		return "", ""
@@ -140,7 +141,7 @@ func (f *Forge) Remote(ctx context.Context, repo string) (git.Remote, error) {
 	return r, err
 }
 
-// SubmoduleName returns the repository that a submodule's URL names, if it is on this forge; else "". The URL itself
+// SubmoduleName returns the repository that a submodule's URL points to, or "" if it is not on this forge. The URL itself
 // is never fetched. A URL for ssh names the same repository as one for HTTP.
 func (f *Forge) SubmoduleName(parent, location string) string {
 	location = strings.TrimSuffix(strings.TrimSuffix(location, "/"), ".git")
@@ -169,13 +170,13 @@ func splitLocation(location string) (host, name string) {
 	return host[strings.IndexByte(host, '@')+1:], strings.TrimPrefix(name, "/")
 }
 
-// ownerAndName splits acme/shop.
+// ownerAndName splits a repository name such as acme/shop into its two parts.
 func ownerAndName(repo string) (owner, name string) {
 	owner, name, _ = strings.Cut(repo, "/")
 	return owner, name
 }
 
-// allPages collects the pages from 1 on. read returns the number of the next page, 0 after the last.
+// allPages collects the pages from 1 on. The function read returns the number of the next page, 0 after the last.
 func allPages[T any](read func(page int) (items []T, next int, err error)) (all []T, err error) {
 	for page, n := 1, 0; page != 0; n++ {
 		if n == maxPages {

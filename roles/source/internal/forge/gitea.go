@@ -79,7 +79,7 @@ func (g gitea) Pulls(ctx context.Context, repo string) (pulls []Pull, err error)
 	all, err := giteaPages(func(page sdk.ListOptions) ([]*sdk.PullRequest, *sdk.Response, error) {
 		return r.ListRepoPullRequests(r.owner, r.name, sdk.ListPullRequestsOptions{ListOptions: page, State: sdk.StateOpen, Sort: "oldest"})
 	})
-	if statusOf(err) == http.StatusNotFound { // an empty repository, a mirror, or one with pull requests switched off
+	if statusOf(err) == http.StatusNotFound { // Gitea answers 404 for an empty repository, a mirror, or one with pull requests switched off.
 		return nil, nil
 	}
 	for _, p := range all {
@@ -130,7 +130,7 @@ func (g gitea) Statuses(ctx context.Context, repo, commit string) (map[string]St
 	})
 	newest, ids := map[string]Status{}, map[string]int64{}
 	for _, s := range all {
-		if s != nil && s.ID > ids[s.Context] { // Compare IDs, because the list is sorted by a time that has only whole seconds.
+		if s != nil && s.ID > ids[s.Context] { // Find the newest status by its ID, because the list is sorted by a time that has only whole seconds.
 			ids[s.Context], newest[s.Context] = s.ID, Status{
 				Context: s.Context, State: model.StatusState(s.State), Description: s.Description, URL: s.TargetURL,
 			}

@@ -24,7 +24,7 @@ type gitHub struct {
 	now       func() time.Time
 	token     func(context.Context, string) (string, error)
 
-	app           *ghinstallation.AppsTransport // nil with a token
+	app           *ghinstallation.AppsTransport // nil if the forge is accessed with a token instead of as an App
 	mu            sync.Mutex
 	installations map[string]*ghinstallation.Transport // by the repositories' owner
 	// by repository owner, because each App installation has its own rate limit; with a token there is one limiter, under ""
@@ -154,7 +154,7 @@ func (g *gitHub) Pulls(ctx context.Context, repo string) (pulls []Pull, err erro
 	all, err := gitHubPages(func(page sdk.ListOptions) ([]*sdk.PullRequest, *sdk.Response, error) {
 		return r.PullRequests.List(ctx, r.owner, r.name, &sdk.PullRequestListOptions{State: "open", Sort: "created", Direction: "asc", ListOptions: page})
 	})
-	if NotFound(err) { // pull requests are switched off
+	if NotFound(err) { // GitHub answers 404 if pull requests are switched off.
 		return nil, nil
 	}
 	for _, p := range all {

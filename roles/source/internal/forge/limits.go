@@ -40,7 +40,7 @@ type rateLimiter struct {
 	postedTo time.Time // the time at which all POSTs so far would have been sent if they were evenly paced
 }
 
-// admit returns how long a request waits for its turn.
+// admit returns how long a request must wait before it may be sent.
 func (l *rateLimiter) admit(method string) (wait time.Duration, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -106,7 +106,7 @@ func (l *rateLimiter) pauseOf(answer *http.Response) (pause time.Duration, limit
 	if reset, err := strconv.ParseInt(answer.Header.Get("X-RateLimit-Reset"), 10, 64); err == nil && answer.Header.Get("X-RateLimit-Remaining") == "0" {
 		return bounded(time.Unix(reset, 0).Sub(l.now())), true
 	}
-	// Only its message distinguishes a secondary limit from a missing permission.
+	// Read the body, because only its message distinguishes GitHub's secondary rate limit from a missing permission.
 	message, _ := io.ReadAll(io.LimitReader(answer.Body, 16<<10)) // If this fails, the status alone decides.
 	answer.Body.Close()
 	answer.Body = io.NopCloser(bytes.NewReader(message))

@@ -28,7 +28,7 @@ func (c Commit) run(ctx context.Context, cmd command) ([]byte, error) {
 	return out, c.noteDamage(err)
 }
 
-// noteDamage returns err. If that shows damage, the next use of the mirror rebuilds it.
+// noteDamage returns err. If err shows that the mirror is damaged, the mirror is rebuilt at its next use.
 func (c Commit) noteDamage(err error) error {
 	if errors.Is(err, errLostObject) || says(err, damagedObject) {
 		c.mirror.condemn(c.generation)
@@ -36,8 +36,8 @@ func (c Commit) noteDamage(err error) error {
 	return err
 }
 
-// condemn marks a generation of the mirror as damaged. Later generations are unaffected, so a reader whose mirror was
-// deleted under it cannot cause the new one to be deleted too.
+// condemn marks one generation of the mirror as damaged; a new generation begins each time that the mirror is deleted. Later generations are unaffected, so a
+// reader whose mirror was deleted under it cannot cause the new one to be deleted too.
 func (m *Mirror) condemn(generation int64) {
 	if generation == m.generation.Load() {
 		m.condemned.Store(generation + 1)

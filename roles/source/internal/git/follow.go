@@ -1,4 +1,4 @@
-// This file keeps a mirror in step with a listing of refs. An ordinary fetch walks every ref of both sides several times, so where
+// This file updates a Git mirror to match the remote's list of refs. An ordinary fetch walks every ref of both sides several times, so where
 // there are many, only those that have moved are fetched.
 
 package git
@@ -35,13 +35,13 @@ type followed struct {
 	wholeAt    time.Time // the time of the last fetch of all refs
 }
 
-// hasJustFetched reports whether the last fetch was for the commit. Git has then checked that it has all its objects.
+// hasJustFetched reports whether the last fetch brought the given commit. If so, Git has already checked that the mirror has all of its objects.
 func (m *Mirror) hasJustFetched(id string) bool {
 	f := m.followed.Load()
 	return f != nil && f.generation == m.generation.Load() && slices.Contains(f.arrived, id)
 }
 
-// Follow updates the mirror's branches and tags to match the listing refs, or a newer state of the remote. It retains the map refs.Commits.
+// Follow updates the mirror's branches and tags to match the parameter refs, or a newer state of the remote. It retains the map refs.Commits.
 func (m *Mirror) Follow(ctx context.Context, r Remote, refs Refs) error {
 	return m.write(ctx, func(ctx context.Context) error {
 		was := m.followed.Swap(nil)

@@ -27,16 +27,16 @@ import (
 type Remote struct {
 	Forge         string // the forge's name; each forge has its own concurrency limit
 	URL           string
-	Authorization string // the header's value; "" for none
+	Authorization string // the value of the Authorization header; "" for none
 }
 
 // Limits on git processes. Each forge has its own slots, and local work in mirrors has another set.
 const (
 	quickSlots = 4               // the number of concurrent operations, not counting slow ones
 	slowAfter  = 2 * time.Second // an operation that takes longer counts as slow, and no longer occupies one of quickSlots
-	allSlots   = 64              // operations at a time, the slow ones included
+	allSlots   = 64              // the number of concurrent operations, including the slow ones
 	niceness   = 10              // git runs at a low CPU priority, because its daemon is usually the Raft leader too
-	killWait   = 3 * time.Second // after this, a process in an uninterruptible read is abandoned
+	killWait   = 3 * time.Second // how long to wait for a killed process; after that, a process that is stuck in an uninterruptible read is abandoned
 	maxOutput  = 64 << 20
 	maxStderr  = 4 << 10
 )
@@ -161,7 +161,7 @@ var refusal = regexp.MustCompile(
 // Refused reports whether a forge has answered that it has no such repository for this credential.
 func Refused(err error) bool { return says(err, refusal) }
 
-// says reports whether err is a failure of git whose output matches words.
+// says reports whether err is a failure of git whose output matches the regular expression words.
 func says(err error, words *regexp.Regexp) bool {
 	var exit *exitError
 	return errors.As(err, &exit) && words.MatchString(exit.stderr)
@@ -192,7 +192,7 @@ func (c command) environment() []string {
 	return append(append(env, fmt.Sprintf("GIT_CONFIG_COUNT=%d", len(settings))), c.env...)
 }
 
-// stream runs the command and lets read consume its output. If read fails, git is killed.
+// stream runs the command and lets the function read consume its output. If read fails, git is killed.
 func (c command) stream(ctx context.Context, read func(io.Reader) error) error {
 	running, kill := context.WithCancel(ctx)
 	defer kill()
@@ -200,7 +200,8 @@ func (c command) stream(ctx context.Context, read func(io.Reader) error) error {
 	stderr := &head{}
 	cmd.Dir, cmd.Env, cmd.Stdin, cmd.Stderr = "/", c.environment(), c.stdin, stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // Kill its helpers too.
+	// Kill the whole process group, so that git's helper processes die too.
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -208,13 +209,13 @@ func (c command) stream(ctx context.Context, read func(io.Reader) error) error {
 	if err != nil {
 		return &exitError{verb: c.args[0], cause: err}
 	}
-	_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, niceness) // It may have exited already.
+	_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, niceness) // The error is ignored, because git may have exited already.
 	defer context.AfterFunc(ctx, func() { out.Close() })()
 	readErr := read(out)
 	if readErr != nil {
 		kill()
 	}
-	ended := tasks.Async(cmd.Wait) // The result is awaited, unless the process is stuck in the kernel.
+	ended := tasks.Async(cmd.Wait) // Wait in a goroutine, so that a process that is stuck in the kernel can be abandoned.
 	select {
 	case err = <-ended:
 	case <-ctx.Done():

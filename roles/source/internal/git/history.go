@@ -1,4 +1,4 @@
-// This file creates the .git folder for `git: true`. It has the commit's history and the tags in it, and no remote or credential.
+// This file creates the .git folder for `git: true`. The folder has the commit's history and the tags within that history, but no remote or credential.
 
 package git
 

@@ -71,7 +71,7 @@ func (m *Mirror) Fetch(ctx context.Context, r Remote) error {
 	return m.fetch(ctx, r, allBranches, allTags)
 }
 
-// write runs change under the mirror's write lock, with the timeout of a fetch.
+// write runs the function change under the mirror's write lock, with the timeout of a fetch.
 func (m *Mirror) write(ctx context.Context, change func(context.Context) error) error {
 	select {
 	case m.writing <- struct{}{}:
@@ -90,7 +90,7 @@ func (m *Mirror) fetch(ctx context.Context, r Remote, refspecs ...string) error 
 
 // fetchHeld fetches the refspecs. The caller must hold m.writing.
 func (m *Mirror) fetchHeld(ctx context.Context, r Remote, refspecs ...string) error {
-	if len(refspecs) > 1 { // This is a fetch of all refs. A single refspec updates no ref.
+	if len(refspecs) > 1 { // Several refspecs mean a fetch of all refs. A fetch with a single refspec updates no ref.
 		m.followed.Store(nil)
 	}
 	c := m.command(append([]string{
@@ -152,7 +152,7 @@ type Commit struct {
 	generation          int64 // the mirror's generation
 }
 
-// Commit returns a commit, and fetches it if the mirror lacks it. pull is its pull request's number, or 0.
+// Commit returns a commit, and fetches it if the mirror lacks it. The parameter pull is its pull request's number, or 0.
 func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (Commit, error) {
 	if !objectID.MatchString(id) {
 		return Commit{}, fmt.Errorf("%w %.64q", ErrNoCommit, id)
@@ -168,7 +168,7 @@ func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (C
 	// id.
 	others := []string{id}
 	if pull != 0 {
-		others = []string{string(model.PullRef(pull)), id} // Create no ref, which would keep the objects forever.
+		others = []string{string(model.PullRef(pull)), id} // Fetch without creating a local ref, because a ref would keep the objects forever.
 	}
 	c, err := m.local(ctx, id)
 	for _, refspec := range others {

@@ -16,7 +16,7 @@ import (
 // objects reads the answers of `git cat-file --batch`.
 type objects struct{ *bufio.Reader }
 
-// next returns the type and size of the next object, whose content and a newline follow. A missing one has neither.
+// next returns the type and size of the next object, whose content and a newline follow. A missing object has neither type nor size.
 func (o objects) next() (kind string, size int64, err error) {
 	line, err := o.ReadString('\n')
 	fields := strings.Fields(line)
@@ -109,7 +109,7 @@ func (c Commit) entries(ctx context.Context, sizes bool, admit func(entry) error
 			}
 			e := entry{mode: fields[0], id: fields[2], path: path}
 			if sizes {
-				e.size, _ = strconv.ParseInt(fields[3], 10, 64) // a submodule has none
+				e.size, _ = strconv.ParseInt(fields[3], 10, 64) // The error is ignored, because a submodule has no size.
 			}
 			if err := admit(e); err != nil {
 				return err

@@ -26,7 +26,7 @@ type note uint8
 
 const (
 	notePointer note = 1 // a Git LFS pointer
-	noteLeftOut note = 2 // a link that leads out of the tree
+	noteLeftOut note = 2 // a symlink that points out of the tree, and is left out
 )
 
 // Warnings describes the files that a job may find missing, such as Git LFS content. The list is complete once the tree is packed.
@@ -44,7 +44,7 @@ func (t *Tree) Warnings() (all []string) {
 	return all[:min(len(all), maxWarnings)]
 }
 
-// Pack writes a job's source as a tar in zstd, with the commit's time on every file. With a base it writes only the changes to that.
+// Pack writes a job's source as a tar in zstd, with the commit's time on every file. If base is not nil, it writes only the changes relative to that base.
 func (t *Tree) Pack(ctx context.Context, base *Base, w io.Writer) error {
 	return t.pack(ctx, base, t.options.History, w)
 }

@@ -127,7 +127,7 @@ func (g *Git) advertisement(ctx context.Context, r Remote) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	req.Header.Set("User-Agent", "git/forgeyard") // some servers route by this prefix
+	req.Header.Set("User-Agent", "git/forgeyard") // Some servers recognize Git requests by the User-Agent prefix "git/".
 	req.Header.Set("Cache-Control", "no-cache")
 	if r.Authorization != "" {
 		req.Header.Set("Authorization", r.Authorization)
@@ -183,8 +183,8 @@ func readAdvertisement(body io.Reader) (listing []byte, err error) {
 	return listing, nil
 }
 
-// readFolder gives up when ctx is cancelled. A read on a share that hangs cannot be interrupted, so it is abandoned,
-// and no other read of that folder begins before it has returned.
+// readFolder returns the fingerprint of a local repository's refs. It gives up when ctx is cancelled. A read on a network share that hangs cannot be
+// interrupted, so it is abandoned, and no other read of that folder begins before it has returned.
 func (g *Git) readFolder(ctx context.Context, dir string) (Fingerprint, error) {
 	g.mu.Lock()
 	if g.reading[dir] == nil {

@@ -33,7 +33,7 @@ func diskSpace(dir string) (free, size int64, err error) {
 	return int64(st.Bavail) * int64(st.Bsize), int64(st.Blocks) * int64(st.Bsize), err
 }
 
-// checkReserve returns an errNoRoom if less than the reserve is free.
+// checkReserve returns an errNoRoom if the free disk space is below the reserve.
 func (g *Git) checkReserve() error {
 	free, size, err := g.disk(g.dir)
 	if reserve := min(size/10, maxReserve); err == nil && free < reserve {
@@ -42,7 +42,7 @@ func (g *Git) checkReserve() error {
 	return nil
 }
 
-// makeRoom deletes idle mirrors, the longest unused first, until the reserve is free.
+// makeRoom deletes idle mirrors, the longest unused first, until the free disk space exceeds the reserve.
 func (g *Git) makeRoom() error {
 	if g.checkReserve() == nil {
 		return nil
@@ -51,7 +51,7 @@ func (g *Git) makeRoom() error {
 	slices.SortFunc(all, func(x, y *Mirror) int { return x.usedAt().Compare(y.usedAt()) })
 	for _, m := range all {
 		if time.Since(m.usedAt()) > idleAfter && g.checkReserve() != nil {
-			_ = m.unlessBusy(m.discard) // The check below reports a lack of space.
+			_ = m.unlessBusy(m.discard) // The error is ignored, because the check below reports a remaining lack of space.
 		}
 	}
 	return g.checkReserve()
@@ -111,14 +111,14 @@ func (m *Mirror) usedAt() time.Time {
 func (m *Mirror) removeLeftovers() {
 	for _, pattern := range []string{"objects/pack/tmp_*", "objects/pack/.tmp-*", "objects/tmp_*", "objects/??/tmp_*"} {
 		for _, path := range glob(m.dir, pattern) {
-			_ = os.RemoveAll(path) // the next failure or tidying tries again
+			_ = os.RemoveAll(path) // The error is ignored, because the next failed fetch or cleanup tries again.
 		}
 	}
 }
 
 // glob matches pattern below dir. Special characters in dir are taken literally.
 func glob(dir, pattern string) (paths []string) {
-	names, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid
+	names, _ := fs.Glob(os.DirFS(dir), pattern) // Glob cannot fail, because the patterns are valid.
 	for _, name := range names {
 		paths = append(paths, filepath.Join(dir, name))
 	}
@@ -155,7 +155,7 @@ func (g *Git) Tidy(ctx context.Context, gone func(repository int64) bool) (err e
 			}
 		}
 		if gone(id) {
-			_ = os.Remove(filepath.Join(g.dir, name)) // A busy mirror is removed next time.
+			_ = os.Remove(filepath.Join(g.dir, name)) // This fails while the folder still has a busy mirror, which is removed next time.
 		}
 	}
 	return errors.Join(err, g.makeRoom())

@@ -25,8 +25,8 @@ type PackOptions struct {
 	Repository string // the commit's repository
 	Limits     artifact.Limits
 	History    bool // add a .git with the commit's history and tags
-	// Submodule resolves a submodule that the repository parent references by url. It returns the submodule's repository name
-	// and its commit. The name is "" if the build may not fetch the submodule.
+	// Submodule resolves a submodule that is referenced by the given URL in the repository named by the parameter parent. It returns the submodule's repository
+	// name and its commit. The name is "" if the build may not fetch the submodule.
 	Submodule func(ctx context.Context, parent, url, commit string) (name string, c Commit, err error)
 }
 
@@ -264,7 +264,7 @@ func (c Commit) measure(ctx context.Context, entries []*entry) error {
 	})
 }
 
-// readObjects calls read for each entry's blob. With the mode --batch, read must consume its content and a newline.
+// readObjects calls the function read for each entry's blob. With the mode --batch, that function must consume its content and a newline.
 func (c Commit) readObjects(ctx context.Context, mode string, entries []*entry, read func(o objects, e *entry, size int64) error) error {
 	if len(entries) == 0 {
 		return nil

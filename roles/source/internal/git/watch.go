@@ -18,7 +18,7 @@ type watcher struct {
 	changed      map[string]bool // by repository
 }
 
-// Folder returns the path that a URL names, and reports whether it is one on this machine.
+// Folder returns the path in a repository's URL, and reports whether the URL refers to a folder on this machine.
 func Folder(url string) (path string, ok bool) {
 	path = strings.TrimPrefix(url, "file://")
 	return path, filepath.IsAbs(path)

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Watch calls wake when a ref changes in a local repository that List has read since Watch began. It returns nil when ctx ends.
+// Watch calls the function wake when a ref changes in a local repository that List has read since Watch began. It returns nil when ctx ends.
 func (g *Git) Watch(ctx context.Context, wake func()) error {
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {

@@ -19,7 +19,8 @@ type ReleaseAPI interface {
 	// Create makes a release of a run's outputs (JOB/NAME). It does nothing if that run has made it already.
 	Create(ctx context.Context, project, version, run string, outputs []string) error
 	// Prepare runs the admission checks for a promotion. It returns the promotion's ID, and a function that queues the SQL to store it. That SQL first cancels
-	// the channel's current promotion, if it is listed in replaces and waits for approval. queue is nil while any other promotion is in flight.
+	// the channel's current promotion, if it is listed in the parameter replaces and waits for approval. The returned function is nil while any other promotion
+	// is in flight.
 	Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error)
 	// EnsureChannel creates a channel without publishers and approvals, unless it exists.
 	EnsureChannel(ctx context.Context, project, channel string) error
