@@ -9,8 +9,8 @@
 //
 // A child's standard streams and exit status belong to its mode. Other packages' init functions may run in it first.
 //
-// The arguments and variables in the table are a stable interface, because during an upgrade a running process of one
-// release starts the binary of another. The product has no other init functions; a test enforces that.
+// The arguments and variables in the table are a stable interface, because during an upgrade a running process of one Forgeyard release starts the binary of
+// another. The product has no other init functions; a test enforces that.
 package childmode
 
 import "os"
@@ -67,7 +67,7 @@ func (m Mode) selectedBy(in invocation) bool {
 	set := func(variable string) bool { return in.getenv(variable) != "" }
 	switch m {
 	case Supervise:
-		// The variable shows that an agent or a keeper started the process, and not a user who passes the argument to a job.
+		// The environment variable proves that an agent or a keeper started the process. The argument alone could come from a user's job.
 		return last(SuperviseArgument) && set(SupervisorVariable)
 	case Contain:
 		return first(ContainArgument) && count == 1

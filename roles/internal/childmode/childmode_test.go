@@ -1,4 +1,4 @@
-// This file pins the invocations that select each mode, since earlier releases use them too.
+// This file fixes the arguments and variables that select each helper mode, because earlier Forgeyard releases start this binary with them too.
 
 package childmode
 

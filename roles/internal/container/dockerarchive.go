@@ -52,7 +52,7 @@ func findManifest(layout fs.FS) (v1.Manifest, error) {
 func sharedLayers(layout fs.FS, m v1.Manifest, earlier []Image) (most int) {
 	var config v1.Image
 	if text, err := fs.ReadFile(layout, BlobPath(m.Config.Digest)); err != nil || json.Unmarshal(text, &config) != nil {
-		return 0 // Docker will report the problem.
+		return 0 // The error is ignored here, because Docker will report the problem.
 	}
 	for _, image := range earlier {
 		n, own, other := 0, config.RootFS.DiffIDs, image.RootFS.Layers
@@ -65,7 +65,7 @@ func sharedLayers(layout fs.FS, m v1.Manifest, earlier []Image) (most int) {
 }
 
 // writeDockerArchive writes an image as an archive for `docker load`.
-// It omits the base layers that the images in earlier share with it, because Docker does not read layers that it already has.
+// It omits the base layers that it shares with the images in the parameter earlier, because Docker does not read layers that it already has.
 func writeDockerArchive(out io.Writer, dir, tag string, earlier []Image) error {
 	layout := os.DirFS(dir)
 	m, err := findManifest(layout)

@@ -1,4 +1,5 @@
-// This file detects what a container runtime can do on this machine. Without a cgroup to write to, a runtime drops limits and still runs the container.
+// This file detects what a container runtime can do on this machine. That is needed because a runtime without a writable cgroup silently ignores resource
+// limits.
 
 package container
 
@@ -22,7 +23,7 @@ const (
 	Pids   Controller = "pids"
 )
 
-// controllerOf returns what enforces an argument of the run command, or "" if it sets no limit.
+// controllerOf returns the cgroup controller that enforces an argument of the run command, or "" if the argument sets no limit.
 func controllerOf(arg string) Controller {
 	switch flag, _, _ := strings.Cut(arg, "="); {
 	case strings.HasPrefix(flag, "-m"), strings.HasPrefix(flag, "--memory"):
@@ -54,7 +55,7 @@ var oldPodman = regexp.MustCompile(`^\S+ version [0-3]\.`)
 
 // examine queries the runtime's properties. A runtime that reports none is assumed to enforce its limits.
 func (r *Runtime) examine(ctx context.Context, version string) engine {
-	if strings.HasPrefix(version, "Docker") { // Podman's docker wrapper prints its name in lower case.
+	if strings.HasPrefix(version, "Docker") { // This matches only the real Docker, because Podman's docker wrapper prints its name in lower case.
 		info, _ := r.ask(ctx, "info", "--format", "{{json .}}")
 		e := dockerEngine(info)
 		e.docker, e.containerdStore = true, strings.Contains(info, "io.containerd.snapshotter")
@@ -67,7 +68,7 @@ func (r *Runtime) examine(ctx context.Context, version string) engine {
 	return e
 }
 
-// podmanEngine reads podman info. ownParent says that the operator has named a cgroup that the user may write to.
+// podmanEngine parses the output of `podman info`. The parameter ownParent is true if the operator has set a parent cgroup that the user may write to.
 func podmanEngine(text string, ownParent bool) engine {
 	var info struct {
 		Host struct {
@@ -97,7 +98,7 @@ func podmanEngine(text string, ownParent bool) engine {
 	return e
 }
 
-// dockerEngine reads docker info.
+// dockerEngine parses the output of `docker info`.
 func dockerEngine(text string) engine {
 	var info struct {
 		SecurityOptions                             []string

@@ -40,7 +40,7 @@ var (
 	}
 )
 
-// RuleSets returns the places in which the runtime has rules now. They depend on its version and its settings.
+// RuleSets returns the places in the firewall where the runtime currently has rules. They depend on its version and its settings.
 func (r *Runtime) RuleSets(ctx context.Context) (found []RuleSet) {
 	sets := podmanRuleSets
 	if r.engine.docker {
@@ -67,7 +67,7 @@ func (s RuleSet) look(ctx context.Context) (present bool, err error) {
 	return s.mark.Match(out), err
 }
 
-// ReloadNetwork makes Podman write the rules of a running container again. The container keeps its address.
+// ReloadNetwork makes Podman write the firewall rules of a running container again. The container keeps its address.
 func (r *Runtime) ReloadNetwork(ctx context.Context, name string) error {
 	_, err := r.ask(ctx, "network", "reload", name)
 	return err

@@ -60,7 +60,7 @@ func (r *Runtime) inspectAll(ctx context.Context, names []string) (found []Image
 }
 
 // LockNames serializes changes to image names among the processes of this machine, because one of two concurrent
-// changes can be lost. The lock is the name of an abstract socket. Any process can take it, so the wait is bounded.
+// changes can be lost. The lock is the name of an abstract socket. Any process can take that name, so the wait has a timeout.
 func LockNames(ctx context.Context) (unlock func()) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -80,14 +80,15 @@ func (r *Runtime) Tag(ctx context.Context, id, name string) error {
 	return err
 }
 
-// RemoveImage removes a name, and the image with its last name. It fails if a container uses the image. The caller holds LockNames.
+// RemoveImage removes one name of an image, and the image itself if that was its last name. It fails if a container uses the image. The caller holds LockNames.
 func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
 	_, err := r.call(ctx, client.Command{Argv: []string{"rmi", name}})
 	return err
 }
 
 // Load loads the image of an OCI layout for this machine's architecture, under a name like localhost/NAME. Layers that the store has are not read. With Docker,
-// that applies only to the layers of the images in earlier. Podman does not always apply the name, so the caller must tag an image whose RepoTags lack it.
+// that applies only to the layers of the images in the parameter earlier. Podman does not always apply the name, so the caller must tag an image whose RepoTags
+// lack it.
 func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image) (Image, error) {
 	if r.engine.docker {
 		// Fall back to loading all layers.
@@ -97,14 +98,14 @@ func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image
 				return Image{}, err
 			}
 		}
-		// containerd's store uses the digests of manifests as ids
+		// Derive the image's id from the layout, except with containerd's store, which uses the digests of manifests as ids.
 		if image, err := describeLayout(os.DirFS(layout)); err == nil && !r.engine.containerdStore {
 			image.RepoTags = []string{name + ":latest"}
 			return image, nil
 		}
 		return r.Inspect(ctx, name)
 	}
-	// Podman names an image after the layout's path, and refuses a path that makes no valid name.
+	// Load through a temporary path, because Podman names an image after the layout's path, and refuses a path that is not a valid name.
 	dir, err := os.MkdirTemp("", "forgeyard-image")
 	if err != nil {
 		return Image{}, err
@@ -139,7 +140,7 @@ type loads struct {
 func (r *Runtime) loadArchive(ctx context.Context, layout, name string, earlier []Image) error {
 	archive, w := io.Pipe()
 	defer archive.Close()
-	go func() { w.CloseWithError(writeDockerArchive(w, layout, name+":latest", earlier)) }() // ends when archive is closed
+	go func() { w.CloseWithError(writeDockerArchive(w, layout, name+":latest", earlier)) }() // This goroutine exits when the archive's reader is closed.
 	_, err := r.call(ctx, client.Command{Argv: []string{"load", "--quiet"}, Input: archive})
 	return err
 }

@@ -42,7 +42,7 @@ type Launchers struct {
 	prepared Launcher
 }
 
-// launcherDir returns the launcher folder of this build. Each build has its own, because containers of an earlier build may still be running.
+// launcherDir returns the launcher folder of this Forgeyard binary. Each binary has its own, because containers of an earlier binary may still be running.
 func launcherDir(parent string) (string, error) {
 	info, err := os.Stat(self)
 	if err != nil {
@@ -51,7 +51,7 @@ func launcherDir(parent string) (string, error) {
 	return filepath.Join(parent, "launchers", fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, info.Size(), info.ModTime().UnixNano())))), nil
 }
 
-// RemoveOld removes the launchers of other builds below parent. No container may be using them.
+// RemoveOld removes the launchers of other Forgeyard binaries below the folder parent. No container may be using them.
 func (*Launchers) RemoveOld(parent string) error {
 	own, err := launcherDir(parent)
 	entries, _ := os.ReadDir(filepath.Dir(own)) // A missing folder counts as empty.
@@ -63,7 +63,7 @@ func (*Launchers) RemoveOld(parent string) error {
 	return err
 }
 
-// Prepare returns the launcher of this build, and copies it below parent if it is not there.
+// Prepare returns the launcher of this Forgeyard binary. It copies the binary into a folder below parent if it is not there yet.
 func (l *Launchers) Prepare(parent string) (Launcher, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,8 +87,8 @@ func (l *Launchers) Prepare(parent string) (Launcher, error) {
 	return l.prepared, nil
 }
 
-// trimLaunchers removes the launcher folders of other builds, except the newest. Otherwise they would pile up under a keeper that is only ever upgraded in
-// place, because it always has running containers. Those containers are unaffected, because they already have their files open.
+// trimLaunchers removes the launcher folders of other Forgeyard binaries, except the newest. Otherwise they would pile up under a keeper that is only ever
+// upgraded in place, because it always has running containers. Those containers are unaffected, because they already have their files open.
 func trimLaunchers(own string) error {
 	entries, err := os.ReadDir(filepath.Dir(own))
 	var others []os.FileInfo

@@ -58,7 +58,8 @@ func (r *Runtime) PublishedPort(ctx context.Context, name string, port int) (int
 
 // PID returns the id of a container's first process on this machine, or 0 if the container does not run.
 func (r *Runtime) PID(ctx context.Context, name string) int {
-	text, _ := r.ask(ctx, "container", "inspect", "--format", "{{if .State.Running}}{{.State.Pid}}{{end}}", name) // the container may not exist yet
+	// The error is ignored, because the container may not exist yet.
+	text, _ := r.ask(ctx, "container", "inspect", "--format", "{{if .State.Running}}{{.State.Pid}}{{end}}", name)
 	pid, _ := strconv.Atoi(text)
 	return pid
 }
@@ -88,7 +89,8 @@ func Listeners(pid int) []netip.AddrPort {
 func socketTables(pid int) string {
 	var tables []byte
 	for _, table := range []string{"tcp", "tcp6"} {
-		text, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", table)) // a process that has ended has none
+		// The error is ignored, because a process that has exited has no socket tables.
+		text, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", table))
 		tables = append(tables, text...)
 	}
 	return string(tables)

@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// RunFailed is the exit status with which a client says that it has started no container.
+// RunFailed is the exit status with which podman or docker reports that it could not start the container.
 const RunFailed = 125
 
 // Spec describes a container. It is removed when it exits, gains no privileges, and has no log in the runtime.
@@ -35,12 +35,12 @@ type Spec struct {
 	// AsCaller runs the container as the user that maps to this process's user, so that this process owns the files that the container writes.
 	AsCaller  bool
 	AsRoot    bool
-	Namespace *UserNamespace // needs Runtime.MapsUsers
-	Groups    []int          // supplementary, as the container sees them
+	Namespace *UserNamespace // the container's user namespace; allowed only if Runtime.MapsUsers is true
+	Groups    []int          // the supplementary group ids, as the container sees them
 	// Threads bounds the container's threads where the runtime can enforce that; 0: the runtime's default.
 	Threads int
 
-	// SharedMemory is the size of /dev/shm in bytes; 0: the operator's choice, or else Memory, but at least 1 GiB.
+	// SharedMemory is the size of /dev/shm in bytes; if it is 0, the operator's option applies, or else the size is Memory, but at least 1 GiB.
 	SharedMemory int64
 	// Hostname is the container's host name. It is ignored if the operator's options share the host name of the machine or of another container.
 	Hostname string
@@ -60,7 +60,7 @@ type Spec struct {
 	Interactive bool // standard input stays connected
 	Terminal    bool
 
-	launched bool // its first process is a Launcher, which forbids new privileges itself
+	launched bool // true if the container's first process is a Launcher, which forbids new privileges itself
 }
 
 // minSharedMemory replaces the runtimes' 64 MB, which are too few for PostgreSQL and browsers. Only used pages take memory.
@@ -122,7 +122,7 @@ const untypableKeys = "\xff,\xfe,\xc0,\xfd,\xc1,\xfc,\xf8,\xfb"
 func (r *Runtime) RunCommand(s Spec) []string {
 	args := []string{
 		"run", "--rm", "--name", s.Name, "--cap-drop", "MKNOD",
-		"--log-driver", "none", // the runtime's copy of the output would be unmasked and unbounded
+		"--log-driver", "none", // Turn off the runtime's own log, because that copy of the output would have unmasked secrets and no size limit.
 	}
 	add := func(wanted bool, more ...string) {
 		if wanted {
@@ -161,7 +161,7 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	if s.Namespace != nil {
 		args = append(args, s.Namespace.options()...)
 	}
-	// Docker lets every user of a container listen on any port, and Podman does not.
+	// Docker lets every user of a container listen on any port, but Podman needs a setting for the ports below 1024.
 	lowPort := slices.ContainsFunc(s.Publish, func(p Port) bool { return p.Inside < 1024 })
 	add(lowPort && !r.engine.docker && !r.operatorSharesNetwork(), "--sysctl", "net.ipv4.ip_unprivileged_port_start=0")
 	add(s.Threads != 0 && r.Enforces(Pids), "--pids-limit", strconv.Itoa(s.Threads))
@@ -169,7 +169,7 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	add(s.Terminal, "--tty")
 	add(s.Terminal && r.engine.docker, "--detach-keys="+untypableKeys)
 	add(!r.engine.docker, "--http-proxy=false", "--detach-keys=")
-	add(r.engine.oldPodman, "--stop-timeout", "0") // Old Podman's rm has no --time, and uses this timeout.
+	add(r.engine.oldPodman, "--stop-timeout", "0") // Old versions of Podman have no `rm --time`, and use this timeout instead.
 	args = append(args, r.operatorArgs(s)...)
 	// These limits come after the operator's options, and so override them. The operator's limits thus act as defaults for containers without their own.
 	add(s.Memory != 0, "--memory", strconv.FormatInt(s.Memory, 10), "--memory-swap", strconv.FormatInt(s.Memory, 10))

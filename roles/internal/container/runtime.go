@@ -43,8 +43,8 @@ func Installed(program string) bool {
 	return err == nil
 }
 
-// Open checks that a runtime responds, and returns it. command is podman or docker with its global options.
-// runArgs are the operator's options of the run command, which override all others.
+// Open checks that a runtime responds, and returns it. The parameter command is podman or docker with its global options. The parameter runArgs holds the
+// operator's options of the run command, which override all others.
 func Open(ctx context.Context, command, runArgs []string) (*Runtime, error) {
 	if len(command) == 0 {
 		return nil, errors.New("no container runtime is named")

@@ -20,17 +20,17 @@ import (
 // Store returns the folder in which the runtime keeps its images, or "" if the runtime has not said.
 func (r *Runtime) Store() string { return r.engine.store }
 
-// storeIn reads that folder from podman info or docker info.
+// storeIn extracts the folder of the image store from the output of `podman info` or `docker info`.
 func storeIn(text string) string {
 	var info struct {
 		DockerRootDir string
 		Store         struct{ GraphRoot string }
 	}
-	_ = json.Unmarshal([]byte(text), &info) // the folder is then unknown
+	_ = json.Unmarshal([]byte(text), &info) // The error is ignored, so the folder is then reported as unknown.
 	return cmp.Or(info.Store.GraphRoot, info.DockerRootDir)
 }
 
-// Tags returns the tags that the store has in a repository, each with the size of its image. Shared layers count in each.
+// Tags returns the tags that the image store has for an image repository, each with the size of its image. Shared layers count towards each image.
 func (r *Runtime) Tags(ctx context.Context, repository string) (map[string]int64, error) {
 	names, err := r.ask(ctx, "images", "--format", "{{.Repository}}:{{.Tag}}", "--filter", "reference="+repository)
 	if err != nil {
@@ -70,7 +70,7 @@ func (r *Runtime) InStore(store string, work func(*Runtime) error) error {
 	if _, err := os.Stat(filepath.Join(store, "vfs-images")); err == nil {
 		driver = "vfs"
 	}
-	scratch, err := os.MkdirTemp("/tmp", "forgeyard-podman") // Podman refuses more than 50 characters
+	scratch, err := os.MkdirTemp("/tmp", "forgeyard-podman") // Use /tmp, because Podman refuses a path of more than 50 characters here.
 	if err = errors.Join(err, ForgetPlace(store)); err == nil {
 		other := *r
 		other.argv = slices.Concat(r.argv, []string{"--root", store, "--runroot", scratch, "--storage-driver", driver})

@@ -25,7 +25,7 @@ func (r *Runtime) NameVolumes(s *Spec, declared map[string]struct{}) (names []st
 		folder = path.Clean("/" + folder)
 		mounted := slices.ContainsFunc(s.Mounts, func(m Mount) bool { return path.Clean(m.Target) == folder }) ||
 			slices.ContainsFunc(r.runArgs, func(arg string) bool { return strings.Contains(arg, folder) })
-		if mounted || strings.ContainsAny(folder, ":,") { // --volume cannot express such a path
+		if mounted || strings.ContainsAny(folder, ":,") { // Skip a path with ":" or ",", which --volume cannot express.
 			continue
 		}
 		name := fmt.Sprintf("%s-%d-tmp", s.Name, len(names))

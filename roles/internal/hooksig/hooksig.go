@@ -39,7 +39,7 @@ func (p Proof) Verify(secret []byte, body io.Reader) (valid bool, err error) {
 	r := bufio.NewReader(io.TeeReader(body, ofBody))
 	const field = "payload="
 	if start, _ := r.Peek(len(field)); bytes.Equal(start, []byte(field)) {
-		_, _ = r.Discard(len(field)) // The bytes are already buffered.
+		_, _ = r.Discard(len(field)) // Discard cannot fail, because the bytes are already buffered.
 		err = copyUnescaped(ofPayload, r)
 	} else {
 		_, err = io.Copy(io.Discard, r)
@@ -63,12 +63,12 @@ func copyUnescaped(to io.Writer, r *bufio.Reader) error {
 			c = ' '
 		case c == '%':
 			var value [1]byte
-			digits, _ := r.Peek(2) // A short read fails to decode below.
+			digits, _ := r.Peek(2) // The error is ignored, because a short read fails to decode below.
 			if n, _ := hex.Decode(value[:], digits); n == 1 {
 				c = value[0]
 				_, _ = r.Discard(2)
 			}
 		}
-		_ = w.WriteByte(c) // a hash does not fail
+		_ = w.WriteByte(c) // Writing to a hash never fails.
 	}
 }

@@ -4,8 +4,8 @@ package loop
 
 import "time"
 
-// Clock follows the database's clock from step to step. After the clock has been set back, stored times lie in the
-// future, and the work that waits for them must be planned again. The zero value is ready.
+// Clock tracks the database's time across the iterations of a loop, to notice when it goes backwards. After the clock has been set back, stored times lie in
+// the future, and the work that waits for them must be planned again. The zero value is ready.
 type Clock struct{ since, last time.Time }
 
 // Observe records a reading. It reports whether stored times must be checked: after the clock has gone back, and at the

@@ -1,4 +1,5 @@
-// Package loop runs the steps of a role: when they are due, when a wake-up arrives, and only while the guard is active.
+// Package loop runs a role's step function repeatedly: when it is due or a wake-up arrives, and only while this daemon still holds the role (its guard is
+// active).
 package loop
 
 import (
@@ -19,14 +20,14 @@ import (
 // maxFailures is how often in a row a step may fail before its loop ends and the supervisor restarts it.
 const maxFailures = 5
 
-// Outage is how long PostgreSQL may be unwritable for this node before a failed step releases the role.
-// Without this limit, only a write with an unknown outcome would release it. A writable server that rejects one statement is no reason to move the role.
+// Outage is how long PostgreSQL may be unwritable for this node before a failed step makes the daemon give up the role. Without this limit, only a write with
+// an unknown outcome would do that. A writable server that rejects one statement is no reason to move the role.
 const Outage = 5 * time.Second
 
 // stepPatience is how long a step may take before its loop counts as stalled, unless Config.Patience says otherwise.
 const stepPatience = 2 * time.Minute
 
-// burstRefill sets how fast Config.Burst refills: one wake-up for every burstRefill periods of Config.Rest.
+// burstRefill sets how fast the allowance Config.Burst recovers: it regains one wake-up after burstRefill times the duration Config.Rest.
 const burstRefill = 10
 
 // A Step does one bounded piece of work. It returns the longest time to wait before the next step; 0 means no wait.
@@ -54,7 +55,7 @@ type Config struct {
 	Burst    int                                   // the number of wake-ups that may skip Rest after a quiet period
 	Retry    time.Duration                         // pause after a failed step
 	Patience time.Duration                         // a step that takes longer is reported as stalled; 0: two minutes
-	Writable func() (ok bool, since time.Duration) // as store.Store.Writable
+	Writable func() (ok bool, since time.Duration) // reports whether PostgreSQL is writable, like store.Store.Writable
 	Logger   *slog.Logger
 
 	burst *rate.Limiter // set by Run
@@ -125,7 +126,8 @@ func aligned(next time.Duration) time.Duration {
 	return min(next, next-time.Second+tasks.Aligned(time.Second))
 }
 
-// wait waits for the duration next. It returns earlier if a wake-up arrives, though not before Rest, and soon after PostgreSQL becomes unavailable.
+// wait waits for the duration in the parameter next. It returns earlier if a wake-up arrives, though not before Rest, and soon after PostgreSQL becomes
+// unavailable.
 func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 	rested := time.Now().Add(min(c.Rest, next))
 	for left := next; ; {
@@ -154,12 +156,12 @@ func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 			return
 		}
 		if ok, _ := c.Writable(); !ok {
-			return // run a step now; it fails, so an idle role does not stay active without PostgreSQL
+			return // Run a step now. It will fail, so that an idle role does not stay active without PostgreSQL.
 		}
 	}
 }
 
-// Wake is a wake-up that coalesces. A nil Wake never fires.
+// Wake is a signal that wakes a loop. Several notifications before the loop wakes count as one. A nil Wake never fires.
 type Wake struct{ c chan struct{} }
 
 // NewWake makes a Wake with no wake-up pending.

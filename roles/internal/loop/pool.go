@@ -27,7 +27,7 @@ const forgetAfter = 2 * time.Minute
 // workerPatience is how long a worker may run before it counts as stalled, unless Pool.Patience says otherwise.
 const workerPatience = 15 * time.Minute
 
-// Pool belongs to one loop under one epoch. Only the loop's goroutine calls its methods.
+// Pool runs a loop's work concurrently, with one worker for each key. It belongs to one loop under one epoch, and only the loop's goroutine calls its methods.
 type Pool[K comparable] struct {
 	// MaxBackoff replaces the longest pause after a failure, if it is not zero.
 	MaxBackoff time.Duration
@@ -40,7 +40,7 @@ type Pool[K comparable] struct {
 	stepAt  time.Time     // the current time, fixed for a whole step, so that a backoff cannot expire between two calls of Start
 	slots   slots
 	cancel  context.CancelFunc // ends the workers' transactions
-	ctx     context.Context    // for the loop's steps, and so for its workers
+	ctx     context.Context    // the context for the loop's steps, and so also for its workers
 	all     tasks.Children
 }
 
@@ -56,7 +56,7 @@ type worker struct {
 // attempt is one call of a worker's Work.
 type attempt struct {
 	interrupt context.CancelFunc
-	awaited   atomic.Bool // the loop has more work for the key
+	awaited   atomic.Bool // true if the loop has more work for the key, and must be woken when this attempt finishes
 	done      atomic.Bool
 	err       error // valid once done
 }
@@ -65,7 +65,7 @@ type attempt struct {
 // Transactions must use ctx, because a canceled transaction has an unknown outcome and makes the role give up its epoch.
 type Work func(ctx, calls context.Context) error
 
-// WithPool returns a loop whose step hands work to a pool. newStep is called for each run of the loop.
+// WithPool returns a loop whose step hands work to a pool. The function newStep is called for each run of the loop.
 // The keys of finished workers are freed before each step, so what the step reads includes what they have committed.
 //
 // A restart of the loop interrupts the workers' external calls. Their transactions continue, and their keys stay busy.
@@ -132,7 +132,7 @@ func (p *Pool[K]) Start(ctx context.Context, key K, work Work) bool {
 	return p.StartNamed(ctx, key, fmt.Sprint(key), work)
 }
 
-// StartNamed is like Start, but shows name in the actor tree instead of a key that is not readable.
+// StartNamed is like Start, but shows the given name in the actor tree. Use it if the key is not readable for people.
 func (p *Pool[K]) StartNamed(ctx context.Context, key K, name string, work Work) bool {
 	if !p.ready(key) {
 		return false
@@ -161,7 +161,7 @@ func (p *Pool[K]) Plan(ctx context.Context, key K, inFlight bool, plan func() Wo
 		p.launch(ctx, w, work)
 		return
 	}
-	if w.err != nil { // the work that failed is no longer needed
+	if w.err != nil { // The failed work is no longer needed, because the function plan has returned none.
 		_ = w.entry.Run(ctx, func(context.Context) error { return nil })
 	}
 	w.err, w.failures, w.retryAt = nil, 0, p.stepAt
@@ -250,7 +250,7 @@ func (p *Pool[K]) reap() {
 	}
 }
 
-// Close ends the workers, waits for them and takes them out of the tree. WithPool arranges for the call.
+// Close stops the workers, waits for them and removes them from the actor tree. WithPool calls it automatically.
 func (p *Pool[K]) Close() {
 	p.cancel()
 	p.all.Wait()

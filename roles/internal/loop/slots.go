@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// maxActive workers of a pool run at a time. The others wait for their turn, in order.
+	// maxActive is how many workers of a pool run at a time. The others wait for their turn, in order.
 	maxActive = 16
 	// A worker that has run for slowAfter no longer counts as active, so that a few slow keys cannot hold up the rest.
 	slowAfter = time.Second

@@ -29,7 +29,7 @@ type Masker struct {
 
 	mu      sync.Mutex
 	held    []byte
-	covered int  // leading bytes of held that belong to a secret which began earlier
+	covered int  // the number of leading bytes in held that belong to a secret which began earlier
 	masking bool // the last byte that was passed on belonged to a secret
 }
 
@@ -50,7 +50,7 @@ func NewMasker(w io.Writer, values map[string]string) *Masker {
 	return m
 }
 
-// Warnings names the values that are too short to be masked well, in a sentence each.
+// Warnings returns one sentence for each secret whose value is too short to be masked well.
 func Warnings(values map[string]string) (warnings []string) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		switch n := len(strings.TrimSpace(values[name])); {

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
-// maxSize bounds a secret's file, in bytes. Linux takes at most 128 KiB in one variable.
+// maxSize is the maximum size of a secret's file, in bytes. Linux allows at most 128 KiB in one environment variable.
 const maxSize = 64 << 10
 
 // Read returns the value in a secret's file, without its final line breaks.

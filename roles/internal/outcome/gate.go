@@ -17,15 +17,16 @@ const GateSQL = `(forge.gate_facts(p.project, p.channel, p.action, p.version) ||
 // silenceLimit is how long after a rollout absent hosts may delay a gated promotion before people are notified.
 const silenceLimit = 10 * time.Minute
 
-// Gate is what the database knows about a promotion to a channel with a gate. A channel without one has nil.
+// Gate is what the database knows about a promotion to a channel with a gate. It is nil for a channel without a gate.
 type Gate struct {
-	After             string `json:"after"` // the environment in which the version must succeed first
-	Version           string `json:"version"`
-	Rollback          bool   `json:"rollback"`            // whether the promotion is a rollback
-	ChannelVersion    string `json:"channel_version"`     // the version that the promotion's channel points to now
-	Facts             *Facts `json:"facts"`               // nil: the environment has been deleted
-	Promoted          bool   `json:"promoted"`            // the version has been promoted to the environment's channel, or is about to be
-	ChannelRolledBack bool   `json:"channel_rolled_back"` // the environment's channel has rolled the version back
+	After          string `json:"after"` // the environment in which the version must succeed first
+	Version        string `json:"version"`
+	Rollback       bool   `json:"rollback"`        // whether the promotion is a rollback
+	ChannelVersion string `json:"channel_version"` // the version that the promotion's channel points to now
+	Facts          *Facts `json:"facts"`           // nil: the environment has been deleted
+	// true if the version has been promoted to the channel that the gating environment follows, or is about to be
+	Promoted          bool `json:"promoted"`
+	ChannelRolledBack bool `json:"channel_rolled_back"` // the environment's channel has rolled the version back
 
 	Maintenance []Period `json:"maintenance"` // the environment's recent maintenance periods, oldest first
 }

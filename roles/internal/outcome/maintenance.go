@@ -15,8 +15,8 @@ type Period struct {
 	Until time.Time `json:"until"` // zero while it lasts
 }
 
-// hiddenByMaintenance reports whether the version was live during a maintenance, and has not been open to visitors for the
-// length of its watch without a break.
+// hiddenByMaintenance reports whether a maintenance kept visitors from testing the version. That is so if the version was live during a maintenance, and was
+// never open to visitors for a whole watch period without a break.
 func (g *Gate) hiddenByMaintenance() (hidden bool) {
 	f := g.Facts
 	if f.Rollout == nil {

@@ -22,7 +22,7 @@ type Facts struct {
 	Environment    string     `json:"environment"`
 	Version        string     `json:"version"`
 	Now            time.Time  `json:"now"`
-	Follows        string     `json:"follows"`         // the environment's channel
+	Follows        string     `json:"follows"`         // the channel that the environment follows
 	ChannelVersion string     `json:"channel_version"` // the version that this channel points to now
 	Published      bool       `json:"published"`       // that channel has published the version at some time
 	Stopped        bool       `json:"stopped"`         // the environment is stopped now
@@ -48,7 +48,7 @@ type Rollout struct {
 	Reason      string         `json:"reason"`
 	Blameless   bool           `json:"blameless"` // it was reverted through no fault of the version
 	Replaced    string         `json:"replaced"`  // the version that ran before it
-	Overruled   bool           `json:"overruled"` // a person has requested something else since
+	Overruled   bool           `json:"overruled"` // true if a person has requested another rollout since this one
 }
 
 // Next describes the rollout that has replaced the version.
@@ -56,13 +56,13 @@ type Next struct {
 	Action      service.Action `json:"action"`
 	Number      uint64         `json:"number"`
 	Version     string         `json:"version"`
-	Older       bool           `json:"older"` // its release is older than the version's
+	Older       bool           `json:"older"` // true if the replacing release is older than the version's
 	Reason      string         `json:"reason"`
 	RequestedBy string         `json:"requested_by"`
 	FinishedAt  time.Time      `json:"finished_at"`
 }
 
-// Decision is a rollout of the version that went live, with the result of its watch.
+// Decision describes one rollout of the version. It is a rollout that went live, and includes the result of its post-deployment watch period.
 type Decision struct {
 	Action       service.Action `json:"action"`
 	Number       uint64         `json:"number"`
@@ -70,7 +70,7 @@ type Decision struct {
 	Hosts        []string       `json:"hosts"` // the hosts that took part
 	FinishedAt   time.Time      `json:"finished_at"`
 	Failure      string         `json:"failure"`       // why a host's watch has failed
-	SwitchedBack bool           `json:"switched_back"` // that host had an earlier instance to go back to
+	SwitchedBack bool           `json:"switched_back"` // true if the host whose watch failed had an earlier instance to switch back to
 }
 
 // Host is a host with its last report.
@@ -78,12 +78,12 @@ type Host struct {
 	Name         string   `json:"name"`
 	Present      bool     `json:"present"`
 	Capabilities []string `json:"capabilities"`
-	Number       uint64   `json:"number"` // the number of the last decision that the host has adopted
+	Number       uint64   `json:"number"` // the number of the last live rollout that the host has switched to
 	Serving      string   `json:"serving"`
 	Healthy      bool     `json:"healthy"`
 	Watching     bool     `json:"watching"`
 	Rejected     string   `json:"rejected"`
-	Restarts     int      `json:"restarts"` // within the last ten minutes
+	Restarts     int      `json:"restarts"` // the number of restarts within the last ten minutes
 }
 
 // Result is a version's outcome, together with what could still change it.
@@ -95,7 +95,7 @@ type Result struct {
 	Settled bool
 }
 
-// Outcome judges the version.
+// Outcome determines how the version has fared in the environment.
 func (f Facts) Outcome() Result {
 	o := Result{Outcome: service.Outcome{Environment: f.Environment, Follows: f.Follows}, Settled: true}
 	r := f.Rollout
@@ -148,7 +148,8 @@ func (f Facts) judgeLive(o *Result) {
 	}
 	pending := f.pendingWatches(o)
 	switch {
-	case failed != nil && (!failed.SwitchedBack || overdue || failed.Number != r.Number): // otherwise a rollback of the version is about to go live
+	// The version counts as failed, unless a rollback of it is about to go live.
+	case failed != nil && (!failed.SwitchedBack || overdue || failed.Number != r.Number):
 		o.Fate, o.Reason = service.FateFailed, failed.Failure
 		return
 	case failed == nil && present > 0 && behind == nil:
@@ -184,7 +185,7 @@ func (f Facts) judgeReplaced(o *Result) {
 // A gap in the numbers shows that, because each live rollout is numbered one above the highest that its hosts have seen.
 func (f Facts) lostDecision() bool { return f.Next != nil && f.Next.Number > f.Rollout.Number+1 }
 
-// failedWatch returns the decision whose failed watch still counts against the version, or nil. Only a later deployment
+// failedWatch returns the rollout whose failed watch period still counts against the version, or nil. Only a later deployment
 // or restart that is watched clears the failure. A rollback to the version is never watched.
 func (f Facts) failedWatch() (failed *Decision) {
 	var provenAt time.Time // the scheduled end of the last watch period that had no failure
@@ -202,8 +203,8 @@ func (f Facts) failedWatch() (failed *Decision) {
 	return failed
 }
 
-// pendingWatches reports whether a host that took part in a watch of the version has not reported its end, and adds the
-// absent ones to o. A host that was removed, or has lost the environment's labels, is not among f.Hosts.
+// pendingWatches reports whether a host that took part in a watch of the version has not reported its end, and adds the disconnected ones to o.Silent. A host
+// that was removed, or has lost the environment's labels, is not among f.Hosts.
 func (f Facts) pendingWatches(o *Result) (pending bool) {
 	for _, h := range f.Hosts {
 		unreported := func(d Decision) bool {

@@ -25,7 +25,7 @@ func InOrder[T any](
 	defer calls.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var window []*result // window[0] belongs to the awaited index.
+	var window []*result // window[0] holds the result for the next index to deliver.
 	for awaited := range n {
 		for i := awaited + len(window); i < n && (i == awaited || mayStart(awaited, i)); i++ {
 			r := &result{done: make(chan struct{}), err: errPanicked}

@@ -1,4 +1,5 @@
-// This file moves a link from a sick or unready daemon to a healthier one. The link is closed only after the other daemon has answered.
+// This file moves the connection (link) of an agent or a host from a sick or unready daemon to a healthier one. The link is closed only after the other daemon
+// has answered.
 
 package redial
 
@@ -75,7 +76,7 @@ func (c *chooser) awaitFitter(ctx context.Context, current string) string {
 	return ""
 }
 
-// fittest returns the address of the healthiest other daemon, or "" if none is healthier than fitness.
+// fittest returns the address of the healthiest other daemon, or "" if none is healthier than the parameter fitness.
 // It asks them in random order, which spreads the links evenly.
 func (c *chooser) fittest(ctx context.Context, current string, fitness transport.Fitness) (best string) {
 	all := Expand(ctx, c.Endpoints, c.Resolve)

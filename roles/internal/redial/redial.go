@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Backoff between rounds over all endpoints; within a round the next one is tried at once.
+// These bound the backoff between rounds over all endpoints. Within a round, the next endpoint is tried at once.
 const (
 	backoffFirst = 100 * time.Millisecond
 	backoffMax   = 5 * time.Second
@@ -31,7 +31,7 @@ func Remembering(resolve Resolver) Resolver { return (&lookup.Cache{Resolve: res
 type Config struct {
 	Endpoints []string
 	Resolve   Resolver
-	// Ask returns a daemon's condition within a timeout of its own. If it is nil, a link stays until it breaks.
+	// Ask returns a daemon's condition within a timeout of its own. If Ask is nil, a connection is never moved to a healthier daemon.
 	Ask    func(ctx context.Context, address string) (transport.Condition, error)
 	Logger *slog.Logger
 }
@@ -60,7 +60,7 @@ func Keep(ctx context.Context, cfg Config, connect Connect) {
 		}
 		// The time spent waiting for daemons counts as part of the pause.
 		wait := pause.Next()
-		_ = backoff.Sleep(ctx, wait/2+rand.N(wait/2+1)-time.Since(failingSince)) // the loop checks ctx
+		_ = backoff.Sleep(ctx, wait/2+rand.N(wait/2+1)-time.Since(failingSince)) // The error is ignored, because the loop checks ctx.
 	}
 }
 

@@ -43,7 +43,7 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	}
 	own := history.own(l.Complete)
 	switch {
-	case found && last.Origin.Fleet == "" && !e.Restored: // The keeper that took it recorded no sequence, so compare times.
+	case found && last.Origin.Fleet == "" && !e.Restored: // The keeper that took the last snapshot recorded no sequence number, so compare times.
 		newest := slices.MaxFunc(own, func(a, b Snapshot) int { return a.Time.Compare(b.Time) })
 		return confirmed(newest, last)
 	case len(own) == 0 || own[0].Origin.Fleet == "":
@@ -67,7 +67,7 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	return confirmed(newest, last)
 }
 
-// confirmed returns the snapshot newest, unless that is newer than the last one that the fleet has recorded.
+// confirmed returns the snapshot in the parameter newest, unless that is newer than the last one that the fleet has recorded.
 // An unrecorded snapshot is refused, because its host may have died before it could tag the snapshot as incomplete.
 func confirmed(newest, last Snapshot) (Snapshot, error) {
 	if newest.ID != last.ID && newest.Move == 0 && newest.Origin.Fleet != "" {

@@ -23,7 +23,7 @@ const (
 	listPatience, failingListPatience = time.Hour, 5 * time.Minute
 	// stallPatience is how long an urgent backup may make no progress.
 	stallPatience = time.Minute
-	// incomplete is the exit status of a backup that has left files out.
+	// incomplete is restic's exit status for a backup that has left files out.
 	incomplete = 3
 	// idsPerCall limits the snapshot ids in one call of restic, so that the whole command line can be passed on as one argument.
 	idsPerCall = 1000
@@ -140,7 +140,7 @@ func (c Client) listByTags(ctx context.Context) (l Listing, err error) {
 		Args:   []string{"snapshots", "--no-lock", "--host", c.Of, "--tag", completeTag, "--tag", partialTag, "--json", "--quiet"},
 		Output: output, Errors: &lineWriter{each: func(string) { shorten() }},
 	})
-	_ = output.Close() // it never fails
+	_ = output.Close() // Closing this pipe never fails.
 	reading.Wait()
 	if err == nil && unread != nil {
 		err = fmt.Errorf("restic's list of snapshots cannot be read: %w", unread)
@@ -176,7 +176,8 @@ func (c Client) measure(ctx context.Context, id, mode string) (int64, error) {
 
 // Forget implements Repository.
 func (c Client) Forget(ctx context.Context, snapshots []Snapshot) error {
-	if err := c.retagIncomplete(ctx); err != nil { // retag first, or another host could mistake an incomplete snapshot for the deleted one's replacement
+	// Correct the tags of incomplete snapshots first. Otherwise another host could mistake an incomplete snapshot for the deleted one's replacement.
+	if err := c.retagIncomplete(ctx); err != nil {
 		return err
 	}
 	for batch := range slices.Chunk(snapshots, idsPerCall) {
@@ -226,7 +227,7 @@ func (c Client) Restore(ctx context.Context, id, dir string) error {
 	return c.RestoreFolder(ctx, id, "", dir)
 }
 
-// RestoreFolder is Restore for one of the snapshot's folders, such as /volumes. "" stands for all.
+// RestoreFolder is Restore for one of the snapshot's folders, such as /volumes. An empty folder name restores the whole snapshot.
 func (c Client) RestoreFolder(ctx context.Context, id, folder, dir string) error {
 	args := []string{"restore", id, "--no-lock"}
 	if folder != "" {
@@ -235,7 +236,7 @@ func (c Client) RestoreFolder(ctx context.Context, id, folder, dir string) error
 	if c.Version.has(sparseRestores) {
 		args = append(args, "--sparse")
 	}
-	if c.Version.has(xattrFilters) { // labels, such as those of SELinux, belong to the machine that had the files
+	if c.Version.has(xattrFilters) { // Skip security labels, such as those of SELinux, because they belong to the machine that had the files.
 		args = append(args, "--exclude-xattr", "security.*", "--exclude-xattr", "!security.capability", "--exclude-xattr", "trusted.*")
 	}
 	said, err := c.run(ctx, Call{Args: args, Target: dir})

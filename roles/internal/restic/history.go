@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// MaxPoints bounds each list of points in an Origin.
+// MaxPoints is the maximum length of each list of points in an Origin.
 const MaxPoints = 64
 
 // Point is a position in one of a fleet's histories of snapshots.
@@ -29,7 +29,7 @@ func (p Point) sameHistory(other Point) bool {
 	return p.Generation == other.Generation && p.History == other.History
 }
 
-// Points has at most one point for each history. A point represents all snapshots of that history up to it.
+// Points is a list with at most one Point for each snapshot history. A point represents all snapshots of that history up to that position.
 type Points []Point
 
 func (ps Points) include(p Point) bool {
@@ -64,7 +64,7 @@ type Origin struct {
 
 func (o Origin) point() Point { return Point{o.Generation, o.History, o.Number} }
 
-// Begins reports whether a snapshot at o would be the first of a history, if the fleet's last snapshot had the origin last.
+// Begins reports whether a snapshot with the origin o would start a new history, given the origin of the fleet's last snapshot.
 func (o Origin) Begins(last Origin) bool {
 	goesOn := last.Fleet == o.Fleet && last.Generation == o.Generation && last.History != 0
 	return o.Generation > uint64(fsm.FirstGeneration) && !goesOn
@@ -77,8 +77,8 @@ type Past struct {
 	Restored Origin // the origin of the snapshot from which the host has its files
 }
 
-// Continue completes an origin that has only a fleet, a generation and a number. The branch points of a history are fixed by its first
-// snapshot, so restoring another history's snapshot later does not allow deleting that history's snapshots.
+// Continue fills in the history and the branch points of an origin that has only a fleet, a generation and a number. The branch points of a history are fixed
+// by its first snapshot, so restoring another history's snapshot later does not allow deleting that history's snapshots.
 func (o Origin) Continue(past Past) Origin {
 	var after Points
 	for _, earlier := range []Origin{past.Recorded, past.Taken, past.Restored} {
@@ -117,7 +117,7 @@ func (o Origin) mayDescendFrom(s Snapshot) bool {
 	return s.Origin.Fleet == o.Fleet && s.Origin.Generation < known[len(known)-1].Generation
 }
 
-// supersedes reports whether a restore may prefer this history to the last snapshot of another one without asking.
+// supersedes reports whether a restore may, without asking the operator, prefer this history to s, which is the last snapshot of another history.
 func (o Origin) supersedes(s Snapshot) bool {
 	if s.Origin.Fleet == "" {
 		return o.Fleet != ""
@@ -156,7 +156,7 @@ func (l Listing) heads() []Snapshot {
 	})
 }
 
-// rivals returns the heads of the fleet's other histories, except those that o supersedes.
+// rivals returns the newest snapshots of the fleet's other histories, except those that o supersedes.
 func (l Listing) rivals(o Origin) []Snapshot {
 	return matching(l.heads(), func(s Snapshot) bool { return s.Origin.Fleet == o.Fleet && !o.Owns(s) && !o.supersedes(s) })
 }
@@ -164,7 +164,7 @@ func (l Listing) rivals(o Origin) []Snapshot {
 // Fork describes rival histories of a fleet that have continued to take snapshots. It is zero if there are none.
 type Fork struct {
 	Description string `json:"description,omitempty"`
-	Heads       Points `json:"heads,omitempty"` // adding them to Origin.Overrules ends the fork
+	Heads       Points `json:"heads,omitempty"` // the newest points of the rival histories; adding them to Origin.Overrules resolves the fork
 }
 
 // ForkOf returns the rival histories in the repository, as seen from the history o.

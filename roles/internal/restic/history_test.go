@@ -1,4 +1,4 @@
-// This file tests the rules of histories, checked against a model that knows where each snapshot's data has come from.
+// This file tests the rules of snapshot histories, checked against a model that knows where each snapshot's data has come from.
 
 package restic
 
@@ -29,12 +29,12 @@ type world struct {
 	seen     map[string]int // counts the situations that the test must reach
 }
 
-// fleetCopy is production, a rehearsal or a restored fleet.
+// fleetCopy is one copy of the fleet in the test: production, a rehearsal of a recovery, or a restored fleet.
 type fleetCopy struct {
 	database Expectation
 	host     Past
-	released bool          // it runs 0.7.0, which records no history
-	clock    time.Duration // the error of its clock
+	released bool          // true if it runs Forgeyard 0.7.0, which records no history
+	clock    time.Duration // how far its clock is off
 	fork     Fork
 	past     map[string]bool
 }

@@ -44,9 +44,9 @@ func (w *lineWriter) flush() {
 type messages struct {
 	fatal      string // the first line that begins with "Fatal:"
 	last       string
-	problem    string // the first file that could not be read or written, apart from the next two kinds
+	problem    string // the first file that could not be read or written, apart from the two cases that are counted below
 	deleted    int    // files that were deleted between the listing of their folder and their reading
-	labels     int    // extended attributes that only the machine's root may set
+	labels     int    // the number of extended attributes that could not be set, because only the machine's root may set them
 	unreadable string // the first snapshot that restic has skipped
 	undeleted  string // the first file that the repository did not delete
 	rejections int    // attempts to open the repository that failed for wrong keys or a missing bucket
@@ -83,7 +83,7 @@ func (m *messages) add(line string) {
 		m.locked, m.fatal = true, strings.TrimPrefix(line, "Fatal: ")
 	case strings.HasPrefix(line, "Fatal: "):
 		m.fatal = cmp.Or(m.fatal, strings.TrimPrefix(line, "Fatal: "))
-	case strings.HasPrefix(line, `{"message_type":"exit_error"`): // with --json, from version 0.18 on
+	case strings.HasPrefix(line, `{"message_type":"exit_error"`): // restic 0.18 and later report a fatal error in this form when they run with --json.
 		m.fatal = cmp.Or(m.fatal, messageOf(line))
 	}
 }
@@ -133,7 +133,7 @@ func (c Client) explain(ctx context.Context, m messages, err error) error {
 	said := cmp.Or(m.problem, m.fatal, m.last)
 	because := func(format string, args ...any) error { return failure{fmt.Sprintf(format, args...), err} }
 	switch {
-	case m.undeleted != "": // restic 0.17 and 0.18 exit with 0 then, and 0.19 with 3
+	case m.undeleted != "": // If a file cannot be deleted, restic 0.17 and 0.18 still exit with 0, and 0.19 exits with 3.
 		return fmt.Errorf("%w; if it is append-only, remove keep, and delete old snapshots on its server: %s", ErrAppendOnly, m.undeleted)
 	case err == nil:
 		return nil
@@ -196,7 +196,7 @@ func (o *backupOutput) add(line string) {
 		o.id = m[1]
 	}
 	if m := processedLine.FindStringSubmatch(line); m != nil {
-		n, _ := strconv.ParseFloat(m[1], 64) // the pattern admits only numbers
+		n, _ := strconv.ParseFloat(m[1], 64) // ParseFloat cannot fail, because the pattern matches only numbers.
 		o.bytes = int64(n * map[string]float64{"": 1, "Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40}[m[2]])
 	}
 	if !strings.HasPrefix(line, "/") { // skip the paths of the files being read, which follow each progress line

@@ -87,7 +87,7 @@ func (c Client) variables() map[string]string {
 	}
 	maps.Copy(all, c.Secrets)
 	if region := cmp.Or(c.Secrets["AWS_DEFAULT_REGION"], all["AWS_REGION"]); region != "" {
-		all["AWS_DEFAULT_REGION"] = region // restic reads only this name
+		all["AWS_DEFAULT_REGION"] = region // restic reads the region only from AWS_DEFAULT_REGION.
 	}
 	server, isREST := strings.CutPrefix(c.Address, "rest:")
 	if user := all["RESTIC_REST_USERNAME"]; isREST && user != "" && !c.Version.has(restVariables) {

@@ -26,13 +26,13 @@ import (
 	"errors"
 )
 
-// Repository holds the snapshots of one name. The errors of its methods state the cause in words for an operator.
+// Repository holds the snapshots of one backed-up subject, such as an environment. The errors of its methods state the cause in words for an operator.
 type Repository interface {
 	// Init creates the repository, unless one exists that the password opens.
 	Init(ctx context.Context) error
 	// Backup returns a snapshot only if the snapshot is complete, or if the contents are Partial.
 	Backup(ctx context.Context, c Contents) (Snapshot, error)
-	// List returns the snapshots of all fleets under the name.
+	// List returns the subject's snapshots, including those that other fleets took.
 	List(ctx context.Context) (Listing, error)
 	// Size returns the total size of a snapshot's files.
 	Size(ctx context.Context, id string) (int64, error)
@@ -41,7 +41,7 @@ type Repository interface {
 	// Forget deletes snapshots, and fails if the repository refuses to delete one.
 	Forget(ctx context.Context, snapshots []Snapshot) error
 	// Check verifies the repository, and then deletes this fleet's partial snapshots and frees unused space. It reads a
-	// sample of the data, or with readAll all of it. If the verification fails, the error is an [ErrDamaged], and if a
+	// sample of the data, or all of it if the parameter readAll is true. If the verification fails, the error is an [ErrDamaged], and if a
 	// later step fails, an [ErrNotFreed].
 	Check(ctx context.Context, readAll bool) error
 	// Restore writes a snapshot's folders into dir.
@@ -61,7 +61,7 @@ var (
 type Contents struct {
 	Paths   []string // relative to the folder in which restic runs, such as volumes/uploads
 	Version string
-	Dump    bool   // a restore must load the snapshot
+	Dump    bool   // true if the snapshot holds a dump, which a restore must load
 	Partial bool   // the files may be changing, so the snapshot serves only to speed up the next one
 	Extra   bool   // see Snapshot.Extra
 	Move    int64  // see Snapshot.Move

@@ -14,7 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// Keep is how many snapshots stay: the last ones, and the last one of each of the given number of periods in UTC. The zero value keeps all.
+// Keep says how many snapshots to keep: the most recent ones, and the last one of each of a number of hours, days, weeks, months and years in UTC. The zero
+// value keeps all.
 type Keep struct{ Last, Hourly, Daily, Weekly, Monthly, Yearly int }
 
 // Retention says which snapshots a backup may delete.
@@ -28,7 +29,7 @@ type Retention struct {
 // Outcome is the state of a fleet's snapshots after a backup.
 type Outcome struct {
 	Snapshots []Snapshot // newest first; empty if the new snapshot was not found in the repository
-	Shrunk    string     // says that the new snapshot is suspiciously small, in which case nothing was deleted
+	Shrunk    string     // a warning that the new snapshot is suspiciously small, in which case nothing was deleted
 	Fork      Fork
 }
 
@@ -72,7 +73,7 @@ func compareSize(ctx context.Context, r Repository, taken Snapshot, earlier []Sn
 			before, err = r.Size(ctx, earlier[i].ID)
 		}
 	}
-	if err != nil { // restic's own error is in the log.
+	if err != nil { // The error's details are omitted here, because restic has already written them to the log.
 		return fmt.Sprintf("the size of the snapshot %s could not be compared with the one before it", taken.ShortID())
 	}
 	return taken.ShrunkFrom(before)
@@ -91,7 +92,7 @@ func (s Snapshot) ShrunkFrom(before int64) string {
 // If the restore was only a rehearsal, that snapshot is still production's newest until production takes another one.
 const branchPointStays = 35 * 24 * time.Hour
 
-// mayBeNeededElsewhere reports whether another copy of the fleet may count on a snapshot.
+// mayBeNeededElsewhere reports whether another copy of the fleet may still need a snapshot.
 func (o Outcome) mayBeNeededElsewhere(s Snapshot) bool {
 	taken := o.Snapshots[0]
 	switch {
@@ -104,7 +105,7 @@ func (o Outcome) mayBeNeededElsewhere(s Snapshot) bool {
 	return len(o.Fork.Heads) > 0 || isBranchPoint && taken.Time.Sub(s.Time) < branchPointStays
 }
 
-// rule keeps the last snapshot of each of a number of periods.
+// rule is one retention rule, such as "daily". It keeps the last snapshot of each of a number of periods.
 type rule struct {
 	left   int
 	period func(Snapshot) string

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// lockPatience is longer than the 30 minutes after which restic treats an unrenewed lock as stale.
+// lockPatience is how long a command waits for another restic's lock. It is longer than the 30 minutes after which restic treats an unrenewed lock as stale.
 const lockPatience = 35 * time.Minute
 
 // Call is one run of restic.
@@ -25,7 +25,7 @@ type Call struct {
 	Args           []string
 	Env            map[string]string // the repository's address and secrets
 	Read           []string          // the folders that restic backs up
-	Target         string            // the folder that restic restores into; Client.Run adds the option
+	Target         string            // the folder that restic restores into; Client.Run adds the --target option
 	Output, Errors io.Writer
 	// Judge turns a harmless failure of restic into nil. An implementation of Run that has more to do after a success must call it first.
 	Judge func(error) error
@@ -40,7 +40,7 @@ func exitCode(err error) int {
 	return 0
 }
 
-// once runs restic. Its standard output goes to the log, unless the call names another place.
+// once runs restic. Its standard output goes to the log, unless the call sets another destination.
 func (c Client) once(ctx context.Context, call Call) (messages, error) {
 	var said messages
 	ctx, cancel := context.WithCancel(ctx)

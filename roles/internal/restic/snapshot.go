@@ -62,10 +62,10 @@ func newestFirst(a, b Snapshot) int {
 		cmp.Compare(b.Origin.Generation, a.Origin.Generation), cmp.Compare(b.Origin.Number, a.Origin.Number), b.Time.Compare(a.Time))
 }
 
-// Listing is what a repository holds under one name, in no particular order.
+// Listing holds the snapshots that a repository has for one backed-up subject, in no particular order.
 type Listing struct {
 	Complete, Partial []Snapshot
-	Unreadable        string // restic's message about a snapshot that it could not read, which may belong to any name
+	Unreadable        string // restic's message about a snapshot that it could not read, which may belong to any backed-up subject
 }
 
 // Find returns the complete snapshot with an id.
@@ -153,7 +153,7 @@ func (s *Snapshot) readTags(tags []string) {
 		case extraTag:
 			s.Extra = true
 		case moveTag:
-			s.Move, _ = strconv.ParseInt(value, 10, 64) // If it is malformed, a restore asks for an id.
+			s.Move, _ = strconv.ParseInt(value, 10, 64) // The error is ignored: if the value is malformed, a restore asks the operator for a snapshot id.
 		case versionTag:
 			s.Version = value
 		case fleetTag:
@@ -165,7 +165,8 @@ func (s *Snapshot) readTags(tags []string) {
 		case overrulesTag:
 			s.Origin.Overrules = s.Origin.Overrules.withTag(value)
 		case sequenceTag:
-			_, _ = fmt.Sscanf(value, "%d.%d", &s.Origin.Generation, &s.Origin.Number) // without a sequence the time decides
+			// The error is ignored: without a sequence number, snapshots are ordered by their time.
+			_, _ = fmt.Sscanf(value, "%d.%d", &s.Origin.Generation, &s.Origin.Number)
 		}
 	}
 }

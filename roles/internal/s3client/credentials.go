@@ -15,7 +15,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
-// roleTimeout bounds one request for a role's credentials.
+// roleTimeout is the timeout of one request for an IAM role's credentials.
 const roleTimeout = 5 * time.Second
 
 // Region returns the first of: the configured region, the one in the endpoint's name, AWS_REGION, AWS_DEFAULT_REGION and
@@ -24,7 +24,7 @@ func Region(configured, endpoint string) string {
 	return cmp.Or(configured, s3utils.GetRegionFromURL(url.URL{Host: endpoint}), os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"), "us-east-1")
 }
 
-// Credentials come from the environment, the shared credentials file, or else the role of the pod, task or instance.
+// Credentials returns S3 credentials from the environment, the shared credentials file, or else the IAM role of the pod, task or instance.
 func Credentials(endpoint, region string) *credentials.Credentials {
 	return credentials.New(&ambient{
 		keys: &credentials.Chain{Providers: []credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}}},
@@ -32,7 +32,7 @@ func Credentials(endpoint, region string) *credentials.Credentials {
 	})
 }
 
-// roleOf returns the source of role credentials, or nil. The instance's metadata service is asked only if the endpoint is at AWS, or if
+// roleOf returns the source of IAM role credentials, or nil. The instance's metadata service is asked only if the endpoint is at AWS, or if
 // an environment variable names the service. Elsewhere its address may belong to an unrelated machine.
 func roleOf(endpoint, region string) *credentials.IAM {
 	// No proxy may see the requests to a metadata service.

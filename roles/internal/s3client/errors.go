@@ -29,7 +29,7 @@ func Describe(answer minio.ErrorResponse) string {
 	return text
 }
 
-// RegionAdvice returns what to add to a bucket's URL if the answer says that the request named the wrong region, or else "".
+// RegionAdvice returns what to add to a bucket's URL if the answer says that the request used the wrong region, or else "".
 func RegionAdvice(answer minio.ErrorResponse) string {
 	switch answer.Code {
 	case "AuthorizationHeaderMalformed", "InvalidRegion", "InvalidRegionName", "PermanentRedirect", "IllegalLocationConstraintException":

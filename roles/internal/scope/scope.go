@@ -10,13 +10,13 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Holder takes and frees one scope. It also takes over from an owner that abandoned the scope,
-// so call it only after a fenced read has shown what that owner did.
+// Holder acquires and releases one cluster-wide lock (an exclusive scope). It also takes over from an owner that abandoned the scope, so call it only after a
+// fenced read has shown what that owner did.
 type Holder struct {
 	Scope      fsm.Scope
 	Operations *exclusive.Operations
 	View       func() cluster.View
-	Timeout    time.Duration // Timeout limits each proposal.
+	Timeout    time.Duration // Timeout limits each Raft proposal.
 }
 
 // Hold returns once this process holds the scope.
@@ -44,7 +44,7 @@ func (h Holder) operation(ctx context.Context, g cluster.RoleGuard) (op *exclusi
 	return op, op.Check()
 }
 
-// Release frees the scope. It proposes nothing when the scope is free.
+// Release frees the scope. It makes no Raft proposal if the scope is free.
 func (h Holder) Release(ctx context.Context, g cluster.RoleGuard) error {
 	if state, _ := exclusive.StateOf(h.View().View, h.Scope); state == exclusive.Free {
 		return nil

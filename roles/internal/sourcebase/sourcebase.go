@@ -24,7 +24,7 @@ import (
 const (
 	headerType = 'B'
 	fixedSize  = len(artifact.Digest{}) + 8
-	maxHeader  = 128 << 20 // 100,000 paths of the greatest length fit
+	maxHeader  = 128 << 20 // the size limit of a Header, enough for 100,000 paths of the maximum length
 	window     = 8 << 20   // the largest zstd window that an agent accepts
 	chunk      = 256 << 10
 )
@@ -37,7 +37,7 @@ type Header struct {
 	Removed []string  // the base's entries that were deleted or changed; folders have no trailing slash
 }
 
-// Write begins an archive of changes.
+// Write writes the header as the first entry of an archive of changes.
 func (h Header) Write(t *tar.Writer) error {
 	content := binary.BigEndian.AppendUint64(h.Base[:], uint64(h.Time.Unix()))
 	for _, path := range h.Removed {
@@ -50,7 +50,7 @@ func (h Header) Write(t *tar.Writer) error {
 	return err
 }
 
-// Compress returns a writer of the zstd that agents unpack. It favours speed, since a build waits for it.
+// Compress returns a zstd writer whose output agents can unpack. It favours speed, since a build waits for it.
 func Compress(w io.Writer) (*zstd.Encoder, error) {
 	return zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window),
 		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true))
@@ -147,7 +147,7 @@ func (c *Changes) finish(to *tar.Writer, buffered *bufio.Writer) error {
 	return buffered.Flush()
 }
 
-// copyEntries copies the entries that were not removed. It then drains rest, the stream underlying from.
+// copyEntries copies the entries that were not removed. It then reads the parameter rest to its end, which is the stream that the tar reader `from` reads.
 func (c *Changes) copyEntries(to *tar.Writer, from *tar.Reader, rest io.Reader, removed map[string]bool) error {
 	buffer := make([]byte, chunk)
 	for {
@@ -179,11 +179,11 @@ func Pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 	r, w := io.Pipe()
 	var failed error
 	writer := tasks.Children{Abort: func(err error) { w.CloseWithError(err) }}
-	writer.Go(func() { // ends when the pipe is closed
+	writer.Go(func() { // This goroutine exits when the pipe is closed.
 		failed = write(w)
 		w.CloseWithError(failed)
 	})
-	defer r.Close() // Close it even if read panics.
+	defer r.Close() // Close the pipe even if the function read panics.
 	err := read(bufio.NewReaderSize(r, chunk))
 	r.Close()
 	writer.Wait()

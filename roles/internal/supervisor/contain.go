@@ -23,10 +23,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-// ContainAtInit is the last argument that makes a program the first process of a container; see AtInit.
+// ContainAtInit, as the last argument, makes a program act as the first process of a container; see AtInit.
 const ContainAtInit = childmode.ContainArgument
 
-// ExecAtInit is the first argument that makes a container's first process forbid new privileges, and then execute the
+// ExecAtInit, as the first argument, makes a container's first process forbid new privileges, and then execute the
 // command in the remaining arguments.
 const ExecAtInit = childmode.ExecArgument
 
@@ -40,7 +40,7 @@ const (
 // Contained is the command of a container.
 type Contained struct {
 	Argv       []string `json:"argv"`
-	Env        []string `json:"env"`         // in addition to the image's
+	Env        []string `json:"env"`         // environment variables in addition to the image's
 	SignalMain bool     `json:"signal_main"` // see Task
 	// StopSignal, if set, is sent to the command's own process instead of SIGTERM. If it is 0, SignalMain decides which processes get SIGTERM.
 	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
@@ -62,7 +62,7 @@ func contain() (int, error) {
 	command, err := os.Open(ContainedDir + "/" + ContainedFile)
 	if err == nil {
 		defer command.Close()
-		_ = syscall.Flock(int(command.Fd()), syscall.LOCK_SH) // without the lock, the keeper just starts probing later
+		_ = syscall.Flock(int(command.Fd()), syscall.LOCK_SH) // The error is ignored: without the lock, the keeper just starts probing later.
 		err = json.NewDecoder(command).Decode(&c)
 	}
 	lifeline, noLifeline := os.Open(ContainedDir + "/" + LifelineFile)
@@ -71,11 +71,11 @@ func contain() (int, error) {
 	}
 	for _, variable := range c.Env {
 		name, value, _ := strings.Cut(variable, "=")
-		_ = os.Setenv(name, value) // the names have been checked
+		_ = os.Setenv(name, value) // Setenv cannot fail, because the names have been validated.
 	}
 	reports := startReporting(c.Volumes)
 	if c.Replace {
-		_, _ = syscall.Dup(int(command.Fd())) // the command inherits this copy, and so the lock that HasFirstProcess looks for
+		_, _ = syscall.Dup(int(command.Fd())) // Duplicate the descriptor, so that the command inherits it and keeps the lock that HasFirstProcess looks for.
 		err := becomeCommand(c.Argv)
 		return *startStatus(err), err
 	}
@@ -107,7 +107,7 @@ func contain() (int, error) {
 		return *startStatus(err), err
 	}
 	everybody := -pid
-	if os.Getpid() == 1 { // signal all processes only as PID 1, because otherwise the container shares the machine's process namespace
+	if os.Getpid() == 1 { // Signal all processes only as PID 1. Any other pid means that the container shares the machine's process namespace.
 		everybody = -1
 	}
 	defer reports.end()

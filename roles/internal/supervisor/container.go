@@ -1,7 +1,7 @@
 // This file supervises a container through the client of its runtime.
 //
-// The container's processes may belong to an engine and not to this tree, and the runtime keeps records
-// of it. So the supervisor stops it through its standard input, and removes it before it exits itself.
+// The container's processes may be children of Docker's engine and not of this supervisor, and the runtime keeps records of the container. So the supervisor
+// stops the container through its standard input, and removes it before it exits itself.
 
 package supervisor
 
@@ -21,7 +21,7 @@ type Container struct {
 	// Lifeline is a file that the supervisor keeps locked, so that the container's first process (contain.go) notices the supervisor's death.
 	// Such a container gets signals through the client, instead of Input and Stop.
 	Lifeline string `json:"lifeline,omitempty"`
-	// StopSignal goes to the client of such a container in place of SIGTERM; see Contained.Replace.
+	// StopSignal is sent to the runtime's client in place of SIGTERM, if Lifeline is set; see Contained.Replace.
 	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
 }
 
@@ -35,7 +35,7 @@ const (
 // client is the state of a Container's client.
 type client struct {
 	*Container
-	input    *os.File      // the read end
+	input    *os.File      // the read end of the pipe to the client's standard input
 	lifeline *os.File      // locked until this process ends
 	stop     chan struct{} // closing this channel makes the supervisor write Container.Stop
 	removed  bool          // the client has exited in good order, and has removed the container
@@ -56,7 +56,7 @@ func newClient(c *Container) (*client, error) {
 	cl := &client{Container: c, input: r, stop: make(chan struct{})}
 	go func() { // this goroutine lives as long as the process, so the input also closes when the supervisor is killed
 		defer w.Close()
-		_, _ = w.WriteString(c.Input) // if the client is gone, its exit status says why
+		_, _ = w.WriteString(c.Input) // The error is ignored: if the client is gone, its exit status says why.
 		<-cl.stop
 		_, _ = w.WriteString(c.Stop)
 		select {}

@@ -20,7 +20,7 @@ type HealthCommand struct {
 	Timeout  time.Duration `json:"timeout"`
 }
 
-// HealthReport summarizes the runs of a HealthCommand. The zero value means that none has ended yet.
+// HealthReport summarizes the runs of a HealthCommand. The zero value means that no run has finished yet.
 type HealthReport struct {
 	Healthy  bool `json:"healthy"`
 	Status   int  `json:"status"` // the exit status of the last run
@@ -63,7 +63,7 @@ func (h *healthChecker) stop() { h.due, h.pid = nil, 0 }
 // advance starts a run, or kills the one that has reached its timeout.
 func (h *healthChecker) advance() {
 	if h.timedOut = h.pid != 0; h.timedOut {
-		_ = syscall.Kill(-h.pid, syscall.SIGKILL) // It may have just ended.
+		_ = syscall.Kill(-h.pid, syscall.SIGKILL) // The error is ignored, because the run may have just exited.
 		return
 	}
 	h.due = time.After(h.command.Timeout)
@@ -83,7 +83,7 @@ func (h *healthChecker) start() error {
 	}
 	defer w.Close()
 	output := make(chan string, 1)
-	go func() { // It ends when the run's processes have closed the pipe.
+	go func() { // This goroutine exits when the run's processes have closed the pipe.
 		defer r.Close()
 		text, _ := io.ReadAll(io.LimitReader(r, maxHealthOutput))
 		// Drop output that is too long instead of truncating it, because a secret that is cut in two would not be masked.
@@ -103,11 +103,11 @@ func (h *healthChecker) reaped(pid, status int) {
 	if pid != h.pid {
 		return
 	}
-	_ = syscall.Kill(-pid, syscall.SIGKILL) // Usually the run has left no process behind.
+	_ = syscall.Kill(-pid, syscall.SIGKILL) // Kill whatever the run has left behind. The error is ignored, because usually nothing is left.
 	select {
 	case text := <-h.output:
 		h.record(status, text)
-	case <-time.After(time.Second): // A process outside of the group holds the pipe.
+	case <-time.After(time.Second): // Stop waiting for the output, because a process outside the group holds the pipe open.
 		h.record(status, "")
 	}
 }

@@ -35,7 +35,7 @@ type ContainedReport struct {
 	MemoryKills int `json:"memory_kills"`
 	// Final says that the command has ended, and that the kernel's count could be read afterwards.
 	Final bool `json:"final"`
-	// RecentlyKilled says that the last of MemoryKills was within RecentKill of the command's end.
+	// RecentlyKilled is true if the last out-of-memory kill happened shortly (RecentKill) before the command exited.
 	RecentlyKilled bool `json:"recently_killed"`
 	// Unwritable is the first volume that is owned by a user other than the command's, or nil.
 	Unwritable *UnwritableVolume `json:"unwritable,omitempty"`
@@ -73,7 +73,7 @@ type reporter struct {
 
 func startReporting(volumes []string) *reporter {
 	r := new(reporter)
-	r.earlier, _ = containerMemoryKills() // if the count is unavailable, the method end notices that
+	r.earlier, _ = containerMemoryKills() // The error is ignored here, because the method end notices if the count is unavailable.
 	for _, volume := range volumes {
 		if owner, found := foreignOwner(volume); found {
 			r.report.Unwritable = &UnwritableVolume{Path: volume, Owner: owner, User: uint32(os.Geteuid()), Group: uint32(os.Getegid())}
@@ -108,7 +108,7 @@ func (r *reporter) end() {
 // write does not truncate the file, so that a reader never finds it empty. Readers ignore what follows the report.
 func (r *reporter) write() {
 	if f, err := os.OpenFile(ReportPath, os.O_WRONLY, 0); err == nil {
-		_ = json.NewEncoder(f).Encode(r.report) // without a report, the keeper only explains less
+		_ = json.NewEncoder(f).Encode(r.report) // The error is ignored: without a report, the keeper only gives less detail about a failure.
 		_ = f.Close()
 	}
 }
@@ -140,7 +140,7 @@ func foreignOwner(volume string) (owner uint32, found bool) {
 
 // containerMemoryKills returns the number of out-of-memory kills in this process's cgroup, under cgroups v2 or v1.
 func containerMemoryKills() (count int, known bool) {
-	own, _ := os.ReadFile("/proc/self/cgroup") // without it, the container's cgroup is taken to be the top one
+	own, _ := os.ReadFile("/proc/self/cgroup") // The error is ignored: without this file, the container's cgroup is assumed to be the root cgroup.
 	_, path, _ := strings.Cut("\n"+string(own), "\n0::")
 	path, _, _ = strings.Cut(path, "\n")
 	if count, known = readMemoryKills(filepath.Join("/sys/fs/cgroup", path, "memory.events")); known {

@@ -30,7 +30,7 @@ const (
 	watchShare = 20
 )
 
-// watch detects when the process tree exceeds a limit.
+// watch is the monitor that detects when the process tree exceeds a limit.
 // Processes are counted by the supervisor's own loop, bytes by a goroutine, since walking the job's directory may take long.
 type watch struct {
 	root   string
@@ -54,7 +54,7 @@ func newWatch(root string, l Limits) *watch {
 		close(w.ended)
 		return w
 	}
-	free, _ := DiskFree(root) // Measure before the first step writes. The next check reports any error.
+	free, _ := DiskFree(root) // Measure the free space before the first step writes. An error is ignored here, because the next check reports it.
 	go w.watchDisk(free)
 	return w
 }
@@ -96,7 +96,7 @@ func (w *watch) watchDisk(before int64) {
 	tick := time.NewTicker(freeEvery)
 	defer tick.Stop()
 	var next time.Time
-	var used, grown int64 // used is from the last walk, and grown is what anybody has written to the file system since.
+	var used, grown int64 // used is the disk usage at the last directory walk. grown is what any process has written to the file system since then.
 	walked := time.Now()
 	for {
 		select {

@@ -1,4 +1,4 @@
-// This file lets a supervisor serve several tasks, because starting this binary costs several times the CPU of a short job.
+// This file lets a supervisor serve several tasks, because starting this binary takes several times as much CPU time as a short job.
 //
 // A task must not be able to influence the next one through their supervisor. So the supervisor is reused only if no process of the task
 // is left, and no setting that a step inherits has changed. Each task also writes to a pipe of its own.
@@ -16,7 +16,7 @@ import (
 const (
 	// outputsFD is a socket on which the agent sends the output pipe of each task after the first.
 	outputsFD = 5
-	// maxTasks bounds what a supervisor accumulates, such as CPU time under an inherited limit.
+	// maxTasks is how many tasks one supervisor may run. It limits what a supervisor accumulates, such as CPU time under an inherited limit.
 	maxTasks = 1000
 )
 

@@ -17,7 +17,7 @@ type settings struct {
 	io       uintptr
 	oom      string
 	cgroup   string
-	complete bool // all of them could be read
+	complete bool // true if all settings could be read
 }
 
 func readSettings() (s settings) {
@@ -33,7 +33,7 @@ func readSettings() (s settings) {
 	const ofProcess = 1 // IOPRIO_WHO_PROCESS
 	s.io, _, _ = unix.Syscall(unix.SYS_IOPRIO_GET, ofProcess, 0, 0)
 	oom, err := os.ReadFile("/proc/self/oom_score_adj")
-	cgroup, _ := os.ReadFile("/proc/self/cgroup") // a kernel may have no cgroups
+	cgroup, _ := os.ReadFile("/proc/self/cgroup") // The error is ignored, because a kernel may have no cgroups.
 	s.sched, s.oom, s.cgroup, s.complete = *sched, string(oom), string(cgroup), err == nil
 	return s
 }

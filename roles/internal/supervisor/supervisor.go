@@ -33,9 +33,9 @@ const (
 type Order struct {
 	Begin    *Task          `json:"begin,omitempty"`    // Begin is the first order of each task.
 	Deadline int64          `json:"deadline,omitempty"` // Deadline is when to kill the tree, in nanoseconds of CLOCK_MONOTONIC.
-	Ask      uint64         `json:"ask,omitempty"`      // Ask requests a Report with Alive set.
+	Ask      uint64         `json:"ask,omitempty"`      // Ask requests a Report whose field Alive is set, as proof that the supervisor responds.
 	Stop     *time.Duration `json:"stop,omitempty"`     // Stop sends SIGTERM now, and SIGKILL after this duration.
-	Signal   syscall.Signal `json:"signal,omitempty"`   // for the current step's process group
+	Signal   syscall.Signal `json:"signal,omitempty"`   // a signal to send to the current step's process group
 }
 
 // Task describes the steps to run and their limits.
@@ -49,18 +49,18 @@ type Task struct {
 	Limits   Limits   `json:"limits"`
 	// User is the user who runs the steps. It defaults to the supervisor's.
 	User *syscall.Credential `json:"user,omitempty"`
-	// SignalMain sends SIGTERM only to the step's own process. What is left when that has ended is killed.
+	// SignalMain sends SIGTERM only to the step's own process. When that process has exited, all remaining processes are killed.
 	SignalMain bool `json:"signal_main,omitempty"`
-	// Container is set if the only step runs one.
+	// Container is set if the task's only step runs a container.
 	Container *Container `json:"container,omitempty"`
-	// Attached gives the only step the supervisor's three standard streams, which with Terminal become its terminal.
+	// Attached connects the task's only step to the supervisor's three standard streams. If Terminal is set too, they become the step's terminal.
 	Attached bool `json:"attached,omitempty"`
 	Terminal bool `json:"terminal,omitempty"`
 	// Again allows the supervisor to stay alive for another task afterwards, and to decline this task; see End.
 	Again bool `json:"again,omitempty"`
 }
 
-// Shell runs a script that has no #! line.
+// Shell is the program that runs a script which has no #! line.
 const Shell = "/bin/sh"
 
 // Report is one line to the agent.
@@ -74,9 +74,9 @@ type Report struct {
 type End struct {
 	Code   *int           `json:"code,omitempty"`
 	Signal string         `json:"signal,omitempty"`
-	Number syscall.Signal `json:"number,omitempty"` // the number of Signal
+	Number syscall.Signal `json:"number,omitempty"` // the numeric value of the signal in Signal
 	Step   string         `json:"step,omitempty"`   // the step that this result is about
-	Err    string         `json:"err,omitempty"`    // a step could not be started
+	Err    string         `json:"err,omitempty"`    // the error if a step could not be started
 	Limit  string         `json:"limit,omitempty"`  // the limit that the tree exceeded
 	Late   bool           `json:"late,omitempty"`   // the deadline passed
 	// Forced reports that processes were still running at the end of the grace period of Order.Stop, and were killed.
@@ -132,7 +132,8 @@ func Supervise() error {
 				s.end.Err = err.Error()
 			}
 		}
-		s.end.Again = served < maxTasks && s.release() && initial.readable() // The settings are compared when the next task begins.
+		// The settings are only checked for readability here. They are compared with the initial ones when the next task begins.
+		s.end.Again = served < maxTasks && s.release() && initial.readable()
 		if err := s.report(Report{End: &s.end}); err != nil || !s.end.Again {
 			return err
 		}
@@ -172,7 +173,7 @@ const killEvery = 10 * time.Millisecond
 type supervisor struct {
 	task     Task
 	reports  *json.Encoder
-	children chan os.Signal // SIGCHLD
+	children chan os.Signal // receives SIGCHLD
 	guard    *os.File
 	watch    *watch
 	grace    *time.Timer // fires when it is time to send SIGKILL
@@ -303,7 +304,7 @@ func (s *supervisor) advance() {
 	}
 	if s.next >= len(s.task.Steps) {
 		s.dying = true
-		s.watch.again(0) // most tasks leave no process behind, so run usually returns before this timer lists the tree
+		s.watch.again(0) // Check the tree at once. Most tasks leave no process behind, so the method run usually returns before this timer fires.
 		return
 	}
 	name := s.task.Steps[s.next].Name
@@ -345,7 +346,7 @@ func (s *supervisor) begin() {
 // startStep starts a process; a nil input means /dev/null.
 func startStep(argv []string, task Task, input *os.File) (int, error) {
 	path, err := exec.LookPath(argv[0])
-	if err != nil && !errors.Is(err, exec.ErrDot) { // a shell honours relative entries of PATH
+	if err != nil && !errors.Is(err, exec.ErrDot) { // Accept ErrDot, because a shell honours relative entries of PATH too.
 		return 0, fmt.Errorf("start: %w", err)
 	}
 	if input == nil {
@@ -385,7 +386,7 @@ func (s *supervisor) reap() (childless bool) {
 		case errors.Is(err, syscall.EINTR):
 			continue
 		case err != nil:
-			return true // ECHILD
+			return true // The error is ECHILD, so no child is left.
 		case pid == 0:
 			return false
 		case pid == s.pid:
@@ -410,7 +411,7 @@ func (s *supervisor) ended(ws syscall.WaitStatus) {
 		s.grace.Reset(cleanupGrace)
 	case s.stopping && s.task.SignalMain:
 		s.kill("")
-	case s.stopping: // a shell dies of SIGTERM at once, but its children keep their grace period
+	case s.stopping: // Do not kill the rest yet. A shell exits at once on SIGTERM, but its children keep their grace period.
 	case ws.ExitStatus() != 0:
 		s.kill("")
 	default:
@@ -418,7 +419,7 @@ func (s *supervisor) ended(ws syscall.WaitStatus) {
 	}
 }
 
-// kill starts killing the whole tree. limit names the exceeded limit, if that is the reason.
+// kill starts killing the whole tree. The parameter limit names the exceeded limit, if that is the reason.
 func (s *supervisor) kill(limit string) {
 	if !s.dying {
 		s.dying, s.end.Limit = true, limit

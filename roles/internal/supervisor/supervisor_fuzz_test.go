@@ -31,7 +31,7 @@ func FuzzSupervisorLines(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		orders := make(chan Order, len(s)+1)
-		readOrders(json.NewDecoder(strings.NewReader(s)), orders) // It closes orders at the end of the input, and never blocks.
+		readOrders(json.NewDecoder(strings.NewReader(s)), orders) // readOrders closes the channel at the end of the input, and never blocks here.
 		for o := range orders {
 			b, err := json.Marshal(o)
 			require.NoError(t, err)

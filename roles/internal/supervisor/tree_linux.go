@@ -25,11 +25,11 @@ func becomeSubreaper() error {
 	if _, err := os.Stat(childrenFile(os.Getpid(), os.Getpid())); err != nil {
 		return fmt.Errorf("supervisor: the kernel does not list children (CONFIG_PROC_CHILDREN): %w", err)
 	}
-	// This includes descriptors that the agent itself inherited.
+	// Mark all further descriptors as close-on-exec, including those that the agent itself inherited.
 	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
 		return fmt.Errorf("supervisor: hide file descriptors from steps: %w", err)
 	}
-	// Steps run as the same user. This keeps them from tracing the supervisor, and from its memory and its files.
+	// Steps run as the same user as the supervisor. Making it non-dumpable keeps them from tracing it, and from reading its memory and its open files.
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
 		return fmt.Errorf("supervisor: forbid tracing: %w", err)
 	}
@@ -52,7 +52,7 @@ var highestPriority = unix.SchedAttr{Policy: unix.SCHED_NORMAL, Flags: unix.SCHE
 // enabled) protects it.
 func raisePriority() {
 	_ = niceness()
-	threads, _ := os.ReadDir("/proc/self/task") // there is always one
+	threads, _ := os.ReadDir("/proc/self/task") // The error is ignored, because this folder always exists.
 	for _, t := range threads {
 		tid, _ := strconv.Atoi(t.Name())
 		_ = unix.SchedSetAttr(tid, &highestPriority, 0)
@@ -113,7 +113,7 @@ func killTree(spareShared bool) {
 }
 
 // terminateTree sends one SIGTERM to every descendant, and continues those that are stopped so that
-// they can act on it. group is the current step's, which is signalled at once so that no fork escapes.
+// they can act on it. The parameter group is the current step's process group, which is signalled at once so that no fork escapes.
 // Parents are signalled before their children. Otherwise a parent that waits for a child could see
 // the child die, and exit before its own SIGTERM arrives and its handler runs.
 func terminateTree(group int) {
@@ -203,8 +203,9 @@ const (
 	execTimeout = time.Second // how long a process may be without an environment, as within execve
 )
 
-// KillByLease kills the processes whose initial environment variables name one of the leases, and waits for them to exit.
-// Nothing else identifies the processes of a supervisor that was killed. It repeats until it finds none, or until the timeout bound has passed.
+// KillByLease kills the processes whose initial environment variables contain one of the lease ids, and waits for them to exit.
+// Nothing else identifies the processes of a supervisor that was killed. It repeats until it finds none, or until the timeout in the parameter bound has
+// passed.
 func KillByLease(leases []string, bound time.Duration) error {
 	marks := make([]string, len(leases))
 	for i, lease := range leases {
@@ -237,7 +238,7 @@ func KillMarked(marks []string, bound time.Duration) error {
 	return errors.New("leftover processes could not be killed")
 }
 
-// killOnce scans every process once. unclear reports that one of them could not be classified yet.
+// killOnce scans every process once, and kills those that have a mark. The result unclear is true if one of them could not be classified yet.
 func killOnce(marks []string, bound time.Duration) (found, unclear bool, err error) {
 	procs, err := os.ReadDir("/proc")
 	if err != nil {
@@ -278,7 +279,7 @@ func killOnce(marks []string, bound time.Duration) (found, unclear bool, err err
 	return found, unclear, nil
 }
 
-// awaitEnd waits until the process behind a descriptor has ended, at most for bound.
+// awaitEnd waits until the process behind a pidfd has exited, but no longer than the duration bound.
 func awaitEnd(fd int, bound time.Duration) {
 	for until := time.Now().Add(bound); ; {
 		left := time.Until(until)
@@ -292,8 +293,8 @@ func awaitEnd(fd int, bound time.Duration) {
 	}
 }
 
-// hasMark reports whether a process's environment has one of the marks. starting reports an empty
-// environment, as in the middle of execve, so the process must be checked again.
+// hasMark reports whether a process's environment has one of the marks. The result starting is true for an empty environment, as in the middle of execve, so
+// the process must be checked again.
 func hasMark(pid int, marks []string) (has, starting bool) {
 	dir := "/proc/" + strconv.Itoa(pid)
 	b, err := os.ReadFile(dir + "/environ")

@@ -33,11 +33,11 @@ func (k Key) String() string { return k.ID }
 // NewKey returns a random key as a line of a key file.
 func NewKey() string {
 	raw := make([]byte, keySize)
-	_, _ = rand.Read(raw) // it never fails
+	_, _ = rand.Read(raw) // rand.Read never fails.
 	return base64.StdEncoding.EncodeToString(raw)
 }
 
-// Keys is a list of keys. The first encrypts.
+// Keys is a list of keys. The first one encrypts new values.
 type Keys []Key
 
 // ParseKeys reads a key file: one key on each line, in base64 or hex, and comments that begin with #.
@@ -54,7 +54,7 @@ func ParseKeys(text []byte) (keys Keys, err error) {
 		if err != nil || len(raw) != keySize {
 			return keys, fmt.Errorf("line %d is not a key of %d bytes in base64 or hex", i+1, keySize)
 		}
-		block, _ := aes.NewCipher(raw)                 // The key's size has been checked.
+		block, _ := aes.NewCipher(raw)                 // NewCipher cannot fail, because the key's size has been checked.
 		aead, _ := cipher.NewGCMWithRandomNonce(block) // It cannot fail for AES.
 		mac := hmac.New(sha256.New, raw)
 		mac.Write([]byte("the id of a key for stored secrets"))

@@ -1,4 +1,4 @@
-// This file stores proposed versions of secrets, which are on trial. Until a proposal is accepted, only the rollout that names the version gets it.
+// This file stores proposed versions of secrets, which a rollout tries out. Until a proposal is accepted, only the rollout that refers to the version gets it.
 
 package vault
 
@@ -12,7 +12,7 @@ import (
 type Proposal struct {
 	Name     string `json:"name"`
 	Version  int64  `json:"version"`
-	Replaces int64  `json:"replaces,omitempty"` // 0 if the secret had no value
+	Replaces int64  `json:"replaces,omitempty"` // the version that the proposal replaces; 0 if the secret had no value
 }
 
 // Proposals describes the versions that QueueProposed stores.

@@ -1,4 +1,4 @@
-// This file lists the keys in use, encrypts all secrets again, and discards a lost key. Each operation covers every kind of scope.
+// This file lists the keys in use, encrypts all secrets again, and discards a lost key. Each operation covers all secrets, whoever owns them.
 
 package vault
 
@@ -40,7 +40,7 @@ func (v *Vault) Usage(ctx context.Context) (Usage, error) {
 	err := v.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Structs(b, (*[]KeyUse)(&used), `SELECT key_id, count(*) FROM forge.secret_versions GROUP BY key_id ORDER BY key_id`)
 	})
-	keys, _ := v.Keys() // a key that cannot be read is missing
+	keys, _ := v.Keys() // The error is ignored, because a key that cannot be read counts as missing.
 	for _, id := range keys.IDs() {
 		all = append(all, KeyUse{ID: id, Held: true})
 	}
@@ -54,7 +54,7 @@ func (v *Vault) Usage(ctx context.Context) (Usage, error) {
 	return all, err
 }
 
-// A page of 64 versions has at most 4 MiB.
+// staleSQL selects one page of the versions to re-encrypt. A page of 64 versions has at most 4 MiB.
 const staleSQL = `
 SELECT kind, scope, name, version, key_id, ciphertext FROM forge.secret_versions
  WHERE key_id <> $1 AND (kind, scope, name, version) > ($2, $3, $4, $5) ORDER BY kind, scope, name, version LIMIT 64`

@@ -34,7 +34,7 @@ var (
 // keyLacking is the SQLSTATE that forge.require_secret_keys raises if the daemon lacks a key that is in use.
 const keyLacking = "FY701"
 
-// Kind is a kind of scope. Users can list and set only the two below. A subsystem may declare its own, and the check
+// Kind is the kind of a secret's owner (its Scope). Users can list and set only the two below. A subsystem may declare its own, and the check
 // of the keys and their rotation then cover its values too.
 type Kind string
 
@@ -139,7 +139,8 @@ func (v *Vault) Prepare(ctx context.Context, scope Scope, values map[string]stri
 	w, names := Write{scope: scope, by: by, held: keys.IDs(), replaces: map[string]int64{}}, slices.Sorted(maps.Keys(values))
 	var have []version
 	var highest map[string]int64
-	err = v.Store.Batch(ctx, func(b *pgx.Batch) { // With the reads in this order, a concurrent write between them shows up in the variable have.
+	// Keep the reads in this order, so that a concurrent write between them is visible in the variable named have.
+	err = v.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Row(b, &highest, highestSQL, scope.Kind, scope.Name, names)
 		query.Structs(b, &have, newestSQL, scope.Kind, scope.Name, names)
 	})
@@ -207,7 +208,7 @@ SELECT v.kind, v.scope, v.name, v.version, v.key_id, v.ciphertext FROM forge.sec
    AND (v.version = s.version OR s.kind <> 'environment' OR NOT forge.secret_refused(s.scope, s.name, v.version)) ORDER BY v.version DESC`
 
 // Previous returns the newest earlier value of a secret that differs from the present one, and has not made a restart
-// fail. number is its version, or 0 if there is none.
+// fail. The result number is its version, or 0 if there is none.
 func (v *Vault) Previous(ctx context.Context, scope Scope, name string) (value string, number int64, err error) {
 	var rows []version
 	if err := v.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &rows, earlierSQL, scope.Kind, scope.Name, name) }); err != nil || len(rows) == 0 {
@@ -256,7 +257,7 @@ func (v *Vault) values(ctx context.Context, sql string, args ...any) (map[string
 	return values, nil
 }
 
-// Explain names the missing keys if a transaction has failed for lack of them.
+// Explain returns an error that names the missing keys, if err shows that a transaction has failed for lack of them. It returns any other error unchanged.
 func (v *Vault) Explain(ctx context.Context, err error) error {
 	if query.State(err) != keyLacking {
 		return err

@@ -74,7 +74,7 @@ func Locate(err error, path string, places ron.Places) error {
 		if v, ok := places[field]; ok {
 			var located *ron.Error
 			if errors.As(v.Errorf("%v", err), &located) {
-				return errors.New(located.Summary()) // without the source line, which may hold a pasted secret
+				return errors.New(located.Summary()) // Omit the source line from the error, because it may hold a pasted secret.
 			}
 		}
 		field = field[:max(0, strings.LastIndexAny(field, ".["))]

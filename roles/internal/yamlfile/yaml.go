@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 )
 
-// maxValues bounds a document with its aliases expanded.
+// maxValues is the maximum number of values in a document, after its aliases have been expanded.
 const maxValues = 250_000
 
 // QuoteAdvice says how to keep YAML from reading a command as syntax.
@@ -59,7 +59,7 @@ func Parse(path string, text []byte, kind Document) (ron.Value, error) {
 }
 
 var (
-	lineBreak = regexp.MustCompile("\r\n|[\n\r\u0085\u2028\u2029]") // as the library counts lines
+	lineBreak = regexp.MustCompile("\r\n|[\n\r\u0085\u2028\u2029]") // matches a line break as the YAML library counts them
 	bareTag   = regexp.MustCompile(`^(&\S+\s+)?!(\s|$)`)
 )
 
@@ -96,7 +96,7 @@ func (c *converter) negated(n *yaml.Node) bool {
 	return bareTag.MatchString(string(chars[at:min(at+256, len(chars))]))
 }
 
-// value converts a node that is the value of the field name.
+// value converts a YAML node that is the value of the field with the given name.
 func (c *converter) value(n *yaml.Node, name string, depth int) (ron.Value, error) {
 	v := c.blank
 	v.Span = ron.Span{Line: n.Line, Col: n.Column, Len: 1}
@@ -131,7 +131,8 @@ func (c *converter) value(n *yaml.Node, name string, depth int) (ron.Value, erro
 			if err != nil {
 				return v, err
 			}
-			if child.Kind == yaml.AliasNode && item.Kind == ron.List && slices.Contains(splicing, name) { // YAML has no other way to share part of a list
+			// Flatten an aliased list into this one, because YAML has no other way to share part of a list.
+			if child.Kind == yaml.AliasNode && item.Kind == ron.List && slices.Contains(splicing, name) {
 				v.Items = append(v.Items, item.Items...)
 			} else {
 				v.Items = append(v.Items, item)
@@ -145,7 +146,7 @@ func (c *converter) value(n *yaml.Node, name string, depth int) (ron.Value, erro
 	return v, nil
 }
 
-// item converts an element of the list name. An empty one is empty text.
+// item converts an element of the list with the given name. An empty element becomes an empty string.
 func (c *converter) item(n *yaml.Node, name string, depth int) (ron.Value, error) {
 	v, err := c.value(n, name, depth)
 	if IsNull(v) {

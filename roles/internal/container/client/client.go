@@ -27,7 +27,7 @@ type Command struct {
 	Input io.Reader // may be nil
 }
 
-// Output runs the command and returns its trimmed output. An error has the last line that the client has printed.
+// Output runs the command and returns its trimmed output. A returned error includes the last line that the client has printed.
 func (c Command) Output(ctx context.Context) (string, error) {
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, c.Argv[0], c.Argv[1:]...)
@@ -93,7 +93,7 @@ func Remove(argv, env []string) error {
 	}
 }
 
-// remains reports whether Podman still has a container after the command remove has succeeded.
+// remains reports whether Podman still has a container after the removal command has succeeded.
 // With --depend, Podman 4 reports success and leaves the container running if another process removes one of its dependents at the same time.
 func remains(ctx context.Context, remove, env []string) bool {
 	verb := slices.Index(remove, "rm")

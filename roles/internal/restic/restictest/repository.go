@@ -40,7 +40,7 @@ func (r Repository) open(ctx context.Context) error {
 	return nil
 }
 
-// Init stores the password.
+// Init creates the simulated repository by storing its password.
 func (r Repository) Init(context.Context) error {
 	return os.WriteFile(r.path("password"), []byte(r.Secrets["RESTIC_PASSWORD"]), 0o600)
 }
@@ -62,10 +62,10 @@ func (r Repository) Backup(ctx context.Context, c restic.Contents) (restic.Snaps
 	return s, errors.Join(err, os.WriteFile(r.path(r.Of, s.ID+".json"), text, 0o600))
 }
 
-// List leaves out partial snapshots.
+// List returns the complete snapshots. It leaves out partial ones.
 func (r Repository) List(ctx context.Context) (l restic.Listing, err error) {
 	err = r.open(ctx)
-	files, _ := filepath.Glob(r.path(r.Of, "*.json")) // the pattern is well-formed
+	files, _ := filepath.Glob(r.path(r.Of, "*.json")) // Glob cannot fail, because the pattern is well-formed.
 	for _, file := range files {
 		var s restic.Snapshot
 		if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &s) != nil {
