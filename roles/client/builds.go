@@ -66,12 +66,12 @@ func (c *Client) WhyBuild(ctx context.Context, id string) (source.Explanation, e
 	return get[source.Explanation](ctx, c, v1("builds", id, "why"), nil)
 }
 
-// BuildChanges lists the commits between two builds of one repository, whose ids are since and id.
+// BuildChanges lists the commits between two builds of one repository, which are identified by the parameters since and id.
 func (c *Client) BuildChanges(ctx context.Context, id, since string) (source.Changes, error) {
 	return get[source.Changes](ctx, c, v1("builds", id, "changes"), query("since", since))
 }
 
-// WhyRef says what has become of the last push to a ref. commit, unless it is "", is the commit to which the caller expects the ref to point.
+// WhyRef says what has become of the last push to a ref. The parameter commit, unless it is "", is the commit to which the caller expects the ref to point.
 func (c *Client) WhyRef(ctx context.Context, repository, ref, commit string) (source.Explanation, error) {
 	return get[source.Explanation](ctx, c, v1("refs", "why"), query("repository", repository, "ref", ref, "commit", commit))
 }

@@ -31,7 +31,7 @@ const (
 	DialTimeout = 500 * time.Millisecond // for connecting to one of several endpoints
 	ReadTimeout = 3 * time.Second        // for one endpoint's answer to a read, so that a hung one is skipped
 	TryTimeout  = 5 * time.Second        // for one endpoint's answer to a change that may be repeated at another one
-	maxAnswer   = 16 << 20               // bytes
+	maxAnswer   = 16 << 20               // the size limit of a response, in bytes
 	maxIdle     = 32                     // connections to one endpoint, enough for concurrent uploads over HTTP/1
 )
 
@@ -49,7 +49,7 @@ const (
 type Error struct {
 	Status  int
 	Problem access.Problem
-	Err     error // local cause
+	Err     error // the cause of a failure on the client's side
 }
 
 func (e *Error) Error() string { return e.Problem.Code + ": " + e.Problem.Message }
@@ -101,12 +101,12 @@ type endpoint struct {
 // lookUp resolves the endpoint's name before its first request, whose timeout is too short for a slow name server.
 func (e *endpoint) lookUp(ctx context.Context) {
 	if e.host != "" && !e.lookedUp.Load() {
-		_, err := e.names.Host(ctx, e.host) // The dial reports a failure.
+		_, err := e.names.Host(ctx, e.host) // A failure is not returned here, because the dial reports it.
 		e.lookedUp.Store(err == nil)
 	}
 }
 
-// New makes a client without credentials, see NewSecured.
+// New returns a client without credentials. See NewSecured.
 func New(endpoints []string) (*Client, error) { return NewSecured(endpoints, Security{}) }
 
 // NewSecured makes a client for endpoints such as "http://127.0.0.1:7480",
@@ -171,7 +171,7 @@ func parse(name string, s Security, dialer *net.Dialer) (*endpoint, error) {
 			return e.names.Dial(ctx, address, func(ctx context.Context, ip string) (net.Conn, error) { return dialer.DialContext(ctx, network, ip) })
 		},
 		MaxIdleConnsPerHost: maxIdle, IdleConnTimeout: 30 * time.Second,
-		ExpectContinueTimeout: time.Second, // lets a daemon refuse an upload before its body is sent
+		ExpectContinueTimeout: time.Second, // This wait lets a daemon refuse an upload before its body is sent.
 	}
 	secured, err := s.protect(name, u.Scheme, u.Hostname(), tr)
 	if err != nil {
@@ -230,7 +230,7 @@ func (c *Client) Get(ctx context.Context, path string, query url.Values, out any
 	})
 }
 
-// Post sends in and decodes the response into out. Without an idempotency key, it tries the next endpoint only if the
+// Post sends the value in as JSON, and decodes the response into out. Without an idempotency key, it tries the next endpoint only if the
 // request certainly had no effect; otherwise the error has Problem.OutcomeUnknown. With a key, a retry is harmless, so
 // it also tries the next endpoint after an unknown outcome. If there are several endpoints, a request without a key is
 // sent only to one that has just answered a probe.
@@ -238,7 +238,7 @@ func (c *Client) Post(ctx context.Context, path, key string, in, out any) error 
 	return c.postTo(ctx, path, key, key != "", in, out)
 }
 
-// postTo is Post for a request that may also be repeatable without a key, because it changes nothing.
+// postTo is like Post. The parameter repeatable marks a request that is safe to repeat even without a key, because it changes nothing.
 func (c *Client) postTo(ctx context.Context, path, key string, repeatable bool, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -274,7 +274,7 @@ func (e *endpoint) probe(ctx context.Context) error {
 // IdempotencyHeader carries the key under which a repeated request is recognised.
 const IdempotencyHeader = access.IdempotencyHeader
 
-// userAgent tells a daemon that this client can read the names of all roles.
+// userAgent is the client's User-Agent. It tells a daemon that this client can decode the names of all roles.
 const userAgent = "forgeyard"
 
 type request struct {

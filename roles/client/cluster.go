@@ -26,7 +26,7 @@ func (c *Client) DrainMember(ctx context.Context, in cluster.MemberRequest) (clu
 	return postChange[cluster.Change](ctx, c, v1("cluster", "drain"), in.DryRun, in)
 }
 
-// UndrainMember ends a member's drain.
+// UndrainMember cancels a member's drain, so that it may lead and own roles again.
 func (c *Client) UndrainMember(ctx context.Context, in cluster.MemberRequest) (cluster.Change, error) {
 	return postChange[cluster.Change](ctx, c, v1("cluster", "undrain"), in.DryRun, in)
 }
@@ -71,7 +71,7 @@ func (c *Client) Revoke(ctx context.Context, in cluster.RevokeRequest) (cluster.
 	return postOnce[cluster.Revoked](ctx, c, v1("cluster", "revoke"), in)
 }
 
-// Rotate takes a step in rotating the authority.
+// Rotate takes a step in rotating the cluster's certificate authority.
 func (c *Client) Rotate(ctx context.Context, in cluster.RotateRequest) (cluster.Rotated, error) {
 	return postOnce[cluster.Rotated](ctx, c, v1("cluster", "rotate"), in)
 }
@@ -86,12 +86,12 @@ func (c *Client) ConsoleLink(ctx context.Context, in cluster.ConsoleLinkRequest)
 	return postOnce[cluster.ConsoleLink](ctx, c, v1("console", "links"), in)
 }
 
-// PlanDatabaseRecovery says what RecoverDatabase would do. Generation 0 is the next free one.
+// PlanDatabaseRecovery says what RecoverDatabase would do. A generation of 0 selects the next unused one.
 func (c *Client) PlanDatabaseRecovery(ctx context.Context, generation fsm.Generation) (cluster.DatabaseRecovery, error) {
 	return get[cluster.DatabaseRecovery](ctx, c, v1("cluster", "recover", "database"), query("generation", number(uint64(generation))))
 }
 
-// RecoverDatabase accepts the database under a new generation.
+// RecoverDatabase makes the cluster accept a restored or replaced database, under a new generation.
 func (c *Client) RecoverDatabase(ctx context.Context, in cluster.DatabaseRecoveryRequest) (cluster.DatabaseRecovery, error) {
 	return postOnce[cluster.DatabaseRecovery](ctx, c, v1("cluster", "recover", "database"), in)
 }

@@ -28,7 +28,7 @@ func (c *Client) LoginPage(ctx context.Context) (cluster.LoginPage, error) {
 	return get[cluster.LoginPage](ctx, c, v1("login"), nil)
 }
 
-// Login trades the code that the browser got for a token.
+// Login exchanges the code that the browser received for a token.
 func (c *Client) Login(ctx context.Context, in cluster.LoginRequest) (cluster.Login, error) {
 	return post[cluster.Login](ctx, c, v1("login"), "", in)
 }

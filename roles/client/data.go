@@ -8,7 +8,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// BackupSnapshots lists what an environment's repository held after its last backup. RunTask with service.BackupTask starts a backup.
+// BackupSnapshots lists what an environment's backup repository held after its last backup. RunTask with service.BackupTask starts a backup.
 func (c *Client) BackupSnapshots(ctx context.Context, environment string) (service.SnapshotList, error) {
 	return get[service.SnapshotList](ctx, c, below("environments", environment)+"/snapshots", nil)
 }

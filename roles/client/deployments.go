@@ -48,7 +48,7 @@ func (c *Client) AbortDeployment(ctx context.Context, id string) (deploy.TargetD
 	return post[deploy.TargetDocument](ctx, c, v1("deployments", id, "abort"), "", noFields{})
 }
 
-// PauseDeployment holds a rolling deployment before its next node.
+// PauseDeployment pauses a rolling deployment before its next node.
 func (c *Client) PauseDeployment(ctx context.Context, id string) (deploy.TargetDocument, error) {
 	return post[deploy.TargetDocument](ctx, c, v1("deployments", id, "pause"), "", noFields{})
 }

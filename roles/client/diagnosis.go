@@ -15,12 +15,12 @@ import (
 	deploy "github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
-// Live fails unless a daemon's process serves.
+// Live is the liveness check. It fails unless a daemon's process responds.
 func (c *Client) Live(ctx context.Context) (Text, error) {
 	return get[Text](ctx, c, "/livez", nil)
 }
 
-// Ready fails unless a daemon should get traffic.
+// Ready is the readiness check. It fails unless a daemon should get API requests.
 func (c *Client) Ready(ctx context.Context) (Text, error) {
 	return get[Text](ctx, c, "/readyz", nil)
 }
@@ -45,7 +45,7 @@ func (c *Client) Version(ctx context.Context) (cluster.Version, error) {
 	return get[cluster.Version](ctx, c, v1("version"), nil)
 }
 
-// Versions returns the members' builds, and the supported mixes.
+// Versions returns the Forgeyard build of each member, and which builds may run together.
 func (c *Client) Versions(ctx context.Context) (cluster.Versions, error) {
 	return get[cluster.Versions](ctx, c, v1("cluster", "versions"), nil)
 }
@@ -115,7 +115,7 @@ type AuditFilter struct {
 	Limit                 int   // 0 is the daemon's default
 }
 
-// Audit lists administrative acts, newest first.
+// Audit lists administrative actions, newest first.
 func (c *Client) Audit(ctx context.Context, f AuditFilter) (cluster.AuditList, error) {
 	q := query("actor", f.Actor, "action", f.Action, "target", f.Target, "since", instant(f.Since), "before", number(f.Before), "limit", number(f.Limit))
 	return get[cluster.AuditList](ctx, c, v1("cluster", "audit"), q)

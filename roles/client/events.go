@@ -15,7 +15,7 @@ import (
 
 const (
 	eventQuiet = 40 * time.Second // daemons send a heartbeat every 15 s
-	maxEvent   = 1 << 20          // bytes of one line
+	maxEvent   = 1 << 20          // the size limit of one line, in bytes
 	endEvent   = "end"            // the kind of the event that marks the end of the past events
 )
 

@@ -18,7 +18,7 @@ func (c *Client) RequestFleetBackup(ctx context.Context, in model.FleetBackupReq
 	return post[model.FleetBackup](ctx, c, v1("fleet-backup"), "", in)
 }
 
-// SetUpFleetBackup creates or opens the repository, stores the settings, and asks for a backup.
+// SetUpFleetBackup creates or opens the backup repository, stores the settings, and asks for a backup.
 func (c *Client) SetUpFleetBackup(ctx context.Context, in model.FleetBackupSettings) (model.FleetBackup, error) {
 	var state model.FleetBackup
 	// Send no idempotency key. With one, the client would give up on a slow creation of the repository, and start it again at the next daemon.
@@ -26,7 +26,7 @@ func (c *Client) SetUpFleetBackup(ctx context.Context, in model.FleetBackupSetti
 	return state, err
 }
 
-// StoreFolder replaces the daemons' copy of the fleet's folder, and asks for a backup.
+// StoreFolder replaces the daemons' copy of the operator's fleet folder, and asks for a backup.
 func (c *Client) StoreFolder(ctx context.Context, in model.FolderArchive) (model.FleetBackup, error) {
 	return post[model.FleetBackup](ctx, c, v1("fleet-backup", "folder"), "", in)
 }

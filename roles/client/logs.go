@@ -25,10 +25,10 @@ const (
 	downloadQuiet = 30 * time.Second
 )
 
-// Log names the log of one attempt, and records how far it was read.
+// Log identifies the log of one attempt, and records how far it was read.
 type Log struct {
 	Run, Job string
-	Attempt  int   // 0: the newest, whose number CopyLog then sets
+	Attempt  int   // 0 selects the newest attempt, and CopyLog then sets its number here
 	Offset   int64 // the position from which to read; it advances as the log is read
 	Follow   bool  // wait for the attempt to begin and for its log to end; its result may be recorded later
 	// Short is set by CopyLog when the attempt is over but its agent has not delivered all of the log.
@@ -74,7 +74,7 @@ func (l *Log) read(w io.Writer, resp *http.Response, r io.Reader) error {
 }
 
 // ReadOutput calls the function read with a job's output, which is a zstd-compressed tar archive. If the daemon fails midway, read gets an error,
-// which it must return, and is called again from the beginning of the output. Outputs lists the digests to check.
+// which it must return, and is called again from the beginning of the output. To verify the archive, get its digest from [Client.Outputs].
 func (c *Client) ReadOutput(ctx context.Context, run, job, name string, read func(io.Reader) error) error {
 	return c.Follow(ctx, Stream{
 		Quiet: downloadQuiet, Patience: DefaultPatience, Restarts: true,

@@ -25,7 +25,7 @@ func useProxy(tr *http.Transport, endpoint *url.URL) error {
 	}
 	proxy, dialer := *found, &net.Dialer{Timeout: TryTimeout}
 	tr.DialContext = dialer.DialContext
-	if proxy.Scheme == "https" { // net/http would check the proxy's certificate by the endpoint's rules
+	if proxy.Scheme == "https" { // With an https proxy, net/http would verify the proxy's certificate with the TLS settings that are meant for the endpoint.
 		proxy.Scheme, proxy.Host = "http", net.JoinHostPort(proxy.Hostname(), cmp.Or(proxy.Port(), "443"))
 		tr.DialContext = (&tls.Dialer{NetDialer: dialer}).DialContext
 	}
@@ -39,5 +39,5 @@ func useProxy(tr *http.Transport, endpoint *url.URL) error {
 	return nil
 }
 
-// proxyConnect is the operation that net/http names in an error of the connection to a proxy.
+// proxyConnect is the value of net.OpError.Op in net/http's errors about the connection to a proxy.
 const proxyConnect = "proxyconnect"

@@ -73,7 +73,8 @@ func (c *Client) PruneReleases(ctx context.Context, in release.PruneRequest) (re
 	return postOnce[release.Deletion](ctx, c, v1("releases", "prune"), in)
 }
 
-// PruneReleasesAfter is PruneReleases for one batch. after is "" at first, and then the Next of the previous answer.
+// PruneReleasesAfter is like PruneReleases, but deletes only one batch of releases. The parameter after is "" at first, and then the Next of the previous
+// answer.
 func (c *Client) PruneReleasesAfter(ctx context.Context, in release.PruneRequest, after string) (release.Deletion, error) {
 	return postOnce[release.Deletion](ctx, c, v1("releases", "prune")+"?after="+url.QueryEscape(after), in)
 }

@@ -21,7 +21,7 @@ func (c *Client) SubmitRun(ctx context.Context, key string, spec runner.RunSpec)
 type RunFilter struct {
 	State runner.RunState
 	Queue string
-	Name  string // * stands for any text
+	Name  string // a pattern for the run's name, in which * matches any text
 	Page
 }
 

@@ -43,12 +43,12 @@ func (c *Client) EncryptSecrets(ctx context.Context, keyID string) (secret.Keys,
 	return post[secret.Keys](ctx, c, v1("secret-keys", keyID, "encrypt"), "", noFields{})
 }
 
-// ForgetSecretKey gives up a lost key, and deletes the secrets that need it.
+// ForgetSecretKey discards a lost key, and deletes the secrets that were encrypted with it.
 func (c *Client) ForgetSecretKey(ctx context.Context, keyID string) (secret.Keys, error) {
 	return postOnce[secret.Keys](ctx, c, v1("secret-keys", keyID, "forget"), noFields{})
 }
 
-// TrustAgent lets an agent have stored secrets, or stops that.
+// TrustAgent allows or forbids an agent to receive stored secrets.
 func (c *Client) TrustAgent(ctx context.Context, id string, in secret.TrustRequest) (secret.Trust, error) {
 	return post[secret.Trust](ctx, c, v1("agents", id, "trust"), "", in)
 }

@@ -49,7 +49,7 @@ func (b bearer) RoundTrip(r *http.Request) (*http.Response, error) {
 	return b.Transport.RoundTrip(r)
 }
 
-// protect applies the security to one endpoint.
+// protect applies the TLS settings and the token to the transport of one endpoint.
 func (s Security) protect(name, scheme, host string, tr *http.Transport) (http.RoundTripper, error) {
 	if scheme == "https" {
 		tr.TLSClientConfig = s.tlsConfig()

@@ -13,7 +13,7 @@ import (
 // LogSearch selects lines of an environment's logs.
 type LogSearch struct {
 	Environment string
-	Host        string // "": all
+	Host        string // the name of one host; "" means all hosts
 	Query       service.LogQuery
 	Lines       int // the number of most recent lines from each host; 0 means all
 }
@@ -30,7 +30,7 @@ type LogReader struct {
 }
 
 // LogReaders returns a reader for each host that has run the environment. A daemon before 0.5.0 lists only ten hosts;
-// omitted counts the others, which can be read by name.
+// the result omitted counts the others, which can be read by name.
 func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogReader, omitted int, err error) {
 	logs, err := c.SearchServiceLog(ctx, s.Environment, "", s.Query, 1, "")
 	for _, h := range logs.Hosts {
@@ -41,7 +41,8 @@ func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogRea
 	if s.Host == "" {
 		return readers, logs.Omitted, err
 	}
-	if err == nil && readers == nil { // either the host was omitted, or the daemon says what is wrong with its name
+	// The host is not listed. Ask for it by name: either it was omitted, or the daemon explains what is wrong with the name.
+	if err == nil && readers == nil {
 		if _, err = c.ServiceLogs(ctx, s.Environment, s.Host, 1); err == nil {
 			readers = []*LogReader{{Host: s.Host, client: c, search: s}}
 		}

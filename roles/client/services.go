@@ -42,7 +42,7 @@ func (c *Client) BeginEnvironmentMaintenance(ctx context.Context, name string, i
 }
 
 // AmendEnvironmentMaintenance is like BeginEnvironmentMaintenance, but a maintenance in progress keeps
-// some of its settings. keep lists those settings by their JSON names.
+// some of its settings. The parameter keep lists those settings by their JSON names.
 func (c *Client) AmendEnvironmentMaintenance(ctx context.Context, name string, in service.MaintenanceRequest, keep []string) (service.Environment, error) {
 	return postOnce[service.Environment](ctx, c, below("environments", name)+"/maintenance/on?"+query("keep", strings.Join(keep, ",")).Encode(), in)
 }
@@ -162,7 +162,7 @@ func (c *Client) Command(ctx context.Context, environment, id string) (service.C
 	return get[service.Command](ctx, c, below("environments", environment+"/commands/"+id), nil)
 }
 
-// CommandOutput waits up to a second for the output of an Exec. after is 0, and then the Next of the last answer.
+// CommandOutput waits up to a second for the output of an Exec. The parameter after is 0 at first, and then the Next of the last answer.
 func (c *Client) CommandOutput(ctx context.Context, environment, id string, after int64) (service.CommandOutput, error) {
 	return get[service.CommandOutput](ctx, c, below("environments", environment+"/commands/"+id)+"/output", query("after", number(after)))
 }

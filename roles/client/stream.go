@@ -21,7 +21,7 @@ const (
 	maxPause = 2 * time.Second
 )
 
-// codeCorrupt is the code of artifact.ErrCorrupt, whose package needs PostgreSQL's driver.
+// codeCorrupt duplicates the code of artifact.ErrCorrupt, because importing that package would link PostgreSQL's driver.
 const codeCorrupt = "FY-CAS-002"
 
 // maxRestarts limits how often a download starts over. It is high enough to survive a restart of every daemon.
@@ -137,7 +137,7 @@ func tooManyRestarts(err error) error {
 	}}
 }
 
-// once reads the stream over one connection. progress is true if it read something new, or if a daemon served the stream but had nothing to send.
+// once reads the stream over one connection. The result progress is true if it read something new, or if a daemon served the stream but had nothing to send.
 func (s Stream) once(ctx context.Context, e *endpoint) (progress bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

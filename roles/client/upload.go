@@ -48,7 +48,7 @@ var errSilent = errors.New("the daemon is silent")
 type watched struct {
 	io.ReadCloser
 	watch       *time.Timer
-	taken, size int64 // bytes
+	taken, size int64 // the bytes read so far, and the total size
 }
 
 func (w *watched) Read(p []byte) (int, error) {
