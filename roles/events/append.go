@@ -10,7 +10,7 @@ import (
 )
 
 // Append queues an event in the batch, so that it commits with what it reports. data must encode as a JSON object, or
-// be nil; the subject is stored in it under "subject". After the commit, notify the topic Happens.
+// be nil; the subject is stored in it under "subject". After the commit, the caller should call Bus.Notify with the topic Happens.
 func Append[T any](b *pgx.Batch, kind, subject string, data T) {
 	text, err := json.Marshal(data)
 	if err != nil || string(text) == "null" {
@@ -19,7 +19,7 @@ func Append[T any](b *pgx.Batch, kind, subject string, data T) {
 	b.Queue(`INSERT INTO forge.outbox (kind, data) VALUES ($1, $3::jsonb || jsonb_build_object('subject', $2::text))`, kind, subject, string(text))
 }
 
-// about reports whether the event's subject is the given one or lies below it. Every event is about "".
+// about reports whether the event's subject is the given one or lies below it. The empty subject matches every event.
 func (e Event) about(subject string) bool {
 	if subject == "" {
 		return true

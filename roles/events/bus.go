@@ -11,7 +11,7 @@ type Bus struct {
 	mu      sync.Mutex
 	subs    map[string][]func()
 	pending map[string]bool // to be sent to the other daemons
-	more    chan struct{}   // pending is not empty
+	more    chan struct{}   // signalled when pending is not empty
 }
 
 // NewBus makes a bus without subscribers.

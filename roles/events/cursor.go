@@ -10,9 +10,8 @@ import (
 	"math"
 )
 
-// Cursor names the last event that a reader has seen. It belongs to one history
-// of the database: after a restore or a promotion transaction numbers mean
-// something else, and a cursor from before is answered with a resync.
+// Cursor identifies the last event that a reader has seen. It is valid for only one history of the database. After a restore, or the promotion of a standby,
+// transaction ids mean something else, so an older cursor gets a "resync" event.
 type Cursor struct {
 	System   int64 // the server's system identifier
 	Timeline int32
@@ -42,7 +41,7 @@ func ParseCursor(s string) (Cursor, error) {
 		return Cursor{}, fmt.Errorf("%w: %d characters", ErrCursor, len(s))
 	}
 	b, err := base64.RawURLEncoding.Strict().DecodeString(s)
-	if err != nil || len(b) != cursorSize || b[0] != cursorVersion { // The decoder ignores newlines.
+	if err != nil || len(b) != cursorSize || b[0] != cursorVersion { // Check the decoded length too, because the decoder ignores newlines.
 		return Cursor{}, ErrCursor
 	}
 	c := Cursor{
@@ -60,5 +59,5 @@ func (c Cursor) before(o Cursor) bool {
 	return c.XID < o.XID || c.XID == o.XID && c.Seq < o.Seq
 }
 
-// follows reports whether o belongs to the same history of the database as c, with no restore or promotion in between.
+// follows reports whether o belongs to the same history of the database as c, with no restore or promotion of a standby in between.
 func (c Cursor) follows(o Cursor) bool { return c.System == o.System && c.Timeline == o.Timeline }

@@ -36,7 +36,7 @@ type Hub struct {
 	mu      sync.Mutex
 	clients int
 	ring    []Event // ascending
-	from    Cursor  // the ring holds all events after this cursor, up to upto
+	from    Cursor  // the ring holds all events after this cursor, up to the cursor in the field upto
 	upto    Cursor  // the cursor at which the ring ends
 	grown   chan struct{}
 }
@@ -105,7 +105,7 @@ func (h *Hub) look(ctx context.Context) time.Duration {
 		case h.upto != after: // The ring was reset meanwhile, so this page does not continue it.
 			h.mu.Unlock()
 			continue
-		case page.Gap: // The history has changed or the events were pruned. Each client detects that itself.
+		case page.Gap: // The database was restored, or the events were pruned. Each client detects that itself.
 			h.ring, h.from, h.upto = nil, page.Next, page.Next
 		default:
 			h.keep(page)
@@ -133,7 +133,7 @@ func (h *Hub) keep(page Page) {
 	}
 }
 
-// follow registers a client until leave is called. If MaxClients are already registered, ok is false and leave is nil.
+// follow registers a client until the returned function leave is called. If MaxClients are already registered, ok is false and leave is nil.
 func (h *Hub) follow() (leave func(), ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -162,7 +162,7 @@ func (h *Hub) recent(after Cursor, run string, limit int) (page Page, grown <-ch
 	}
 	page.Next = after
 	lo, hi := 0, len(h.ring)
-	for lo < hi { // the first event after the cursor
+	for lo < hi { // Binary search for the first event after the cursor.
 		if mid := (lo + hi) / 2; after.before(h.ring[mid].Cursor) {
 			hi = mid
 		} else {

@@ -30,7 +30,7 @@ const probe = "probe"
 
 // Timing of the notifier.
 const (
-	sendEvery  = 5 * time.Millisecond // one NOTIFY in this time, on average
+	sendEvery  = 5 * time.Millisecond // the average minimum interval between two NOTIFYs
 	sendBurst  = 8                    // this many NOTIFYs may be sent without delay, because one job causes several in quick succession
 	sendBound  = 5 * time.Second
 	probeEvery = 10 * time.Second // a session that is silent for 1.5 times this long is replaced
@@ -46,9 +46,9 @@ type Sessions interface {
 type Notifier struct {
 	bus   *Bus
 	db    Sessions
-	self  string // marks what this process sent
+	self  string // this process's id, by which it recognizes its own notifications
 	log   *slog.Logger
-	heard atomic.Int64 // when the listening session last proved alive, in nanoseconds since born
+	heard atomic.Int64 // when the listening session last proved alive, in nanoseconds since the time in the field born
 	born  time.Time
 	probe time.Duration // probeEvery, except in tests
 }
@@ -81,7 +81,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 			n.log.Info("wake-ups from other daemons are not being received; falling back to polling", "err", err)
 			quiet = true
 		}
-		_ = pause.Sleep(ctx) // the loop checks ctx
+		_ = pause.Sleep(ctx) // The error is ignored, because the loop checks ctx.
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	reloadEvery  = 5 * time.Second // covers lost notifications of view changes
+	reloadEvery  = 5 * time.Second // how often the view is read again, in case a notification of a change was lost
 	stalledAfter = 2 * time.Minute // the time after which one pass counts as stalled
 	seenEvery    = time.Hour       // how often current facts are marked as seen, so that retention keeps them
 )
@@ -34,7 +34,7 @@ type Views interface {
 
 // Projector writes one event for each fact in the cluster's committed view: a leadership, a role's grant or release, a member's state or
 // removal, an exclusive operation, a maintenance state. The event's id is made from the fact, so a fact is emitted once, by whichever leader
-// sees it first. Views coalesce: a grant that was replaced before any leader saw it is not emitted.
+// sees it first. Changes in quick succession can be missed: a grant that was replaced before any leader saw it is not emitted.
 type Projector struct {
 	views Views
 	db    Database
@@ -52,7 +52,7 @@ func NewProjector(views Views, db Database, bus *Bus, logger *slog.Logger) *Proj
 	return &Projector{views: views, db: db, bus: bus, log: logger, told: map[string]bool{}}
 }
 
-// Run projects until ctx is done, while this node leads. It never fails: what
+// Run writes the view's changes as events while this node is the leader, until ctx is done. It never fails: what
 // could not be written is tried again with the next change or in a few seconds.
 func (p *Projector) Run(ctx context.Context) error {
 	hint, stop := p.views.Changes()
@@ -67,7 +67,7 @@ func (p *Projector) Run(ctx context.Context) error {
 				p.log.Debug("cannot store cluster events in PostgreSQL; retrying", "err", err)
 			}
 		} else {
-			clear(p.told) // Another leader may emit a member's state in the meantime.
+			clear(p.told) // Forget what has been written, because another leader may emit a member's state in the meantime.
 		}
 		select {
 		case <-ctx.Done():

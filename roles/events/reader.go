@@ -34,8 +34,8 @@ type Event struct {
 // Page is a piece of the outbox.
 type Page struct {
 	Events []Event
-	Next   Cursor // continue after this; it also covers what the filter left out
-	More   bool   // the page is full, or transactions that began before its end have not ended
+	Next   Cursor // the cursor from which to continue; it also skips the events that the filter left out
+	More   bool   // true if the page is full, or if open transactions may still add events
 	Gap    bool   // the next events were pruned or belong to another history of the database; Events is empty
 }
 
@@ -58,7 +58,7 @@ const topSQL = `greatest((SELECT xid FROM forge.outbox_floor), (SELECT xid FROM 
 // headSQL selects the head, the newest position that a reader may use. It lies below every running transaction. It never lies above the newest event, because
 // after a crash PostgreSQL reuses the transaction ids after the last commit on its disk, and a cursor beyond them would skip their events.
 //
-// A recovery's generation is folded into the timeline, so that cursors from before a restore are answered with a resync.
+// The cluster's generation is mixed into the cursor's timeline, so that a cursor from before a restore gets a "resync" event.
 const headSQL = `
 SELECT coordination.system_identifier(),
        coordination.timeline() + coalesce((SELECT (generation - 1) % 32768 FROM coordination.cluster), 0)::int * 65536,
@@ -79,8 +79,8 @@ var ErrRestored = &access.Fault{
 
 // place is where the outbox begins and ends for a reader at this moment.
 type place struct {
-	head    Cursor // no more events can appear up to here
-	floor   Cursor // everything up to here may be gone
+	head    Cursor // the newest readable position; no more events can appear before it
+	floor   Cursor // the events up to this position may have been pruned
 	pending bool   // there are rows beyond the head
 	foreign bool   // some rows, or the floor, have transaction ids that this server has not reached yet
 }
@@ -137,7 +137,7 @@ SELECT e.xid::text::bigint, e.seq FROM (
  ORDER BY e.xid DESC, e.seq DESC LIMIT 1`
 
 // newest returns the position of the last committed event of a run, or of any event if run is "". That includes events
-// that an open transaction still holds back. The cursor identifies no history, and is only for comparisons.
+// that an open transaction still holds back. The returned cursor has no System or Timeline, and is only for comparisons.
 func newest(ctx context.Context, db Database, run string) (c Cursor, err error) {
 	err = db.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(newestSQL, run).QueryRow(func(row pgx.Row) error { return row.Scan(&c.XID, &c.Seq) })

@@ -38,7 +38,7 @@ func TestLateCommitIsNotMissed(t *testing.T) {
 	require.NoError(t, err)
 	_, err = late.Exec(t.Context(), insertSQL, "", 1)
 	require.NoError(t, err)
-	p.write("", 2) // a higher number, committed first
+	p.write("", 2) // This event gets a higher sequence number, but commits first.
 
 	page, err := events.Read(t.Context(), p.store, at, "", 10)
 	require.NoError(t, err)

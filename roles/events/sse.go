@@ -21,7 +21,7 @@ import (
 
 // The limits and intervals of streams.
 const (
-	MaxClients = 1000                   // streams of one daemon
+	MaxClients = 1000                   // the maximum number of event streams on one daemon
 	heartbeat  = 15 * time.Second       // how often an idle stream sends a heartbeat, which advances the client's cursor
 	batch      = 256                    // events written before a flush
 	heldPoll   = 250 * time.Millisecond // how often a finite stream polls for events that are held back
@@ -36,7 +36,7 @@ var ErrTooManyClients = &access.Fault{
 // The kinds of event that the stream itself generates.
 const (
 	kindResync = "resync" // events were lost, so the client must reload its state and continue from here
-	kindEnd    = "end"    // with follow=false: all that had happened when the stream began was sent
+	kindEnd    = "end"    // with follow=false: all events that existed when the stream began have been sent
 )
 
 // message is the data of one event on the wire.
@@ -200,7 +200,8 @@ func (s stream) serve(ctx context.Context, h *Hub, after Cursor, run string) {
 	}
 }
 
-// serveUpTo sends all events up to the cursor last, even if it must wait for an open transaction that holds them back. It then sends the "end" event.
+// serveUpTo sends all events up to the cursor in the parameter last, even if it must wait for an open transaction that holds them back. It then sends the "end"
+// event.
 func (s stream) serveUpTo(ctx context.Context, h *Hub, after, last Cursor, run string) {
 	for {
 		page, err := Read(ctx, h.db, after, run, batch)
@@ -213,7 +214,7 @@ func (s stream) serveUpTo(ctx context.Context, h *Hub, after, last Cursor, run s
 			return
 		}
 		if after = page.Next; !after.before(last) {
-			_ = s.event(after, kindEnd, map[string]string{"kind": kindEnd}) // a client that misses it asks again
+			_ = s.event(after, kindEnd, map[string]string{"kind": kindEnd}) // The error is ignored, because a client that misses the "end" event asks again.
 			return
 		}
 		if len(page.Events) < batch && backoff.Sleep(ctx, heldPoll) != nil {

@@ -52,7 +52,7 @@ func TestReconnectingClientSeesEveryEventOnce(t *testing.T) {
 	daemons := []*daemon{p.daemon(), p.daemon()}
 	c := &client{plane: p, path: "/v1/events"}
 	c.connect(daemons[0])
-	for c.lastID == "" { // from here on nothing may be lost
+	for c.lastID == "" { // Wait until the client has a cursor. From then on, no event may be lost.
 		require.True(t, c.body.Scan())
 		if id, ok := cutPrefix(c.body.Text(), "id: "); ok {
 			c.lastID = id
@@ -117,7 +117,7 @@ func TestFiniteStreamWaitsForDelayedEvents(t *testing.T) {
 	require.NoError(t, err)
 	_, err = open.Exec(t.Context(), `SELECT pg_current_xact_id()`)
 	require.NoError(t, err)
-	const last = 600 // more than two pages
+	const last = 600 // This is more than two pages of events.
 	_, err = p.super.Exec(t.Context(), `INSERT INTO forge.outbox (kind, run_id, data)
 		SELECT 'test', $1, jsonb_build_object('n', n) FROM generate_series(2, $2) n`, runID(1), last)
 	require.NoError(t, err)
@@ -164,7 +164,7 @@ func TestClientThatConnectsDuringAStaleHubReadMissesNoEvent(t *testing.T) {
 	p := newPlane(t)
 	reading, read := make(chan struct{}), make(chan struct{})
 	var readings atomic.Int32 // the hub's reads
-	var hold atomic.Bool      // blocks the hub's next read
+	var hold atomic.Bool      // if set, the hub's next read blocks
 	d := p.daemonOn(database(func(ctx context.Context, fill func(*pgx.Batch)) error {
 		err := p.store.Batch(ctx, fill)
 		var whole pgx.Batch

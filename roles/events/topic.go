@@ -6,17 +6,17 @@ package events
 // The topics of wake-ups. They carry no data, and subscribers read the database. Each comment gives the cause, and then
 // the subscribers.
 const (
-	Work       = "work"        // a job may be ready to lease, due, or ready to be settled: the scheduler
-	Orders     = "orders"      // dispatch rows were created: the daemons to which agents are connected
-	Cancels    = "cancels"     // a cancellation was requested: the daemons to which agents are connected, and the scheduler
-	Logs       = "logs"        // log output was stored: the readers that follow a log
-	Promotions = "promotions"  // a promotion was requested, approved or given up: the release coordinator
-	Deploys    = "deploys"     // a deployment target was promoted or moved: the deployment coordinator and every participant
-	Migrations = "migrations"  // migration steps were requested: the migration coordinator
-	Sources    = "sources"     // a repository was changed, or its forge sent a webhook: the source coordinator
-	Builds     = "builds"      // a build was requested, approved or cancelled: the source coordinator
-	Rollouts   = "rollouts"    // an environment, its channel, a rollout or a host has changed: the deployment coordinator
-	HostOrders = "host_orders" // orders for hosts were stored: the daemons to which those hosts are connected
+	Work       = "work"        // a job may be ready to lease, due, or ready to be settled; wakes the scheduler
+	Orders     = "orders"      // dispatch rows were created; wakes the daemons to which agents are connected
+	Cancels    = "cancels"     // a cancellation was requested; wakes the scheduler, and the daemons to which agents are connected
+	Logs       = "logs"        // log output was stored; wakes the readers that follow a log
+	Promotions = "promotions"  // a promotion was requested, approved or given up; wakes the release coordinator
+	Deploys    = "deploys"     // a deployment target was promoted or moved; wakes the deployment coordinator and every participant
+	Migrations = "migrations"  // migration steps were requested; wakes the migration coordinator
+	Sources    = "sources"     // a repository was changed, or its forge sent a webhook; wakes the source coordinator
+	Builds     = "builds"      // a build was requested, approved or cancelled; wakes the source coordinator
+	Rollouts   = "rollouts"    // an environment, its channel, a rollout or a host has changed; wakes the deployment coordinator
+	HostOrders = "host_orders" // orders for hosts were stored; wakes the daemons to which those hosts are connected
 	Happens    = "events"      // the outbox grew; every topic except Logs implies this one
 )
 
