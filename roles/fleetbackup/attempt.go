@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// The repository's address and credentials are one stored secret, so a rotation of keys covers them.
+// credentialsScope holds the backup repository's address and credentials as one stored secret, so that a rotation of the encryption keys covers them.
 var credentialsScope = vault.Scope{Kind: "fleet", Name: "backup"}
 
 const credentialsName = "repository"
@@ -45,7 +45,7 @@ func (a *attempt) run(ctx context.Context) error {
 		return err
 	}
 	repo := fenced{client, func(ctx context.Context) error { return a.table.extend(ctx, a.row.Attempt, leaseTime) }}
-	defer os.Remove(filepath.Join(a.workDir(), stateDir, dumpFile)) // the next attempt overwrites a leftover
+	defer os.Remove(filepath.Join(a.workDir(), stateDir, dumpFile)) // The error is ignored, because the next attempt overwrites a leftover dump.
 	// List the repository first, to fail early if it is unreachable. A listing has a timeout, whereas restic would retry a backup for a long time.
 	listed := tasks.Async(func() error { _, err := repo.List(ctx); return err })
 	m, paths, err := a.gather(ctx)
@@ -67,7 +67,7 @@ func (a *attempt) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if size.Bytes = taken.Bytes; taken.Bytes < m.bytes()/100*99 { // restic rounds the size
+	if size.Bytes = taken.Bytes; taken.Bytes < m.bytes()/100*99 { // Allow a difference of 1 %, because restic rounds the size.
 		return fmt.Errorf("restic has succeeded, but the snapshot %s has only %d of %d bytes", taken.ShortID(), taken.Bytes, m.bytes())
 	}
 	return a.results.conclude(ctx, repo, a.row, taken, size)
@@ -89,7 +89,7 @@ func (a *attempt) continueHistory(ctx context.Context, repo restic.Repository) (
 	return origin, a.table.storeOrigin(ctx, a.row.Attempt, origin)
 }
 
-// nextOrigin completes an origin. If accept is true, its history overrules all others in the repository.
+// nextOrigin fills in the new snapshot's position in the backup history. If the parameter accept is true, that history overrules all others in the repository.
 func (r results) nextOrigin(ctx context.Context, repo restic.Repository, origin restic.Origin, accept bool) (_ restic.Origin, err error) {
 	past := restic.Past{Recorded: r.Origin}
 	byEarlierRelease := r.Origin.Fleet == "" && len(r.Snapshots) > 0
@@ -141,7 +141,7 @@ func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed 
 		return err
 	}
 	r.list(outcome.Snapshots)
-	if r.Origin.Fleet != "" { // Before feature version 8, a fork could not be resolved.
+	if r.Origin.Fleet != "" { // Report a fork only from feature version 8 on, because before that it could not be resolved.
 		r.Fork = outcome.Fork.Description
 	}
 	if doubt != "" {
@@ -155,7 +155,7 @@ func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed 
 		r.Problem = fmt.Sprintf("the snapshot %s is complete, but the check has not finished: %v", taken.ShortID(), unchecked)
 	case errors.Is(err, restic.ErrAppendOnly):
 		r.Problem = "the repository refuses to delete old snapshots; if it is append-only, repeat forgeyard fleet backup --init with --keep-all"
-	case errors.Is(err, restic.ErrLocked): // not a problem, because the lock of a dead daemon expires before the next backup
+	case errors.Is(err, restic.ErrLocked): // A locked repository is not a problem, because the lock of a dead daemon expires before the next backup.
 	case err != nil:
 		r.Problem = err.Error()
 	}
@@ -193,7 +193,7 @@ func (a *attempt) openRepository(ctx context.Context) (restic.Client, error) {
 	return repo.client(&a.restic, a.workDir())
 }
 
-// fenced wraps a repository, and refuses to delete once another attempt has taken over the lease.
+// fenced wraps a repository, and refuses to delete snapshots once another attempt has taken over the lease.
 type fenced struct {
 	restic.Repository
 	renew func(context.Context) error

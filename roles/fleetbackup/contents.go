@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// The names in a snapshot. The package's comment explains them.
+// These are the names of the files and folders in a snapshot. The package's comment explains them.
 const (
 	stateDir     = "state"
 	storeDir     = "store"
@@ -47,11 +47,12 @@ type manifest struct {
 	Dumper   int                 `json:"pg_dump"` // Dumper is the major version of pg_dump.
 	Token    string              `json:"token"`   // Token is a value that identifies this attempt. The dump's table forge.fleet_backup contains the same value.
 	Files    map[string]fileInfo `json:"files"`
-	Store    *storeSize          `json:"store,omitempty"` // Store is measured after the dump. It is nil unless the store is a directory.
+	// Store is the size of the artifact store, measured after the dump. It is nil unless the store is a directory.
+	Store *storeSize `json:"store,omitempty"`
 
 	// Loss describes suspected data loss. It is stored in the snapshot, because a restore cannot ask the lost fleet.
 	Loss       string `json:"loss,omitempty"`
-	BeforeLoss string `json:"before_loss,omitempty"` // the id of the last snapshot that was not in doubt
+	BeforeLoss string `json:"before_loss,omitempty"` // the id of the last snapshot without suspected data loss
 }
 
 type fileInfo struct {
@@ -132,7 +133,7 @@ func (a *attempt) gather(ctx context.Context) (m manifest, paths []string, err e
 	return m, append(paths, stateDir), nil
 }
 
-// copyBinary copies the running build, even after an upgrade has replaced its file. It keeps a copy that this process has
+// copyBinary copies the running Forgeyard binary, even after an upgrade has replaced its file. It keeps a copy that this process has
 // made, so that restic need not read it again.
 func (s *service) copyBinary(path string) (fileInfo, error) {
 	if have, err := os.Stat(path); err == nil && have.Size() > 0 && have.Size() == s.binary.Size {

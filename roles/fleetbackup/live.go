@@ -16,7 +16,7 @@ import (
 )
 
 // IncompleteReleases checks the releases that are live in an environment or current in a channel of the snapshot. It returns
-// their number, and the names of those of which the store lacks a file.
+// their number, and the names of those that have a file missing from the artifact store.
 func (s Snapshot) IncompleteReleases(ctx context.Context, store artifact.Kept) (checked int, incomplete []string, err error) {
 	tools, err := s.loader(max(s.PostgreSQL, transactionTimeouts)) // No server is involved, so any new enough pg_restore will do.
 	if err != nil {
@@ -74,7 +74,7 @@ func (t clientTools) readTable(ctx context.Context, dump, table string, each fun
 		return t.run(ctx, "", nil, writing, "pg_restore", "--data-only", "--schema=forge", "--table="+table, "--file=-", dump)
 	})
 	err := readCopy(script, each)
-	_ = script.Close() // It never fails.
+	_ = script.Close() // Closing this pipe never fails.
 	return errors.Join(err, <-restored)
 }
 

@@ -72,7 +72,7 @@ type service struct {
 	binary fileInfo                  // binary describes the copy in the work folder. Only the loop uses it.
 }
 
-// Module makes the module. lastBackup returns the time of the newest snapshot, or the zero time, without waiting.
+// Module makes the module. The returned function lastBackup returns the time of the newest snapshot, or the zero time, without waiting.
 func Module(host module.Host, cfg Config) (m module.Module, lastBackup func() time.Time) {
 	s := &service{host: host, cfg: cfg, table: table{host.Store}, vault: &vault.Vault{Store: host.Store, Refs: cfg.Keys}, wake: make(chan struct{}, 1)}
 	s.last.Store(new(time.Time))
@@ -140,13 +140,13 @@ func (s *service) backUpIfDue(ctx context.Context, hasPeers bool) error {
 	next := interval
 	if failure != nil {
 		r.Results.Origin = a.results.Origin
-		a.results = r.Results // Without a snapshot, a request to accept a loss has no effect.
+		a.results = r.Results // This attempt took no snapshot, so keep the earlier results. A request to accept a data loss then has no effect.
 		a.results.Problem, next = fmt.Sprintf("%s: %v", s.host.Self.Name, failure), retryInterval
 	}
 	if a.results.Problem != "" {
 		s.host.Logger.Warn("the fleet's backup has failed", "error", a.results.Problem)
 	}
-	defer s.wakeUp() // another daemon may have received a request meanwhile
+	defer s.wakeUp() // Check again afterwards, because another daemon may have received a request for a backup meanwhile.
 	return s.table.finish(storing, r, a.results, next)
 }
 

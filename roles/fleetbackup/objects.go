@@ -1,4 +1,4 @@
-// This file decides which database objects belong to the fleet: those of the role that owns the schema forge.
+// This file decides which database objects belong to the fleet: those of the PostgreSQL role that owns the schema forge.
 // The owner may be unable to read what a provider or an administrator has added, and a new server may be unable to create it.
 //
 // A migration that ran under another login has left that login as the owner of its objects, and of its table of versions.
@@ -42,7 +42,7 @@ var (
 	serverEntry    = regexp.MustCompile(`^\d+; \d+ \d+ (EXTENSION|EVENT TRIGGER|PUBLICATION|SUBSCRIPTION) `)
 )
 
-// ownEntries selects the fleet's part of a dump's table of contents. Dumps of releases before 0.8.0 have the objects of all roles.
+// ownEntries selects the fleet's part of a dump's table of contents. Dumps by Forgeyard before 0.8.0 have the objects of all roles.
 func ownEntries(contents string) (objects, grants []byte, err error) {
 	owner := forgeEntry.FindStringSubmatch(contents)
 	if owner == nil {

@@ -46,11 +46,11 @@ func majorIn(text string) int {
 	return major
 }
 
-// find looks on the PATH and in the folders of Debian's and Red Hat's packages.
+// find looks for a suitable pg_dump and pg_restore on the PATH and in the folders of Debian's and Red Hat's packages.
 func (f *toolFinder) find(least, server int) (clientTools, error) {
 	installed := f.onPath()
 	for _, pattern := range []string{"/usr/lib/postgresql/*/bin/pg_dump", "/usr/pgsql-*/bin/pg_dump"} {
-		paths, _ := filepath.Glob(pattern) // the pattern is well-formed
+		paths, _ := filepath.Glob(pattern) // Glob cannot fail, because the pattern is well-formed.
 		for _, path := range paths {
 			installed = append(installed, clientTools{filepath.Dir(path), majorIn(path)})
 		}
@@ -74,9 +74,9 @@ func chooseTools(installed []clientTools, least, server int) (clientTools, error
 
 func (f *toolFinder) onPath() []clientTools {
 	path, missing := exec.LookPath("pg_dump")
-	target, _ := filepath.EvalSymlinks(path) // Stat reports a failure
+	target, _ := filepath.EvalSymlinks(path) // The error is ignored here, because Stat reports it.
 	file, err := os.Stat(target)
-	if missing != nil || err != nil || file.Name() == "pg_wrapper" { // Debian's wrapper chooses a version by its arguments
+	if missing != nil || err != nil || file.Name() == "pg_wrapper" { // Skip Debian's pg_wrapper, because it chooses a version depending on its arguments.
 		return nil
 	}
 	f.mu.Lock()
@@ -162,7 +162,7 @@ func (t clientTools) dump(ctx context.Context, dsn, token string, exclusions []s
 	})
 	args := append([]string{"--format=custom", "--compress=0", "--no-password", "--lock-wait-timeout=5min"}, exclusions...)
 	err := t.run(ctx, dsn, nil, io.MultiWriter(w, copying), "pg_dump", args...)
-	_ = copying.Close() // it never fails
+	_ = copying.Close() // Closing this pipe never fails.
 	switch unreadable := <-read; {
 	case err != nil:
 		return err

@@ -57,7 +57,7 @@ func (s *service) lostReleases(ctx context.Context) (model.LostReleases, error) 
 	}
 }
 
-// lackingFiles returns the names of the releases of which the store lacks a file.
+// lackingFiles returns the names of the releases that have a file missing from the artifact store.
 func lackingFiles(ctx context.Context, kept artifact.Kept, releases []release) (names []string, err error) {
 	var all []artifact.Digest
 	for _, r := range releases {
@@ -77,7 +77,7 @@ func lackingFiles(ctx context.Context, kept artifact.Kept, releases []release) (
 
 func (r release) digests() (digests []artifact.Digest) {
 	for _, text := range r.Digests {
-		if digest, malformed := artifact.ParseDigest(text); malformed == nil { // Any other text names no blob.
+		if digest, malformed := artifact.ParseDigest(text); malformed == nil { // Skip text that is not a digest, because it refers to no blob.
 			digests = append(digests, digest)
 		}
 	}

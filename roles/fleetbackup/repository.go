@@ -23,7 +23,8 @@ import (
 // snapshotHost is the restic host name of the fleet's snapshots. It cannot collide with an environment's name, because those contain a slash.
 const snapshotHost = "fleet"
 
-// lockPatience is short, because a waiting backup holds up garbage collection, and the next one comes soon.
+// lockPatience is how long a backup waits for the repository's lock. It is short, because a waiting backup holds up garbage collection, and the next backup
+// comes soon.
 const lockPatience = 10 * time.Second
 
 // Errors of [Repository.Fetch] that callers tell apart.
@@ -52,7 +53,7 @@ func (r Repository) Check() error {
 	return errors.New(text)
 }
 
-// client runs restic in dir, which it creates.
+// client returns a restic client that works in dir, and creates that folder.
 func (r Repository) client(program *restic.Program, dir string) (restic.Client, error) {
 	path, version, err := program.Find()
 	if err != nil {

@@ -48,7 +48,7 @@ type results struct {
 
 	// The following are stored from feature version 8 on.
 	Origin restic.Origin `json:"origin,omitzero"` // Origin is the origin of the last attempt.
-	Fork   string        `json:"fork,omitempty"`  // describes the other histories in the repository
+	Fork   string        `json:"fork,omitempty"`  // describes the rival backup histories in the repository
 }
 
 // measures are the statistics of a snapshot that can indicate a loss of data.
@@ -117,7 +117,7 @@ func (r *results) list(snapshots []restic.Snapshot) {
 	}
 }
 
-// finding returns what is wrong with the backups of a fleet that has them.
+// finding returns doctor's finding about the fleet's backups, for a fleet that has them set up.
 func (r row) finding() (f health.Finding, found bool) {
 	f = health.Finding{Code: codeFailing, Severity: health.SeverityFailure, Fix: "fix the cause, and try it: forgeyard fleet backup"}
 	switch age := min(r.Now.Sub(r.Results.lastTime()).Abs(), r.Now.Sub(r.SetUpAt).Abs()); {

@@ -98,7 +98,7 @@ func (s *service) answer(r row, err error) (int, model.FleetBackup, error) {
 	if r.Running {
 		doc.RunningOn = r.Node
 	}
-	if r.Moved { // No backup will run, so report every request as served.
+	if r.Moved { // The database is not the one for which the backup was set up, so no backup will run. Report every request as served.
 		doc.Problem, doc.Served = movedProblem+"; "+movedAdvice, r.Requested
 	}
 	return http.StatusOK, doc, err
@@ -172,7 +172,8 @@ func (s *service) setUp(ctx context.Context, in model.FleetBackupSettings) (r ro
 	if err := s.host.Store.QueryRow(ctx, "SELECT "+serverSQL).Scan(&r.Server); err != nil {
 		return r, err
 	}
-	if r.Repository == in.Repository && r.FolderKey != in.Folder.Key { // the recovery file would no longer open the newest snapshot
+	// Refuse a different folder key, because the recovery file would no longer open the newest snapshot.
+	if r.Repository == in.Repository && r.FolderKey != in.Folder.Key {
 		return r, errOtherKey
 	}
 	if reason := s.unable(r); reason != "" {

@@ -28,7 +28,7 @@ type Snapshot struct {
 	model.FleetSnapshot
 	Platform   string         // Platform is the binary's platform, such as linux/amd64.
 	PostgreSQL int            // the major version of pg_dump
-	Generation fsm.Generation // the highest one in any snapshot of this fleet
+	Generation fsm.Generation // the highest generation in any snapshot of this fleet
 	Others     string         // Others describes the newest other snapshots.
 	Newer      string         // the id of the fleet's newest snapshot, unless that is this one
 
@@ -86,7 +86,7 @@ func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 	return err
 }
 
-// Successor returns the first snapshot of a copy of the fleet that was restored after the snapshot id was taken, or nil. It
+// Successor returns the first snapshot of a copy of the fleet that was restored after the snapshot with the given id was taken, or nil. It
 // keeps restic's cache in dir.
 func (r Repository) Successor(ctx context.Context, id, dir string) (*model.FleetSnapshot, error) {
 	client, err := r.client(new(restic.Program), dir)
@@ -186,7 +186,7 @@ func verifyFile(path, digest string) error {
 func (s Snapshot) HasStore() bool { return s.manifest.Store != nil }
 
 // FetchStore reads the artifact store, and returns its folder, or "" if the snapshot has no store. restic verifies what it has
-// stored. With rehash each blob is also compared with its name, which finds damage from before the backup.
+// stored. If the parameter rehash is true, each blob is also compared with its name, which finds damage from before the backup.
 func (s Snapshot) FetchStore(ctx context.Context, rehash bool) (dir string, err error) {
 	want, dir := s.manifest.Store, filepath.Join(s.client.Dir, storeDir)
 	if want == nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// row is the table's row without the folder. The migration explains the columns.
+// row is the row of forge.fleet_backup, without the archive of the operator's folder. The SQL migration explains the columns.
 type row struct {
 	Repository, FolderKey, FolderDigest string
 	KeepAll                             bool
@@ -27,7 +27,7 @@ type row struct {
 	SetUpAt, Now                        time.Time
 
 	Due     bool
-	Running bool // the lease is valid
+	Running bool // true while the backup lease is valid
 	Moved   bool // this is not the database for which the backup was set up
 	Server  int  // PostgreSQL's major version
 }
@@ -98,7 +98,7 @@ func (t table) switchOff(ctx context.Context) (row, error) {
 		results = `+onlyOriginSQL+` RETURNING`+columnsSQL)
 }
 
-// finish stores an attempt's results. A request that has arrived since the claim stays due.
+// finish stores an attempt's results. A request that has arrived since the attempt began stays due.
 func (t table) finish(ctx context.Context, claimed row, r results, next time.Duration) error {
 	r.Problem, r.Damage = store.Text(r.Problem, maxProblem), store.Text(r.Damage, maxProblem)
 	return t.updateHeld(ctx, claimed.Attempt, `lease_until = NULL, served = $2, results = CASE WHEN repository = $3 THEN $4::jsonb ELSE results END,
@@ -106,7 +106,7 @@ func (t table) finish(ctx context.Context, claimed row, r results, next time.Dur
 		due_at = coordination.clock() + CASE WHEN requested = $2 THEN $5::interval ELSE '0' END`, claimed.Requested, claimed.Repository, r, next)
 }
 
-const maxProblem = 2000 // bytes
+const maxProblem = 2000 // the length limit of a stored problem, in bytes
 
 func (t table) request(ctx context.Context, in model.FleetBackupRequest) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup b SET `+requestSQL+`, options = options || $1::jsonb,
