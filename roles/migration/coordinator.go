@@ -1,4 +1,4 @@
-// This file implements the MigrationCoordinator, which runs the first unfinished step under the ClusterMigration scope.
+// This file implements the MigrationCoordinator, which runs the first unfinished step while it holds the cluster-wide lock ClusterMigration.
 
 package migration
 

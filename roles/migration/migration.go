@@ -1,4 +1,4 @@
-// Package migration is the MigrationCoordinator. A daemon's start only expands the schema. This role does the rest of a
+// Package migration is the MigrationCoordinator. At its start, a daemon only adds to the database schema. This role does the rest of a
 // schema change, once every member supports it: it backfills rows in fenced batches, and drops what is unused.
 package migration
 
@@ -20,7 +20,7 @@ import (
 )
 
 // Step is one migration step. It is a backfill, which updates rows, or a contract, which drops old schema. Steps run in
-// order, each once. A build must keep listing the steps that it has shipped.
+// order, each once. Every later Forgeyard build must keep listing the steps that have been shipped.
 type Step struct {
 	Name    string // lower-case letters, digits, dots, - and _; it never changes
 	Kind    Kind

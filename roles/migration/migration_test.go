@@ -137,7 +137,7 @@ func TestDestructiveMigrationWaitsForOlderMembers(t *testing.T) {
 	inFleet(t, []migration.Step{contract}, func(t *testing.T, f *fleet) {
 		const oldColumn = "count(*) FROM pg_attribute WHERE attrelid = 'forge.widgets'::regclass AND attname = 'old'"
 		waits := func() {
-			<-time.After(70 * time.Second) // longer than any poll of the role
+			<-time.After(70 * time.Second) // Wait longer than any polling interval of the role.
 			require.Equal(t, 1, f.count(oldColumn))
 		}
 		a, older := f.Nodes[0], f.Nodes[2]
@@ -150,7 +150,7 @@ func TestDestructiveMigrationWaitsForOlderMembers(t *testing.T) {
 		require.Equal(t, http.StatusConflict, status)
 		require.Zero(t, f.count("count(*) FROM coordination.migration_steps"))
 
-		// The coordinator checks too: a member may have been downgraded since the request.
+		// The coordinator also checks that every member has the step, because a member may have been downgraded since the request.
 		_, err := f.sql.Exec(t.Context(), `INSERT INTO coordination.migration_steps (name, requested_by) VALUES ($1, 'operator')`, contract.Name)
 		require.NoError(t, err)
 		waits()

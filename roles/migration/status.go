@@ -133,7 +133,7 @@ func (s *System) Findings(ctx context.Context) []health.Finding {
 	if len(s.cfg.Steps) == 0 {
 		return nil
 	}
-	steps, _ := s.steps(ctx) // doctor has its own check of PostgreSQL
+	steps, _ := s.steps(ctx) // The error is ignored, because doctor has its own check of PostgreSQL.
 	for _, step := range steps {
 		f := health.Finding{
 			Code: ErrBlocked.Code, Severity: health.SeverityNote, Subject: step.Name, Summary: fmt.Sprintf("migration step %s is %s", step.Name, step.State),

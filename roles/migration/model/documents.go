@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Kind is what a step does.
+// Kind says what a migration step does.
 type Kind string
 
 // The kinds of step.
@@ -22,8 +22,8 @@ type State string
 // The states of a step.
 const (
 	Done    State = "done"
-	Running State = "running" // nothing holds it back
-	Queued  State = "queued"  // behind an earlier step
+	Running State = "running" // nothing blocks the step
+	Queued  State = "queued"  // the step waits for an earlier one
 	Ready   State = "ready"   // a contract step that waits only for `forgeyard migrate up`
 	Blocked State = "blocked"
 	Failing State = "failing" // its last try failed; it is retried
@@ -39,7 +39,7 @@ type Progress struct {
 	FinishedAt  *time.Time `json:"finished_at,omitempty"`
 }
 
-// StepStatus is one step of the answering daemon's build.
+// StepStatus is the status of one migration step that the responding daemon's binary contains.
 type StepStatus struct {
 	Name      string   `json:"name"`
 	Kind      Kind     `json:"kind"`
