@@ -80,8 +80,8 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 	return http.StatusOK, doc, nil
 }
 
-// A run belongs to a build if the coordinator has submitted it with the build's idempotency key. The build's own run_id cannot
-// be used, because the job may start before that column is written.
+// leaseSQL selects the job of a lease, with its build and repository. A run belongs to a build if the coordinator has submitted it with the build's idempotency
+// key. The build's own run_id cannot be used, because the job may start before that column is written.
 const leaseSQL = `
 SELECT r.name, r.rights, r.default_branch, b.ref, j.env, l.agent_id IN (SELECT agent_id FROM forge.trusted_agents)
   FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id JOIN forge.runs run ON run.id = j.run_id
@@ -89,7 +89,7 @@ SELECT r.name, r.rights, r.default_branch, b.ref, j.env, l.agent_id IN (SELECT a
   JOIN forge.repositories r ON r.id = b.repository_id AND r.removed_at IS NULL AND run.submitted_by = 'repository:' || r.name
  WHERE l.id = $1::text::uuid AND l.agent_id = $2 AND l.state = 'active' AND $3 = ANY (j.labels)`
 
-// OfLease returns the secrets for the job that an agent runs under an active lease. It returns only the secrets that the job names, and checks the
+// OfLease returns the secrets for the job that an agent runs under an active lease. It returns only the secrets that the job lists, and checks the
 // agent's current trust and the repository's current rights. The error is an *access.Fault if a retry cannot succeed.
 func (s *Secrets) OfLease(ctx context.Context, agent, lease string) (map[string]string, error) {
 	var found []struct {

@@ -56,7 +56,7 @@ func (s *Secrets) listKeys(_ http.ResponseWriter, r *http.Request) (int, model.K
 	return http.StatusOK, doc, err
 }
 
-// key finds the key that a request names.
+// key returns the encryption key whose id is in the request.
 func (s *Secrets) key(r *http.Request) (model.Key, error) {
 	doc, err := s.keys(r.Context())
 	i := slices.IndexFunc(doc.Keys, func(k model.Key) bool { return k.ID == r.PathValue("id") })
@@ -68,7 +68,8 @@ func (s *Secrets) key(r *http.Request) (model.Key, error) {
 	return doc.Keys[i], nil
 }
 
-// encrypt requires the key's id in the request, so that a daemon with an outdated key file cannot undo a rotation.
+// encrypt re-encrypts all secrets with the daemon's first key. It requires that key's id in the request, so that a daemon with an outdated key file cannot undo
+// a rotation.
 func (s *Secrets) encrypt(_ http.ResponseWriter, r *http.Request) (_ int, doc model.Keys, err error) {
 	key, err := s.key(r)
 	if err != nil {
@@ -92,7 +93,7 @@ func (s *Secrets) forget(_ http.ResponseWriter, r *http.Request) (_ int, doc mod
 	} else if key.Held {
 		return 0, doc, model.ErrInvalid.Because("the key %s is not lost: this daemon has it", key.ID).Hinted("copy it to the daemons that lack it")
 	}
-	if _, unread := s.Vault.Keys(); unread != nil { // the key may be in the file that cannot be read
+	if _, unread := s.Vault.Keys(); unread != nil { // Fail if a key file cannot be read, because the key may be in that file.
 		return 0, doc, vault.ErrNoKey.Because("nothing was deleted, because this daemon's keys cannot be read: %v", unread).
 			Hinted("correct the file; if it is lost, take it out of secrets.keys")
 	}
@@ -150,7 +151,7 @@ func (s *Secrets) checkAtStart(ctx context.Context) error {
 	for {
 		if writable, _ := s.host.Store.Writable(); writable {
 			found, err := s.keyFindings(ctx)
-			if s.active("") == nil { // before that feature version, the tables may be missing
+			if s.active("") == nil { // Check only if the feature version for secrets is active, because the tables may be missing before that.
 				actors.Report(ctx, err)
 			}
 			if err == nil {

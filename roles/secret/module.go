@@ -24,7 +24,7 @@ type Secrets struct {
 	host  module.Host
 }
 
-// Module makes the subsystem. keys is the setting secrets.keys.
+// Module makes the subsystem. The parameter keys is the setting secrets.keys.
 func Module(host module.Host, keys []config.SecretRef) (module.Module, *Secrets) {
 	s := &Secrets{Vault: &vault.Vault{Store: host.Store, Refs: keys}, host: host}
 	return module.Module{

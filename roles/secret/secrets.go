@@ -57,7 +57,7 @@ func permissionName(who access.Caller, p access.Permission, s model.Scope) strin
 }
 
 func scopeInBody[T any](of func(T) model.Scope) *access.Scope {
-	const what = "owner" // repo/NAME or env/PROJECT/NAME
+	const what = "owner" // An owner is written as repo/NAME or env/PROJECT/NAME.
 	return &access.Scope{Of: what, Name: func(w http.ResponseWriter, r *http.Request) (string, error) {
 		name := func(in T) string { return permissionName(access.CallerOf(r.Context()), access.SecretManage, of(in)) }
 		found, err := access.ScopeInBody(what, name).Name(w, r)
@@ -73,7 +73,7 @@ func withoutQuotes(err error) error {
 	return err
 }
 
-// A secret waits for a restart if the live revision names it, and the live instance runs with another version of it or with
+// listSQL lists secrets. A secret waits for a restart if the live revision uses it, and the live instance runs with another version of it or with
 // none.
 const listSQL = `
 SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 'environment' THEN s.scope ELSE '' END, s.name, s.version, s.set_by, s.set_at,
@@ -239,8 +239,8 @@ func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 	return http.StatusOK, doc, err
 }
 
-// checkNotPassed refuses to remove a secret that env var set passes to a service. No file names that variable, so every later
-// deployment would fail for a reason that its author cannot see. The secrets belong to one scope.
+// checkNotPassed refuses to remove a secret that `env var set` passes to a service. No file mentions that variable, so every later deployment would fail for a
+// reason that its author cannot see. All the given secrets must have the same owner.
 func checkNotPassed(secrets []model.Secret) error {
 	var passed []string
 	for _, x := range secrets {

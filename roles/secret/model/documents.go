@@ -11,7 +11,7 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// MaxValue is the size of the largest value in bytes. Linux takes at most 128 KiB in one variable.
+// MaxValue is the maximum size of a secret's value in bytes. Linux allows at most 128 KiB in one environment variable.
 const MaxValue = 64 << 10
 
 // ErrInvalid (FY-SECRET-001) means that a name, a value or a scope is refused.
@@ -58,8 +58,8 @@ type Meta struct {
 
 // Scope says to whom a secret belongs. Exactly one field is set.
 type Scope struct {
-	Repository  string `json:"repository,omitempty"`  // for the jobs of its builds
-	Environment string `json:"environment,omitempty"` // PROJECT/NAME, for its service
+	Repository  string `json:"repository,omitempty"`  // the repository whose builds' jobs get the secret
+	Environment string `json:"environment,omitempty"` // the environment, as PROJECT/NAME, whose service gets the secret
 }
 
 func (s Scope) String() string {
@@ -110,7 +110,7 @@ type RevertRequest struct {
 // Change says what was set or removed.
 type Change struct {
 	Meta
-	Secrets    []Secret `json:"secrets"`             // as they are after setting, or were before removing
+	Secrets    []Secret `json:"secrets"`             // the secrets as they are after being set, or as they were before being removed
 	Unchanged  []string `json:"unchanged,omitempty"` // the names that had this value already, and keep their version
 	Warnings   []string `json:"warnings"`
 	RevertedTo int64    `json:"reverted_to,omitempty"` // the version whose value a revert has brought back
