@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnlyEndpointSurvivesALostConnectionRequest(t *testing.T) {
+func TestCallToASingleEndpointSurvivesALostSYNPacket(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "{}") }))
 	defer server.Close()
 	address := server.Listener.Addr().String()

@@ -25,7 +25,9 @@ func useProxy(tr *http.Transport, endpoint *url.URL) error {
 	}
 	proxy, dialer := *found, &net.Dialer{Timeout: TryTimeout}
 	tr.DialContext = dialer.DialContext
-	if proxy.Scheme == "https" { // With an https proxy, net/http would verify the proxy's certificate with the TLS settings that are meant for the endpoint.
+	// Do the TLS handshake with an https proxy here, because net/http would verify the proxy's certificate with the TLS settings that are meant for the
+	// endpoint.
+	if proxy.Scheme == "https" {
 		proxy.Scheme, proxy.Host = "http", net.JoinHostPort(proxy.Hostname(), cmp.Or(proxy.Port(), "443"))
 		tr.DialContext = (&tls.Dialer{NetDialer: dialer}).DialContext
 	}

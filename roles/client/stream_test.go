@@ -173,7 +173,7 @@ func TestDamagedBlobEndsAStream(t *testing.T) {
 }
 
 // A download that is interrupted a few times, as by daemon restarts, is not treated as damaged.
-func TestDownloadOutlastsRestarts(t *testing.T) {
+func TestDownloadSucceedsDespiteSeveralInterruptions(t *testing.T) {
 	cuts := maxRestarts - 1
 	daemon := func(*http.Request) (*http.Response, error) {
 		var text io.Reader = strings.NewReader(strings.Repeat("x", 100))

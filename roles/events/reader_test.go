@@ -163,7 +163,7 @@ func TestPrunedEventsAreReportedAsAGap(t *testing.T) {
 
 // The outbox is pruned beyond its head, which an open transaction holds back. A reader that resumed at the head would
 // get the same gap repeatedly, and one that resumed at the floor would miss that transaction's events.
-func TestGapBeyondTheHeadIsReportedOnce(t *testing.T) {
+func TestEventsPrunedDuringAnOpenTransactionAreReportedAsOneGap(t *testing.T) {
 	p := newPlane(t)
 	start, err := events.Head(t.Context(), p.store)
 	require.NoError(t, err)

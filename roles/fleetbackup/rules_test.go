@@ -113,7 +113,7 @@ func TestBackupProblemsBecomeFindings(t *testing.T) {
 	}
 }
 
-func TestRestoreChoosesTheRightSnapshot(t *testing.T) {
+func TestRestoreChoosesTheRequestedOrNewestSnapshotOfItsOwnFleet(t *testing.T) {
 	restored := snapshotAt(2, 2)
 	restored.Origin = restored.Origin.Continue(restic.Past{Recorded: snapshotAt(1, 1).Origin})
 	foreign := snapshotAt(9, 9)
@@ -166,7 +166,7 @@ func TestOldestCompatiblePgDumpIsChosen(t *testing.T) {
 	require.ErrorContains(t, err, "pg_restore 18; install version 19")
 }
 
-func TestConnectionStringsReachLibpq(t *testing.T) {
+func TestConnectionStringsAreTranslatedToLibpqVariables(t *testing.T) {
 	for _, dsn := range []string{
 		"postgres://owner:p%40ss%20word@a:1,b:2/ci%20db?sslmode=require&pool_max_conns=3&options=endpoint%3Dx",
 		"host=a,b port=1,2 user=owner password='p@ss word' dbname='ci db' sslmode = require options='endpoint=x'",
@@ -179,7 +179,7 @@ func TestConnectionStringsReachLibpq(t *testing.T) {
 	}
 }
 
-func TestTokenIsFoundAcrossWrites(t *testing.T) {
+func TestFinderDetectsAStringThatIsSplitAcrossWrites(t *testing.T) {
 	f := finder{want: []byte("token")}
 	for _, part := range []string{"a long line with tok", "e", "n and more"} {
 		require.False(t, f.found)
@@ -239,7 +239,7 @@ func TestObjectsOfAMigrationUnderAnotherLoginAreRestored(t *testing.T) {
 	require.Equal(t, []string{own, grant}, []string{string(objects), string(grants)})
 }
 
-func TestSuccessorIsTheFirstLaterSnapshotByARestoredFleet(t *testing.T) {
+func TestFirstSnapshotTakenByARestoredCopyOfTheFleetIsFound(t *testing.T) {
 	at := func(id, fleet string, generation uint64, minute int64) restic.Snapshot {
 		return restic.Snapshot{ID: id, Time: time.Unix(minute*60, 0), Origin: restic.Origin{Fleet: fleet, Generation: generation}}
 	}

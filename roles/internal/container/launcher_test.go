@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnlyTheLauncherOfThePreviousBuildStays(t *testing.T) {
+func TestCleanupKeepsOnlyTheCurrentAndPreviousLauncherBinaries(t *testing.T) {
 	dir := t.TempDir()
 	for age, name := range []string{"own", "previous", "older", "oldest.new"} {
 		at := time.Now().Add(-time.Duration(age) * time.Hour)

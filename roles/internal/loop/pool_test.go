@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestFailingKeysBackOff(t *testing.T) {
+func TestFailingPoolWorkersAreRetriedWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, starts := newPool[string](t.Context(), NewWake()), map[string]int{}
 		defer p.Close()
@@ -76,7 +76,7 @@ func TestInterruptedWorkDoesNotBackOff(t *testing.T) {
 
 // The release coordinator relies on this.
 // If a backoff expired in the middle of a step, later work for a key could start ahead of the work that was offered first.
-func TestBackoffExpiresOnlyBetweenLoopSteps(t *testing.T) {
+func TestFailedWorkerIsNotRetriedUntilTheLoopsNextIteration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool[int](t.Context(), NewWake())
 		defer p.Close()

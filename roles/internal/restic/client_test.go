@@ -108,7 +108,7 @@ func TestListReturnsThousandsOfSnapshotsAndReportsUnreadableOnes(t *testing.T) {
 	require.Equal(t, ignoring, l.Unreadable)
 }
 
-func TestOnlyOwnLocksAreRemoved(t *testing.T) {
+func TestClientRemovesOnlyItsOwnResticLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for holder, want := range map[string]string{"ours": "unlock --remove-all", "theirs": "unlock"} {
 			c, calls := scripted(t, answer{"", locked, exit(11)}, answer{output: "lock"}, answer{output: `{"hostname": "` + holder + `"}`})

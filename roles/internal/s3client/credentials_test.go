@@ -40,7 +40,7 @@ func TestRegionComesFromTheEnvironment(t *testing.T) {
 }
 
 // This test only selects a provider, and fetches nothing.
-func TestInstanceRoleIsOnlyForAWS(t *testing.T) {
+func TestInstanceMetadataCredentialsAreUsedOnlyForAWSEndpoints(t *testing.T) {
 	bareEnvironment(t)
 	require.Nil(t, roleOf(loopback, "r"))
 	require.Nil(t, roleOf("minio.example.com", "r"))

@@ -304,7 +304,7 @@ func (s *supervisor) advance() {
 	}
 	if s.next >= len(s.task.Steps) {
 		s.dying = true
-		s.watch.again(0) // Check the tree at once. Most tasks leave no process behind, so the method run usually returns before this timer fires.
+		s.watch.again(0) // Schedule the listing of the tree. Most tasks leave no process behind, so the method run usually returns before this timer fires.
 		return
 	}
 	name := s.task.Steps[s.next].Name

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestBootKeepsTheWorkingVersion(t *testing.T) {
+func TestRebootedHostServesTheOldVersionIfTheNewOneFailsToStart(t *testing.T) {
 	for name, c := range map[string]struct {
 		listen, behaviour string
 		protocol          model.Protocol

@@ -30,7 +30,7 @@ func (s simulation) starts(version string) int {
 	return strings.Count(s.output(1000), ": started "+version+"\n")
 }
 
-func TestPortIsCheckedBeforeTheServerStops(t *testing.T) {
+func TestOldServerKeepsRunningIfTheNewVersionsPortIsTaken(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		blog := s.about("blog/production")
 		blog.deploy(blog.instance("a", ":9090", model.Service{Run: []string{"serve"}}, nil), 0)

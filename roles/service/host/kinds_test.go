@@ -87,7 +87,7 @@ func archive(t *testing.T, name, content string) string {
 	return packed.String()
 }
 
-func TestFilesAreActivatedAndMovedBack(t *testing.T) {
+func TestFileOnlyServiceRevertsToItsOldFilesIfItsCheckFails(t *testing.T) {
 	t.Parallel()
 	m := startMachine(t)
 	site := func(version, name, page string) wire.Instance {

@@ -80,7 +80,7 @@ func TestAServiceThatCannotStartDelaysItsHostOnlyForAMinute(t *testing.T) {
 	})
 }
 
-func TestAHostThatCatchesUpOpensItsPortsLate(t *testing.T) {
+func TestHostThatMissedARolloutOpensThePortOnlyOnceTheServiceAnswers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		other := s.about(blog)
 		other.decide(other.rollout(other.instance("b", ":8081", model.Service{Run: []string{"serve", "take=10s"}}, nil)), 0)
@@ -92,7 +92,7 @@ func TestAHostThatCatchesUpOpensItsPortsLate(t *testing.T) {
 	})
 }
 
-func TestPlannedStopWaitsOnlyForABalancer(t *testing.T) {
+func TestShutdownWaitsOnlyIfALoadBalancerChecksTheHost(t *testing.T) {
 	for name, c := range map[string]struct {
 		checked     bool
 		visitorsFor time.Duration
@@ -126,7 +126,7 @@ func TestPlannedStopWaitsOnlyForABalancer(t *testing.T) {
 	}
 }
 
-func TestEachServiceGetsItsWholeDrainAtAStop(t *testing.T) {
+func TestEachServiceGetsItsFullDrainTimeAtKeeperShutdown(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		const database, pooler, api, worker = "shop/database", "shop/pooler", "shop/api", "shop/worker"
 		deploy := func(name, listen string, protocol model.Protocol, uses string) {
@@ -209,7 +209,7 @@ func TestProxyProcessAppliesTheKeepersBalancerSettings(t *testing.T) {
 	m.until("the keeper has learned of the checks", func() bool { return logged("waiting for the balancer") })
 	require.Equal(t, "503 <nil>", m.get(model.ReadyPath))
 	require.Equal(t, "1", m.get("/"))
-	// Kill the keeper instead of waiting. TestPlannedStopWaitsOnlyForABalancer covers the rest of the wait in virtual time.
+	// Kill the keeper instead of waiting. TestShutdownWaitsOnlyIfALoadBalancerChecksTheHost covers the rest of the wait in virtual time.
 	require.NoError(t, m.keeper.Kill())
 	m.awaitEnd(pid)
 }

@@ -59,7 +59,7 @@ func (s simulation) awaitRunning(versions ...string) {
 	s.until(fmt.Sprint("exactly these run: ", versions), func() bool { return slices.Equal(s.host.Running(shop), versions) })
 }
 
-func TestHostRevertsWhenTheRolloutTokenExpiresBeforeTheCommit(t *testing.T) {
+func TestHostRevertsAnUncommittedRolloutWhenOrdersStopArriving(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		r := s.rollout(s.web("2"))
 		r.Traffic, r.TokenTTL = true, 10*time.Second
@@ -158,7 +158,7 @@ func TestBootWaitsForOrdersBeforeStartingTheService(t *testing.T) {
 	})
 }
 
-func TestOldVersionServesWhileTheHostRetriesTheLiveOne(t *testing.T) {
+func TestOldVersionServesUntilTheHostCanStartTheNewOne(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		v2 := s.instance("2", ":8080", model.Service{Run: []string{"serve"}, Secrets: []string{"TOKEN"}}, nil)
 		s.decide(s.rollout(v2), 0)

@@ -58,7 +58,7 @@ func TestNewerSettingsRequireAKeeperCapability(t *testing.T) {
 	require.Equal(t, []wire.Capability{wire.CanDeactivate}, wire.Needs(r))
 }
 
-func TestBadNewerSettingsNameTheirLine(t *testing.T) {
+func TestInvalidValuesOfNewerSettingsAreReportedWithTheirLine(t *testing.T) {
 	for line, says := range map[string]string{
 		"writable: [/tmp]": "not a folder below", "writable: [../x]": "not a folder below", "writable: .": "not a folder below", "writable: [tmp, tmp/pids/]": "overlap",
 		"writable: shop": "is a file", "signal: TERM": "neither all nor main", "switch: restart": "neither beside nor stop-first",

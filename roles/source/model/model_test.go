@@ -13,7 +13,7 @@ import (
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-func TestEveryRefHasAValidVersion(t *testing.T) {
+func TestEveryGitRefYieldsAValidReleaseVersion(t *testing.T) {
 	const commit = "1a2b3c4d5e"
 	for ref, want := range map[Ref]string{
 		TagRef("v1.4.0"): "1.4.0", TagRef("vendor/1"): "vendor-1", TagRef("-ü"): "build.7-1a2b3c4", BranchRef("Feature/Ä b"): "feature-b.7-1a2b3c4",
@@ -31,7 +31,7 @@ func TestTagsSortInVersionOrder(t *testing.T) {
 	require.Empty(t, TagRef("latest").TagRank()+BranchRef("v2").TagRank())
 }
 
-func TestPatternMatchesOneKindOfRef(t *testing.T) {
+func TestRefPatternMatchesBranchesOrTagsButNeverBoth(t *testing.T) {
 	refs := []Ref{BranchRef("main"), TagRef("main"), BranchRef("v1"), TagRef("v1"), BranchRef("release/1/x"), PullRef(1)}
 	for text, want := range map[string][]Ref{
 		"main": {refs[0]}, "default-branch": {refs[0]}, "v*": {refs[3]}, "branch:v*": {refs[2]}, "refs/tags/main": {refs[1]}, "release/*": {}, "**": {refs[0], refs[2], refs[4]},

@@ -66,7 +66,7 @@ func TestStaleRolloutInARestoredDatabaseDoesNotDowngradeHosts(t *testing.T) {
 	})
 }
 
-func TestDeployWithoutAVersionUndoesNoRollout(t *testing.T) {
+func TestDeployWithoutAVersionIsRefusedDuringARollout(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()

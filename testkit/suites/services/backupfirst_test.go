@@ -168,7 +168,7 @@ func TestMigrationWaitsForItsBackupThroughAFailover(t *testing.T) {
 	})
 }
 
-func TestEnvironmentBacksUpItsOwnVolumesFirst(t *testing.T) {
+func TestEnvironmentCanBackUpItsOwnVolumesBeforeAMigration(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		backUpFirst := func(s *model.Settings) { s.Rollout.BackupFirst = &[]string{production} }

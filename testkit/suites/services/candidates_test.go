@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestBadCandidatesLoseNoRequest(t *testing.T) {
+func TestRolloutOfABrokenVersionLosesNoRequest(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old := w.deploy()

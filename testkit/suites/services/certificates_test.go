@@ -44,7 +44,7 @@ func (w *world) certificateOf(name string) (serial string) {
 	return serial
 }
 
-func TestCertificateBelongsToItsProject(t *testing.T) {
+func TestDomainKeepsItsCertificateOnlyWithinOneProject(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const name = "shop.localhost"
 		w.writeSecretKey()

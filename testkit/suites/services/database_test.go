@@ -110,7 +110,7 @@ func followDatabaseGuide(t *testing.T, rt *runtimes.Runtime) guideDatabase {
 	local := strings.NewReplacer(":5432", ":"+port, exampleBucket, m.newBucket(), hourly, distantCron())
 	m.write("database.yaml", local.Replace(files["database.yaml"])+"rollout: {watch: 0s}\n")
 	m.write("password.txt", "only-for-the-shop")
-	const recipeLines = 2 // Leave out the lines of the recipe, which TestRecipesCopyProductionWithoutTouchingIt runs.
+	const recipeLines = 2 // Leave out the lines of the recipe, which TestStagingRecipesCopyProductionWithoutChangingIt runs.
 	for _, line := range lines[recipeLines : len(lines)-1] {
 		m.sh(strings.Replace(line, "--file service.yaml", "--file service.yaml --file "+image, 1))
 	}

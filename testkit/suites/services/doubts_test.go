@@ -87,7 +87,7 @@ func TestMoveIsRevertedIfTheServerWasKilled(t *testing.T) {
 	})
 }
 
-func TestStagingIsRefusedAVariableWithProductionsPort(t *testing.T) {
+func TestStagingVariableThatPointsAtProductionsPortIsRefused(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

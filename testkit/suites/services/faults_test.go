@@ -71,7 +71,7 @@ func TestRolloutGoesLiveDespiteAFaultInAnyPhase(t *testing.T) {
 }
 
 // This is the only case of TestRolloutGoesLiveDespiteAFaultInAnyPhase that `make test` runs.
-func TestRolloutIsDecidedOnceWhenItsCoordinatorIsReplaced(t *testing.T) {
+func TestRolloutGetsOneReceiptDespiteACoordinatorFailover(t *testing.T) {
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.awaitHealthy()
 		version := w.release(good)

@@ -110,7 +110,7 @@ func TestShrunkBackupIsTrustedAgainWhenItsSizeRecovers(t *testing.T) {
 	})
 }
 
-func TestReleaseStaysWhileAKeptSnapshotNeedsIt(t *testing.T) {
+func TestReleaseIsNotDeletedWhileABackupSnapshotNeedsIt(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)

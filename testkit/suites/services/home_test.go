@@ -82,7 +82,7 @@ func TestRestoredFleetDatabaseStartsNoOutdatedVolumes(t *testing.T) {
 	})
 }
 
-func TestHomeThatHasLostItsDiskDoesNotStartEmpty(t *testing.T) {
+func TestHostThatLostItsDiskDoesNotStartTheServiceOnEmptyVolumes(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		home := w.Hosts[0]
@@ -117,7 +117,7 @@ func TestHomeThatHasLostItsDiskDoesNotStartEmpty(t *testing.T) {
 	})
 }
 
-func TestOldHomeStaysStoppedWhenTheFleetDatabaseLosesAMove(t *testing.T) {
+func TestOldHomeHostStaysStoppedWhenADatabaseRestoreForgetsAMove(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		from, to := w.Hosts[0], w.Hosts[1]

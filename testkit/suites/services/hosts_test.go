@@ -60,7 +60,7 @@ func TestReturningAndNewHostsCatchUpAndUnlabelledHostsStop(t *testing.T) {
 	})
 }
 
-func TestHostThatGoesSilentDuringAShipmentIsLeftOut(t *testing.T) {
+func TestHostThatStopsRespondingDuringShipIsLeftOutOfTheRollout(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()

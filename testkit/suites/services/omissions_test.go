@@ -128,7 +128,7 @@ func TestAccessChangeFailsIfAnAbsentHostCannotConfirmIt(t *testing.T) {
 	})
 }
 
-func TestMissingFlagsAndEmptyValuesLoseNothing(t *testing.T) {
+func TestOmittedFlagsAndEmptyValuesDoNotEraseSettings(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version, admin := w.deploy(), &pipeline{w: w, admin: true}
 		on := func(flags ...string) []string {

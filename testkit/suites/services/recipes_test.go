@@ -119,7 +119,7 @@ func (m recipeTeam) checkRedis() {
 	require.Equal(t, "1\n", m.sh("grep -c 'redis: redis/production' production.yaml"))
 }
 
-func TestRecipesCopyProductionWithoutTouchingIt(t *testing.T) {
+func TestStagingRecipesCopyProductionWithoutChangingIt(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const staging, visit = "shop/staging", "curl -s -w %{http_code} 127.0.0.1:8081 "
 		m := newRecipeTeam(t, rt)
@@ -184,7 +184,7 @@ func TestRecipesCopyProductionWithoutTouchingIt(t *testing.T) {
 }
 
 // The application keeps its database in a volume, as with SQLite. The runtime only provides a network of the test's own.
-func TestCopyOfAVolumeIsMigratedAndFollowsItsOriginal(t *testing.T) {
+func TestStagingCopyOfAVolumeIsMigratedAndRunsOnProductionsHost(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, _ *runtimes.Runtime) {
 		putBinaryInPath(t)
 		m := backupTeam{team: newTeam(t, fleet.Options{Nodes: 1, Hosts: 2, Secrets: true, HTTPPort: 8080, HTTPSPort: 8443}, "")}

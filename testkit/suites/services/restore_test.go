@@ -69,7 +69,7 @@ func TestLostHostComesBackFromItsBackup(t *testing.T) {
 }
 
 // The backup of Forgeyard's own database can be taken at any moment, so the restored database may list unfinished work that the lost host has finished since.
-func TestHomeComesBackWhenItIsLostWithTheFleetDatabase(t *testing.T) {
+func TestServiceDataIsRestoredAfterLosingBothItsHostAndTheFleetDatabase(t *testing.T) {
 	sample.Costly(t)
 	slowDump := strings.Replace(dumping, "dump: [true,", "dump: [true, take=20s,", 1)
 	for name, backUpFleet := range map[string]func(*world) (restore func()){

@@ -73,7 +73,7 @@ func TestRollbackSkipsASecretValueWhoseRestartIsStillReverting(t *testing.T) {
 	})
 }
 
-func TestRollbackReachesAKeeperWithoutStoredSecrets(t *testing.T) {
+func TestRollbackWorksOnAKeeperThatIsTooOldForStoredSecrets(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
@@ -97,7 +97,7 @@ func TestRollbackReachesAKeeperWithoutStoredSecrets(t *testing.T) {
 	})
 }
 
-func TestRestoreStartsNoTaskThatACutOffHostStillRuns(t *testing.T) {
+func TestTaskOnAPartitionedHostIsNotStartedTwiceAfterADatabaseRestore(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		defer w.watchTasks()()

@@ -44,7 +44,7 @@ func secretFiles(h *hosttest.Host) []string {
 	return files
 }
 
-func TestInstancesKeepTheirSecrets(t *testing.T) {
+func TestServiceInstancesKeepTheSecretValuesThatTheyStartedWith(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		require.NoError(t, os.WriteFile(w.SecretKeyFile(), []byte(secret.NewKey()), 0o600))
@@ -140,7 +140,7 @@ SELECT count(*) FROM pg_tables WHERE schemaname = 'forge' AND query_to_xml(forma
 	})
 }
 
-func TestSecretsOfABackupCountAsUsed(t *testing.T) {
+func TestSecretsThatABackupNeedsAreListedAsInUse(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)

@@ -320,7 +320,7 @@ func TestConcurrentShipsSucceedOnlyIfTheirVersionStaysLive(t *testing.T) {
 	})
 }
 
-func TestReadOfARolloutWaitsForItsEnd(t *testing.T) {
+func TestLongPollOfARolloutReturnsWhenTheRolloutFinishes(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		read := func(r model.Rollout) (now model.Rollout, took time.Duration) {

@@ -155,7 +155,7 @@ func TestShipAcceptsAnImageFromEverySupportedSource(t *testing.T) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
-func TestShipPushesAnImageWhoseLayersAreAllKnown(t *testing.T) {
+func TestShipUploadsOnlyMetadataIfAllImageLayersAreAlreadyStored(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		s := newShipShop(t, rt, fleet.Options{}, "")
 		s.build("shop", "page")

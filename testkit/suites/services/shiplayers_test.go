@@ -115,7 +115,7 @@ func TestShipGivesAnImageOneVersionInEveryFormat(t *testing.T) {
 	})
 }
 
-func TestShipLeavesOldLayersUntouched(t *testing.T) {
+func TestShipDoesNotRewriteImageLayersThatAreAlreadyStored(t *testing.T) {
 	store := t.TempDir()
 	inWorldWith(t, 1, func(c *config.Config) { c.CAS.URL = "file://" + store }, func(t *testing.T, w *world) {
 		ci := &pipeline{w: w}

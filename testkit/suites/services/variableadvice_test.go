@@ -44,7 +44,7 @@ func TestRemovedSecretLeavesNoVariableBehind(t *testing.T) {
 	})
 }
 
-func TestAccessGuideNeverPassesThePasswordOn(t *testing.T) {
+func TestAccessGuideNeverAdvisesPassingTheSitePasswordToTheService(t *testing.T) {
 	sample.Long(t)
 	page, err := os.ReadFile("../../../docs/access.md")
 	require.NoError(t, err)

@@ -41,7 +41,7 @@ func (w *world) haveVariable(name, value string) {
 	}
 }
 
-func TestVariablesSurvivePipelinesAndRecovery(t *testing.T) {
+func TestVariablesSurviveCIDeploymentsAndADatabaseRestore(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const awkward = " a \"b\" 'c' $HOME ${X} `id` \\n=ä,\r\nsecond line\n"
 		w.set(func(s *model.Settings) { s.Env = map[string]string{"MODE": "file"} })
@@ -71,7 +71,7 @@ func TestVariablesSurvivePipelinesAndRecovery(t *testing.T) {
 	})
 }
 
-func TestBrokenVariableIsNeverKept(t *testing.T) {
+func TestVariableChangeThatBreaksTheServiceIsNotStored(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

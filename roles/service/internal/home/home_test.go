@@ -14,7 +14,7 @@ import (
 
 var here, there = wire.Home{Number: 2, Host: "a", Here: true}, wire.Home{Number: 3, Host: "b"}
 
-func TestHostAcceptsANewHomeOnlyWithAHigherNumber(t *testing.T) {
+func TestHostAcceptsAChangeOfHomeHostOnlyWithAHigherSequenceNumber(t *testing.T) {
 	stored := wire.Home{Number: 2, Host: "a", Here: true, Stored: true}
 	restored := wire.Home{Number: 4, Host: "a", Here: true, Rollout: "R", Restored: true}
 	for name, c := range map[string]struct {
@@ -110,7 +110,7 @@ func TestLostVolumesAreDistinguishedFromThoseThatTheServiceEmptied(t *testing.T)
 	require.False(t, earlier.Recheck(always(filled), rows, rows).Emptied)
 }
 
-func TestCoordinatorChoosesTheHomeHost(t *testing.T) {
+func TestHomeHostChoiceWithTheHighestNumberWins(t *testing.T) {
 	yes, no := func(string) bool { return true }, func(string) bool { return false }
 	f := Fleet{Generation: 1, Selects: yes, Reports: map[string]wire.Report{}}
 	first := Choice{}.AssignFirst("a", f)

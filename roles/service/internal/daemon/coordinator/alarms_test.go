@@ -67,7 +67,7 @@ func TestOnlyALastingHealthChangeCausesANotification(t *testing.T) {
 	require.Equal(t, "[host.mended down=false ]", w.messagesAfter(7))
 }
 
-func TestOutageIsAnnouncedWhileAnAlarmIsOpen(t *testing.T) {
+func TestLossOfTheLastHostIsAnnouncedEvenAfterAnEarlierHostLoss(t *testing.T) {
 	w := newWatched()
 	w.Hosts[0].Present = false
 	w.messagesAfter(20)

@@ -117,7 +117,7 @@ func TestTaskRunIsAssignedReassignedOrFailedAsItsHostsChange(t *testing.T) {
 	}
 }
 
-func TestScheduleContinuesFromNowAfterAWrongClock(t *testing.T) {
+func TestTaskScheduleContinuesFromNowAfterTheClockIsCorrected(t *testing.T) {
 	changes := newTaskPlanner(noon.Add(9 * time.Hour)).CommandChanges()
 	require.Empty(t, changes.Added)
 	require.WithinDuration(t, noon.Add(time.Hour), *changes.Schedules[0].NextAt, 0)

@@ -145,7 +145,7 @@ func TestWatchSkipsAbsentHostsOnlyAsItsPolicyAllows(t *testing.T) {
 	}
 }
 
-func TestRemovingAHostEndsTheCommandsThatItClaimed(t *testing.T) {
+func TestRemovingAHostEndsTheCommandsThatItWasRunning(t *testing.T) {
 	for _, labelledAgain := range []bool{false, true} {
 		p := newTaskPlanner(noon.Add(time.Hour))
 		p.addStart(model.CommandRunning)

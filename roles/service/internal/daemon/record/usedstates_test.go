@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestFailureNamesTheStateOfAUsedEnvironment(t *testing.T) {
+func TestFailedRolloutReportsTheStateOfItsDependency(t *testing.T) {
 	type fault func(db *Environment, s *Snapshot)
 	secondCopy := func(db *Environment, s *Snapshot) {
 		db.Home.Host, s.Hosts = "", append(s.Hosts, model.Host{Name: "web", Labels: []string{"db"}, Present: true})

@@ -86,7 +86,7 @@ func TestOtherPortsListsOnlyEnvironmentsOnTheSameHosts(t *testing.T) {
 	assert.Empty(t, ports("proxy/on-c"), "the local addresses of different hosts only look the same")
 }
 
-func TestPortOfACopiedEnvironmentIsCheckedWithoutAWarning(t *testing.T) {
+func TestPortOfAStagingCopyCausesNoWarningInProduction(t *testing.T) {
 	s := proxyOnTwoOfThree()
 	s.Used = []UsedEnvironment{
 		{Name: "db/production", Listen: "private:5432", Home: "a", TCP: true},

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestDumpMustWriteSomethingNew(t *testing.T) {
+func TestBackupFailsIfItsDumpCommandWritesNothingNew(t *testing.T) {
 	withHome(t, model.BackupSteps{Dump: []string{"dump"}, Load: []string{"load"}, Volumes: []string{"dumps"}}, func(t *testing.T, f *fixture) {
 		f.onDump = func() error { f.write("dumps/all", "rows"); return nil }
 		require.True(t, f.backUp().Taken.Dump)
@@ -37,7 +37,7 @@ func TestDumpMustWriteSomethingNew(t *testing.T) {
 	})
 }
 
-func TestStoppedEnvironmentHasAllVolumesCopied(t *testing.T) {
+func TestBackupOfAStoppedEnvironmentCopiesAllVolumes(t *testing.T) {
 	withHome(t, model.BackupSteps{Volumes: []string{"dumps"}}, func(t *testing.T, f *fixture) {
 		var paths []string
 		f.onBackup = func(c restic.Contents) error { paths = c.Paths; return nil }
@@ -57,7 +57,7 @@ func TestOneBackupADayReadsEveryFile(t *testing.T) {
 	})
 }
 
-func TestLongListSaysHowManySnapshotsItLeavesOut(t *testing.T) {
+func TestTruncatedSnapshotListReportsHowManyItOmits(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		f.settings.Keep = model.Keep{}
 		f.backUp()

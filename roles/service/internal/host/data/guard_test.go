@@ -118,7 +118,7 @@ func TestRestoreOfAnUnsuitableSnapshotIsRefused(t *testing.T) {
 	}
 }
 
-func TestEmptiedVolumeIsLostOnlyIfTheServiceHadStopped(t *testing.T) {
+func TestVolumeCountsAsLostOnlyIfItWasEmptiedWhileTheServiceWasStopped(t *testing.T) {
 	for stopped, want := range map[bool]home.Runs{false: home.Service, true: home.Nothing} {
 		withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 			if stopped {

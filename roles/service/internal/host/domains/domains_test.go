@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestHostDecidesWhichDomainsToServe(t *testing.T) {
+func TestHostFetchesKeepsOrRemovesDomainsToMatchItsOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		order *Order
 		fetch fetchState

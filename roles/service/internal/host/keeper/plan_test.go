@@ -54,7 +54,7 @@ func TestPlanSelectsTheInstancesToRun(t *testing.T) {
 	}
 }
 
-func TestRolloutStepFollowsTheCandidatesHealth(t *testing.T) {
+func TestHostAdvancesARolloutOnlyWhileTheCandidateIsHealthy(t *testing.T) {
 	healthy, steady := process.Status{Healthy: true}, process.Status{Healthy: true, Steady: true}
 	for _, c := range []struct {
 		reached, ordered model.Step

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestContainerHostnameDependsOnTheCommand(t *testing.T) {
+func TestContainerWithVolumesGetsAStableHostname(t *testing.T) {
 	kept := model.Service{Volumes: map[string]string{"db": "/db"}}
 	for _, c := range []struct {
 		command process.Command
@@ -93,7 +93,7 @@ func TestKillForLackOfMemoryFailsATaskThatExitsWithZero(t *testing.T) {
 	}
 }
 
-func TestLocksOfTwoFleetsHaveDifferentNames(t *testing.T) {
+func TestResticLocksOfTwoFleetsHaveDifferentHostNames(t *testing.T) {
 	name := func(o restic.Origin) string { return resticHostname("environments/db/production", o) }
 	own := name(restic.Origin{Fleet: "a", Generation: 1, Number: 1})
 	require.Equal(t, own, name(restic.Origin{Fleet: "a", Generation: 1, Number: 2}))

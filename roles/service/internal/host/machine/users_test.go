@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
-func TestOnlyAnOperatorChangesTheUserThroughTheDataFolder(t *testing.T) {
+func TestChownOfTheDataFolderChangesTheServiceUserUnlessAContainerDidIt(t *testing.T) {
 	own, account := owner{firstUser, firstUser}, owner{1000, 1000}
 	for name, c := range map[string]struct {
 		record      userRecord
@@ -77,7 +77,7 @@ func TestContainerCommandAndStopSignalDefaultToThoseOfTheImage(t *testing.T) {
 	}
 }
 
-func TestAChangeThatWouldLockAnEnvironmentOutIsRefused(t *testing.T) {
+func TestUserChangeThatWouldLockAServiceOutOfItsFilesIsRefused(t *testing.T) {
 	own, root := owner{firstUser, firstUser}, owner{firstSubordinate, firstSubordinate}
 	for name, c := range map[string]struct {
 		record                      userRecord

@@ -70,7 +70,7 @@ func probed(health model.Health) (*recorder, Probe, http.Handler) {
 	return r, Port(f, Target{Address: "127.0.0.1:1", Health: health, Busy: busy}, r), p.Handler("shop/production")
 }
 
-func TestProbesReachTheHealthPath(t *testing.T) {
+func TestHealthProbeSendsTheConfiguredHostHeaderAndExplainsFailures(t *testing.T) {
 	const name = "shop.example.org"
 	for health, says := range map[model.Health]string{
 		{HTTP: "/up"}: "set health.host", {HTTP: "/up", Host: name}: "", {HTTP: "/broken", Host: name}: "answered 500",

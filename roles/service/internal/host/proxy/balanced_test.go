@@ -117,7 +117,7 @@ func (s balancedSite) secureClient(address, header string, dials *int) *http.Cli
 	return &http.Client{Transport: transport}
 }
 
-func TestReadinessNeedsNoHostHeader(t *testing.T) {
+func TestReadinessCheckWorksWithoutAHostHeader(t *testing.T) {
 	s := newBalancedSite(t)
 	s.trust("", "127.0.0.1")
 	address := s.open(routes.HTTPPort)
@@ -174,7 +174,7 @@ func TestProxyProtocolSetsTheClientAddressOnlyFromListedPeers(t *testing.T) {
 	}
 }
 
-func TestEarlyHintsDoNotReachHTTP10(t *testing.T) {
+func TestEarlyHintsAreNotSentToHTTP10Clients(t *testing.T) {
 	s := newBalancedSite(t)
 	address := s.open(routes.HTTPPort)
 	require.Equal(t, "103", s.exchange(address, "GET /hints HTTP/1.1\r\nHost: shop.test\r\n\r\n"))

@@ -166,7 +166,7 @@ func (h headerHook) WriteHeader(status int) {
 	h.call()
 }
 
-func TestCompressedFileThatShrinksDoesNotLookComplete(t *testing.T) {
+func TestCompressedResponseIsAbortedIfItsFileShrinks(t *testing.T) {
 	h, r := shopBehind(t, "127.0.0.1:1", func(e *routes.Entry) { e.Settings.Compress = true })
 	write := func(text string) {
 		require.NoError(t, h.cfg.Files.WriteFile("shop/2/assets/long.js", []byte(text), 0o644))

@@ -208,7 +208,7 @@ func TestSinglePageApplicationServesItsIndexOnlyForUnknownPages(t *testing.T) {
 	}
 }
 
-func TestCacheControlSkipsPagesAndMissingFiles(t *testing.T) {
+func TestCacheControlSettingDoesNotApplyToHTMLPagesOrMissingFiles(t *testing.T) {
 	_, r := shopBehind(t, "", func(e *routes.Entry) { e.Settings.SinglePage, e.Settings.CacheControl = true, "max-age=60" })
 	for path, want := range map[string]string{"/assets/new.js": "max-age=60", "/docs/": "no-cache", "/orders/7": "no-cache", "/assets/gone.js": ""} {
 		require.Equal(t, want, visitWith(r, http.MethodGet, path, http.Header{"Accept": {"text/html"}}).Header().Get("Cache-Control"), path)

@@ -262,7 +262,7 @@ func TestClientReceivesTheServicesRefusalOfAnUpload(t *testing.T) {
 	}
 }
 
-func TestEscapesStayInAPathWithTwoSlashes(t *testing.T) {
+func TestProxyKeepsPercentEscapesInAPathThatBeginsWithTwoSlashes(t *testing.T) {
 	proxy := front(t, rawService(t, func(conn net.Conn, req *http.Request) bool {
 		_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"+req.RequestURI)
 		return false
@@ -277,7 +277,7 @@ func TestEscapesStayInAPathWithTwoSlashes(t *testing.T) {
 	require.True(t, bytes.HasSuffix(text, []byte("\r\n//a%2Fb%7Cc")), "%s", text)
 }
 
-func TestOnlyTrustedPeersSayWhereARequestCameFrom(t *testing.T) {
+func TestForwardingHeadersAreAcceptedOnlyFromTrustedPeers(t *testing.T) {
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, strings.TrimSpace(r.Header.Get("X-Forwarded-Proto")+" "+r.Header.Get("X-Forwarded-For")+" "+r.Header.Get("X-Forwarded-Ssl")))
 	}))

@@ -38,7 +38,7 @@ func describe(text string) (p wire.Peer) {
 	return p
 }
 
-func TestHostReadinessFollowsItsEnvironments(t *testing.T) {
+func TestHostReadinessDependsOnItsOwnAndOtherHostsServiceHealth(t *testing.T) {
 	for _, c := range []struct {
 		name, own, others string
 		want              routes.Readiness

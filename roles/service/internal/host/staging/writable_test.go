@@ -40,7 +40,7 @@ func TestWritableFolderBehindASymlinkIsRefusedUnlessTheRevisionWasLive(t *testin
 	}
 }
 
-func TestRepairFollowsNoSymlinkOutOfTheRevision(t *testing.T) {
+func TestRepairingReleaseFilesFollowsNoSymlinkOutOfTheirFolder(t *testing.T) {
 	tree, outside := newTree(t)
 	job, file := Job{Scratch: t.TempDir()}, model.File{Name: "out/passwd"}
 	require.NoError(t, os.WriteFile(job.downloaded(file), nil, 0o600))

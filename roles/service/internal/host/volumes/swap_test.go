@@ -53,7 +53,7 @@ func TestUndoRestoresTheOldVolumesAfterACrashAtAnyRename(t *testing.T) {
 	}
 }
 
-func TestSwapLeavesNoOldFolderInPlace(t *testing.T) {
+func TestRestoreMovesAllOldVolumesAndDataAside(t *testing.T) {
 	f := folder.Folder(t.TempDir())
 	write(t, f.Volumes("db", "rows"), "old")
 	write(t, filepath.Join(f.Data(), "note"), "old")

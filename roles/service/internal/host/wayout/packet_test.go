@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnlyPacketsThatOpenAConnectionAreRefused(t *testing.T) {
+func TestOnlyTCPSYNPacketsAreAnsweredWithAReset(t *testing.T) {
 	// The packet goes from 10.88.0.2:40000 to 198.51.100.3:443, with the last sequence number before the wrap.
 	request, err := hex.DecodeString("45000028000040003f060000" + "0a580002c6336403" + "9c4001bb" + "ffffffff00000000" + "5002faf000000000")
 	require.NoError(t, err)

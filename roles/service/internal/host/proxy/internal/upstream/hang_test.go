@@ -159,7 +159,7 @@ func TestHungRequestsCountAsErrorsButLongPollsDoNot(t *testing.T) {
 	}
 }
 
-func TestHistoryOfEndpointsIsBounded(t *testing.T) {
+func TestEndpointLatencyHistoryHasASizeLimit(t *testing.T) {
 	var h endpoints
 	now := time.Now()
 	h.note(0, paceSlow, now)
