@@ -42,7 +42,7 @@ func (c *Client) Upload(ctx context.Context, u Upload, out any) error {
 }
 
 // errSilent is the cause with which a call to an unresponsive daemon is cancelled.
-var errSilent = errors.New("the daemon is silent")
+var errSilent = errors.New("the daemon does not respond")
 
 // watched extends an upload's deadline whenever more of its body is read.
 type watched struct {

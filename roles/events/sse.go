@@ -52,7 +52,7 @@ type message struct {
 var (
 	cursorParameter    = access.Query[string]("after", "Resume after the event with this id.")
 	pastParameter      = access.Query[bool]("follow", "If false, send only the events so far, and then an event of kind end.")
-	subjectParameter   = access.Query[string]("subject", "Only what concerns this subject or one below it.")
+	subjectParameter   = access.Query[string]("subject", "Only events about this subject, or about a subject below it.")
 	lastEventParameter = access.Header("Last-Event-ID", "Resume after the event with this id. It takes precedence over the parameter after.")
 )
 

@@ -178,7 +178,7 @@ func (s *service) linkStore(ctx context.Context) (size *storeSize, paths []strin
 		return nil, nil, err
 	}
 	if _, err := os.Stat(filepath.Join(link, "cluster")); err != nil {
-		return nil, nil, fmt.Errorf("the artifact store %s has no marker; is it mounted?", s.cfg.StoreDir)
+		return nil, nil, fmt.Errorf("the artifact store %s lacks the marker file that identifies it; is it mounted?", s.cfg.StoreDir)
 	}
 	for _, name := range []string{"cluster", "site", "blobs", "kept", "trash"} {
 		if _, err := os.Stat(filepath.Join(link, name)); !errors.Is(err, fs.ErrNotExist) {

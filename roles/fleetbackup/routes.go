@@ -67,7 +67,7 @@ func (s *service) routes() []access.Route {
 				lost, err := s.lostReleases(r.Context())
 				return http.StatusOK, lost, err
 			}),
-			Doc: &access.Doc{Summary: "List the releases of which the artifact store lacks a file", Response: access.JSONOf[model.LostReleases]()},
+			Doc: &access.Doc{Summary: "List the releases that have files missing from the artifact store", Response: access.JSONOf[model.LostReleases]()},
 		},
 	}
 }

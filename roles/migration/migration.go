@@ -57,7 +57,7 @@ func (s Step) check() error {
 	case s.Kind != Backfill && s.Kind != Contract || s.SQL == "" || s.BatchSize < 0:
 		return fmt.Errorf("it needs SQL, the kind %s or %s, and a batch size that is not negative", Backfill, Contract)
 	case s.Floor != Floor{} && (s.Kind != Contract || s.Floor.Version < 1 || !slices.ContainsFunc(migrations.Modules(), reached)):
-		return fmt.Errorf("only a contract has a floor, and it must name a module version of this build")
+		return fmt.Errorf("only a contract step may set Floor, which must be a schema version that this build has")
 	}
 	return nil
 }

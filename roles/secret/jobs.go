@@ -21,7 +21,7 @@ import (
 )
 
 // errWithheld (FY-SECRET-004) means that the lease gives no right to stored secrets.
-var errWithheld = &access.Fault{Status: http.StatusForbidden, Code: "FY-SECRET-004", Message: "the lease gives no right to stored secrets"}
+var errWithheld = &access.Fault{Status: http.StatusForbidden, Code: "FY-SECRET-004", Message: "the job's lease gives the agent no right to stored secrets"}
 
 const (
 	anyTrustedSQL = `SELECT EXISTS (SELECT FROM forge.trusted_agents t JOIN forge.agents a ON a.id = t.agent_id)`

@@ -70,7 +70,7 @@ func (s *Secrets) routes() []access.Route {
 		{
 			Method: http.MethodPost, Pattern: "/v1/secret-keys/{id}/forget", Permission: access.ClusterRecover,
 			StepUp: true, Audit: "secret.forget", Handler: access.JSON(s.forget),
-			Doc: &access.Doc{Summary: "Give up a lost key, and delete the secrets that need it", Response: keys},
+			Doc: &access.Doc{Summary: "Discard a lost key, and delete the secrets that need it", Response: keys},
 		},
 		{
 			Method: http.MethodPost, Pattern: "/v1/agents/{id}/trust", Permission: access.ClusterManage, Audit: "agent.trust", Handler: access.JSON(s.trust),

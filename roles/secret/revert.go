@@ -33,7 +33,7 @@ func (s *Secrets) revert(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 	if err != nil {
 		return 0, doc, err
 	} else if version == 0 {
-		return 0, doc, errNoPrevious.Because("no earlier value of %s is kept that could replace its present one", in.Name).
+		return 0, doc, errNoPrevious.Because("no earlier value of %s is stored that could be restored", in.Name).
 			Hinted("set the value again: forgeyard secret set %s", in.Name)
 	}
 	if _, err := s.Vault.Put(ctx, scope, map[string]string{in.Name: value}, store.Text(access.CallerOf(ctx).String(), 256)); err != nil {

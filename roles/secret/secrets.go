@@ -225,11 +225,11 @@ func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 		switch users := strings.Join(doc.Secrets[i].UsedBy, ", "); users {
 		case "":
 		case model.UsedByAccess:
-			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; no password is accepted without it", name, users))
+			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is used by %s; no password is accepted without it", name, users))
 		case usedByBackup:
-			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; backups and restores fail without it", name, users))
+			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is used by %s; backups and restores fail without it", name, users))
 		default:
-			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; processes keep its value, but the next start fails without it", name, users))
+			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is used by %s; processes keep its value, but the next start fails without it", name, users))
 		}
 	}
 	if err := checkNotPassed(doc.Secrets); err != nil {

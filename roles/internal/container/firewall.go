@@ -104,7 +104,7 @@ func (r *Runtime) RestartEngine(ctx context.Context, rules []RuleSet) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("the rules were not back %s after a restart of Docker", askTimeout)
+	return fmt.Errorf("Docker's firewall rules were still missing %s after Docker was restarted", askTimeout)
 }
 
 // Arrivals counts the TCP connections that have arrived in a process's network namespace, including those that a full queue has dropped, and

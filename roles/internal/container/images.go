@@ -172,7 +172,7 @@ func (r *Runtime) Pull(ctx context.Context, name, digest string) (Image, string,
 		}
 	}
 	if digest == "" {
-		err = fmt.Errorf("the runtime names no digest of %s", name)
+		err = fmt.Errorf("the container runtime reports no digest for the image %s", name)
 	}
 	return image, digest, err
 }

@@ -78,7 +78,7 @@ func (l *Launchers) Prepare(parent string) (Launcher, error) {
 		}
 	}
 	if err != nil {
-		return Launcher{}, fmt.Errorf("the first process of containers cannot be prepared: %w", err)
+		return Launcher{}, fmt.Errorf("the Forgeyard binary that starts containers cannot be prepared: %w", err)
 	}
 	l.prepared = Launcher{dir, argv}
 	if err := trimLaunchers(dir); err != nil {

@@ -47,7 +47,7 @@ func Installed(program string) bool {
 // operator's options of the run command, which override all others.
 func Open(ctx context.Context, command, runArgs []string) (*Runtime, error) {
 	if len(command) == 0 {
-		return nil, errors.New("no container runtime is named")
+		return nil, errors.New("no container runtime is configured")
 	}
 	program, err := exec.LookPath(command[0])
 	if err == nil {

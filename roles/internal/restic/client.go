@@ -99,7 +99,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	case err != nil:
 		return Snapshot{}, err
 	case output.id == "":
-		return Snapshot{}, errors.New("restic has succeeded, but names no snapshot")
+		return Snapshot{}, errors.New("restic has succeeded, but reported no snapshot id")
 	}
 	return Snapshot{
 		ID: output.id, Time: began.UTC(), Origin: c.Origin, Version: contents.Version, Dump: contents.Dump, Extra: contents.Extra, Bytes: output.bytes,
@@ -169,7 +169,7 @@ func (c Client) measure(ctx context.Context, id, mode string) (int64, error) {
 	}
 	answer, err := c.ask(ctx, "stats", id, "--mode", mode, "--json")
 	if err == nil && json.Unmarshal(answer, &stats) != nil {
-		err = fmt.Errorf("restic does not tell the size of the snapshot %.8s", id)
+		err = fmt.Errorf("restic does not report the size of the snapshot %.8s", id)
 	}
 	return stats.Bytes, err
 }

@@ -68,7 +68,7 @@ func TestResticOutputIsClassified(t *testing.T) {
 		want    string
 	}{
 		{backUp, []answer{{output: saved}}, ""},
-		{backUp, nil, "names no snapshot"},
+		{backUp, nil, "reported no snapshot id"},
 		{backUp, []answer{{saved, "error: lstat f: no such file or directory", exit(3)}}, ""},
 		{backUp, []answer{{saved, "error: open f: permission denied", exit(3)}, {}, none}, "incomplete: open f: permission denied$"},
 		{backUp, []answer{{saved, "error: open f: permission denied", nil}, {}, none}, "has left a file out"},
@@ -88,7 +88,7 @@ func TestResticOutputIsClassified(t *testing.T) {
 		{check, []answer{none, {}, {"", "unable to remove data/0123 from the repository", nil}}, "^" + ErrNotFreed.Error()},
 		{check, nil, "list of snapshots cannot be read"},
 		{create, []answer{{"", "Fatal: config file already exists", exit(1)}, {output: "null"}}, ""},
-		{size, nil, "does not tell the size"},
+		{size, nil, "does not report the size"},
 	} {
 		client, _ := scripted(t, c.answers...)
 		require.Regexp(t, cmp.Or(c.want, "^<nil>$"), fmt.Sprint(c.do(client)), "case %d", i)

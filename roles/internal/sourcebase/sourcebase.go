@@ -63,7 +63,7 @@ func Decompress(r io.Reader) (*zstd.Decoder, error) {
 }
 
 // ErrWhole means that an archive is a whole source tree and not a set of changes, because it does not begin with a Header.
-var ErrWhole = errors.New("the archive is not a list of changes")
+var ErrWhole = errors.New("the source archive lacks the header that marks it as changes to an earlier tree")
 
 // Changes is an archive of changes whose header has been read.
 type Changes struct {
@@ -96,7 +96,7 @@ func readHeader(t *tar.Reader) (h Header, err error) {
 		return h, err
 	}
 	if len(content) < fixedSize || first.Size > maxHeader {
-		return h, artifact.ErrArchive.Because("the header of the changes is too large: %d bytes", first.Size)
+		return h, artifact.ErrArchive.Because("the header of the incremental source archive is too large: %d bytes", first.Size)
 	}
 	h.Base = artifact.Digest(content)
 	h.Time = time.Unix(int64(binary.BigEndian.Uint64(content[len(h.Base):])), 0)

@@ -131,7 +131,7 @@ func (w *watch) enforce(used, free int64, err error) string {
 	case used > w.limits.Disk:
 		return fmt.Sprintf("killed: more than %d bytes in its working directory", w.limits.Disk)
 	case free < w.limits.DiskFree && used >= w.limits.Disk/16:
-		return fmt.Sprintf("killed: fewer than %d bytes are free on the agent's disk, and it holds %d", w.limits.DiskFree, used)
+		return fmt.Sprintf("killed: fewer than %d bytes are free on the agent's disk, and the job uses %d bytes", w.limits.DiskFree, used)
 	}
 	return ""
 }

@@ -37,7 +37,7 @@ func ChangeAddress(ctx context.Context, dir, address string) error {
 	}
 	switch {
 	case err != nil:
-		return errSetup.Wrap(err, "the keeper has not confirmed the address").Hinted("upgrade a keeper of an earlier release first, or restart it")
+		return errSetup.Wrap(err, "the keeper has not confirmed the address").Hinted("upgrade a keeper of an earlier Forgeyard release first, or restart it")
 	case answer.Error != "":
 		return errSetup.Because("the keeper has refused the address: %s", answer.Error).Hinted("fix the cause, and repeat the command")
 	}

@@ -88,7 +88,7 @@ func patternAdvice(field, pattern string) string {
 	case notInRef.MatchString(pattern):
 		return "has a character that no ref has; write several patterns as a list, like [main, next]"
 	case field == "branches" && strings.HasPrefix(pattern, tagPrefix), field == "tags" && strings.HasPrefix(pattern, branchPrefix):
-		return "is of the other kind of ref; put tags under tags and branches under branches"
+		return "is for the wrong kind of ref; put tags under tags and branches under branches"
 	}
 	return ""
 }

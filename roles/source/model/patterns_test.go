@@ -25,7 +25,7 @@ func TestOtherCISystemsPatternsWorkOrAreRefused(t *testing.T) {
 		"regular expression":     {Branches: Patterns{"/^release-.*$/"}},
 		"write [0-9]* for":       {Tags: Patterns{"v[0-9]+.[0-9]+"}},
 		"as a list":              {Branches: Patterns{"main, next"}},
-		"other kind of ref":      {Branches: Patterns{"refs/tags/*"}},
+		"wrong kind of ref":      {Branches: Patterns{"refs/tags/*"}},
 		"on.pull_request":        {Events: []Event{PullEvent}, Branches: Patterns{"main"}},
 		"never occurs with thes": {Events: []Event{PushEvent}, Tags: Patterns{"v*"}},
 	} {

@@ -13,7 +13,7 @@ func CheckReleases(entries []ReleaseSpec) error {
 	for i, r := range entries {
 		for _, earlier := range entries[:i] {
 			if r.Project == earlier.Project && !slices.Equal(slices.Sorted(slices.Values(r.Files)), slices.Sorted(slices.Values(earlier.Files))) {
-				return fmt.Errorf("one build would release %s both of %.200s and of %.200s, "+
+				return fmt.Errorf("one build would release %s twice, from %.200s and from %.200s, "+
 					"but it makes one release of a project; give the entries the same files, different projects, or an `only` that keeps them apart",
 					r.Project, strings.Join(earlier.Files, ", "), strings.Join(r.Files, ", "))
 			}

@@ -131,7 +131,7 @@ func askBeyondScopes(w *world) {
 	w.ok(owner.SetRepositoryRights(ctx, shop, releases("app", "beta")))
 	denied("for app/stable")(owner.SetRepositoryRights(ctx, shop, releases("app", "stable")))
 	denied("for bank")(owner.SetRepositoryRights(ctx, shop, releases("bank", "")))
-	denied("without a limit")(owner.SetRepositoryRights(ctx, shop, source.RightsRequest{Pool: new("trusted")}))
+	denied("for all repositories")(owner.SetRepositoryRights(ctx, shop, source.RightsRequest{Pool: new("trusted")}))
 	denied("bank/keys")(owner.SetRepositoryRights(ctx, shop, source.RightsRequest{Submodules: &[]string{"bank/keys"}}))
 	w.Await("the first poll", func() bool { return must(owner.Repository(ctx, shop))(w).PolledAt != nil })
 	id := must(owner.StartBuild(ctx, "", source.StartRequest{Repository: shop, Ref: "main"}))(w).ID

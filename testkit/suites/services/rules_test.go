@@ -70,7 +70,7 @@ func TestRollbackIsNotBlockedByOtherRolloutsOrHungHosts(t *testing.T) {
 		w.serve(first, w.Hosts[1:]...)
 		w.Await("only the hung host is named", func() bool { return slices.Equal([]string{"web1"}, behind(w.ends(back, model.Live))) })
 		require.Contains(t, w.finds("FY-SVC-026").Evidence, "web2: the host cannot store its state")
-		require.Contains(t, w.finds("FY-SVC-025").Evidence, "a rollback by hand holds")
+		require.Contains(t, w.finds("FY-SVC-025").Evidence, "a manual rollback stays in effect")
 		require.False(t, w.environment().Live.Undone)
 
 		stop := w.ends(w.request(model.Stop, model.RolloutRequest{}), model.Live)
@@ -97,7 +97,7 @@ func TestBeforeCommandNeverRunsTwiceAtOnce(t *testing.T) {
 		w.request(model.Rollback, model.RolloutRequest{})
 		w.serve(old, w.Hosts...)
 		require.True(t, runner.RunsBefore(production))
-		require.Contains(t, w.environment().Latest.Reason, "it waits for before to end on web1, until 20")
+		require.Contains(t, w.environment().Latest.Reason, "it waits for the `before` command to finish on web1, until 20")
 		require.Contains(t, w.ends(r, model.Reverted).Reason, "aborted by the rollback")
 		require.Greater(t, time.Since(began), 5*time.Second)
 
@@ -168,7 +168,7 @@ func TestFollowConvergesOnTheChannelsVersion(t *testing.T) {
 		w.ends(w.request(model.Deploy, model.RolloutRequest{Version: first}), model.Live)
 		<-time.After(8 * time.Second)
 		w.runOnly(first)
-		require.Contains(t, w.environment().Behind, "has "+newest+", but a deploy by hand holds")
+		require.Contains(t, w.environment().Behind, "has "+newest+", but a manual deploy stays in effect")
 		w.serve(w.push(good), w.Hosts...)
 	})
 }

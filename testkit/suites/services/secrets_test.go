@@ -149,6 +149,6 @@ func TestSecretsThatABackupNeedsAreListedAsInUse(t *testing.T) {
 		request := stored.RemoveRequest{Scope: stored.Scope{Environment: production}, Names: []string{"RESTIC_PASSWORD"}}
 		w.via.Call(http.MethodPost, "/v1/secret-removals", request, &change)
 		require.Equal(t, []string{"the backup"}, change.Secrets[0].UsedBy)
-		require.Equal(t, []string{"RESTIC_PASSWORD is named by the backup; backups and restores fail without it"}, change.Warnings)
+		require.Equal(t, []string{"RESTIC_PASSWORD is used by the backup; backups and restores fail without it"}, change.Warnings)
 	})
 }

@@ -55,7 +55,7 @@ func TestBalancersChangeWithoutARestart(t *testing.T) {
 		"balancer_wait: 1h":                 "from 1s to 10m",
 		"proxy_protocol: true":              "into a list",
 		"proxy_protocol: [lb.example.org]":  `proxy_protocol: "lb.example.org" is neither an IP address nor a CIDR range`,
-		"proxy_protocol: [0.0.0.0/0]":       "would let every visitor choose an address",
+		"proxy_protocol: [0.0.0.0/0]":       "would let every visitor forge their IP address",
 		"trusted_proxies: [none, 10.0.0.2]": "trusted_proxies: none cannot be combined with other entries",
 	} {
 		_, _, err := reopen(settings)

@@ -55,7 +55,7 @@ func Warnings(steps model.BackupSteps) (warnings []string) {
 		text := strings.Join(argv, " ")
 		hidden := !isScript(argv) && slices.ContainsFunc(argv, scriptFlag.MatchString) && hasUncheckedPipe(text)
 		if hidden || slices.ContainsFunc(innerScript.FindAllString(text, -1), hasUncheckedPipe) {
-			warnings = append(warnings, fmt.Sprintf("backup.%s: a further shell runs its pipe, so a failure inside that pipe goes unnoticed; "+
+			warnings = append(warnings, fmt.Sprintf("backup.%s: a nested shell runs its pipe, so a failure inside that pipe goes unnoticed; "+
 				"begin that script with set -o pipefail, or %s", []string{"dump", "load"}[i], advice))
 		}
 	}

@@ -47,8 +47,8 @@ func TestPlanWarnsAboutShellPipelines(t *testing.T) {
 	}{
 		{[]string{"/bin/sh", "-ec", "pg_dump | gzip"}, "", "^$"},
 		{[]string{"/bin/sh", "-ec", "pg_dump | gzip"}, "postgres", "only if the image has bash"},
-		{[]string{"/bin/sh", "-ec", "su postgres -c 'pg_dump | gzip'"}, "", "backup.load: a further shell"},
-		{[]string{"gosu", "postgres", "sh", "-c", "pg_dump | gzip"}, "", "a further shell"},
+		{[]string{"/bin/sh", "-ec", "su postgres -c 'pg_dump | gzip'"}, "", "backup.load: a nested shell"},
+		{[]string{"gosu", "postgres", "sh", "-c", "pg_dump | gzip"}, "", "a nested shell"},
 		{[]string{"/bin/sh", "-ec", "bash -o pipefail -c 'pg_dump | gzip'"}, "postgres", "^$"},
 	} {
 		require.Regexp(t, c.want, strings.Join(Notes(model.Service{Image: c.image, Backup: model.BackupSteps{Load: c.argv}}), ""), c.argv)

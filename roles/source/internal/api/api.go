@@ -75,7 +75,7 @@ func (a API) Routes() []access.Route {
 		{
 			Method: http.MethodPost, Pattern: hookPath + "{name...}", Permission: access.HookCall, LargeBody: maxHookBody, Form: true, Handler: webhook{a},
 			Doc: &access.Doc{
-				Summary: "Say that a repository has changed, with a token or its forge's signature",
+				Summary: "Report that a repository has changed; needs a token or its forge's signature",
 				Request: access.Content{Media: "*/*"}, Response: access.JSONOf[model.Meta](),
 			},
 		},

@@ -48,11 +48,11 @@ func (a API) mayGrant(ctx context.Context, in model.RightsRequest) error {
 			return err
 		}
 		if !*in.RequireTrusted && !who.May(access.RepoManage) {
-			return model.ErrRight.Because("giving up the trusted agent needs %s without a limit", access.RepoManage).Hinted("ask an admin")
+			return model.ErrRight.Because("turning off require-trusted needs the permission %s for all repositories", access.RepoManage).Hinted("ask an admin")
 		}
 	}
 	if !who.May(access.RepoManage) && (in.Pool != nil || in.ForkPool != nil || in.Secrets != nil) {
-		return model.ErrRight.Because("pools and secrets belong to the whole fleet, so changing them needs %s without a limit",
+		return model.ErrRight.Because("pools and secrets belong to the whole fleet, so changing them needs the permission %s for all repositories",
 			access.RepoManage).Hinted("ask an admin")
 	}
 	for _, name := range *cmp.Or(in.Submodules, &[]string{}) { // Check each submodule repository, because builds can read its files.

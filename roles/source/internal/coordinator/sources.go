@@ -106,7 +106,7 @@ func (c *Coordinator) findBase(ctx, calls context.Context, g cluster.RoleGuard, 
 	if artifact.Retryable(err) || calls.Err() != nil {
 		return storedBase{}, nil, err
 	}
-	c.Logger.Warn("a repository's base cannot be read, so the build continues without it", "repository", b.Name, "err", err)
+	c.Logger.Warn("a repository's stored base source tree cannot be read, so the build continues without it", "repository", b.Name, "err", err)
 	return storedBase{}, nil, nil
 }
 

@@ -245,7 +245,7 @@ func ReadBase(digest artifact.Digest, listing io.Reader) (*Base, error) {
 	for record := range strings.SplitSeq(strings.TrimSuffix(text.String(), "\x00"), "\x00") {
 		f := strings.SplitN(record, " ", 5)
 		if len(f) != 5 || len(f[3]) != 1 {
-			return nil, fmt.Errorf("the listing of a base has the entry %.80q", record)
+			return nil, fmt.Errorf("the file list of a stored base source tree has the malformed entry %.80q", record)
 		}
 		e := entry{mode: f[0], id: f[1], note: note(f[3][0] - '0'), path: f[4]}
 		if e.size, err = strconv.ParseInt(f[2], 10, 64); err != nil {

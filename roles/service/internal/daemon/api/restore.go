@@ -43,7 +43,8 @@ func (a API) dataRoutes(environment string) []access.Route {
 			Request: access.JSONOf[model.MoveRequest](), Response: access.JSONOf[model.Rollout](), Parameters: key,
 		}),
 		post("home", access.JSON(a.setHome), access.Doc{
-			Summary: "Make a host the home, and copy nothing", Request: access.JSONOf[model.HomeRequest](), Response: access.JSONOf[model.Environment](),
+			Summary: "Choose the host that holds an environment's data, without copying any data",
+			Request: access.JSONOf[model.HomeRequest](), Response: access.JSONOf[model.Environment](),
 		}),
 		{
 			Method: http.MethodGet, Pattern: environment + "/snapshots", Permission: access.EnvRead, Handler: access.JSON(a.snapshots),

@@ -252,7 +252,7 @@ func (l *link) receive(frame wire.FromHost) error {
 
 func (l *link) receiveReport(r wire.Report) error {
 	if !wire.ValidSite(r.Environment) {
-		return errors.New("a report names no environment")
+		return errors.New("the host's report has no valid environment name")
 	}
 	_, ordered := l.stamps[r.Environment]
 	delete(l.reported, r.Environment)

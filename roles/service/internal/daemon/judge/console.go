@@ -22,7 +22,7 @@ func Console(s record.Snapshot, name string, active bool) model.Domain {
 	case owner != wire.ConsoleSite:
 		doc.Detail = fmt.Sprintf("the environment %s has this name; give the console another one in the setting console.name", owner)
 	case len(s.Console.Orders) == 0 && s.Now.Sub(s.Console.Domains[0].Since) > patience:
-		doc.Detail = "no host can serve it; a host needs a keeper of this release, and no environment whose listen has the port 80 or 443"
+		doc.Detail = "no host can serve it; a host needs an up-to-date keeper, and no environment there may listen on port 80 or 443"
 	case len(s.Console.Domains[0].Daemons) == 0:
 		doc.State, doc.Detail = model.DomainWaiting, "waiting for a daemon to tell the hosts its address"
 	default:

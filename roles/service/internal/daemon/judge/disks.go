@@ -159,7 +159,7 @@ func (d Disk) stepFor(c model.DiskContent, s record.Snapshot) string {
 	case c.Kind == model.ContentOther:
 		return d.search()
 	case c.Kind == model.ContentStore:
-		return "see which releases could go, whose files a later collection frees: forgeyard release prune PROJECT --keep 3 --dry-run"
+		return "list the releases that could be deleted; garbage collection then frees their files: forgeyard release prune PROJECT --keep 3 --dry-run"
 	case !plainPath.MatchString(c.Path) || path.Clean(c.Path) != c.Path:
 		return ""
 	case c.Kind == model.ContentSetAside && strings.HasSuffix(path.Dir(c.Path), "/environments/"+c.Environment+"/set-aside") && !isRestoring(s, c.Environment):

@@ -71,7 +71,7 @@ func (p Place) domainState(d record.Domain) (model.DomainState, string) {
 	case c == nil && d.TLS == model.TLSAuto && p.Now.Sub(d.Since) > domainPatience && d.Issuance.Order == "":
 		return model.DomainFailing, "it has no certificate: " + renew
 	case c == nil && d.TLS == model.TLSAuto:
-		return model.DomainWaiting, cmp.Or(failure, "waiting for the authority")
+		return model.DomainWaiting, cmp.Or(failure, "waiting for the certificate authority")
 	case p.Serves() && p.Live.Revision.Kind() != model.HTTP && len(p.Live.Revision.Service.Static) == 0:
 		return model.DomainFailing, "the live revision gets no requests; deploy again: forgeyard env deploy " + p.Name
 	}

@@ -64,7 +64,7 @@ func (p Place) hostProblem(h model.Host) Problem {
 	_, ordered := p.Orders[h.Name]
 	switch {
 	case p.Holds(r) && (p.Selects(h.Name) || ordered):
-		return serviceFailure(CodeHolds, "%s runs %s, by a decision that the database lacks", h.Name, cmp.Or(r.Version, "nothing"))
+		return serviceFailure(CodeHolds, "%s runs %s, from a rollout that the database lacks", h.Name, cmp.Or(r.Version, "nothing"))
 	case !h.Present:
 	case p.Deleted || !p.Member(h):
 		if !ordered && r.Serving != "" { // the host serves without an order, so no rollout reaches it
@@ -96,7 +96,7 @@ func (p Place) processProblem(host string, r wire.Report) Problem {
 	serious, warned := r.WarningOf(wire.WarnBlocked, wire.WarnSharedUser, wire.WarnFewUsers)
 	switch process, restarts := r.MostRestarted(); {
 	case r.WatchFailure != "" && r.Restarts == 0 && r.Healthy:
-		return troubled(r.Version + " has failed its watch, with nothing to switch back to: " + r.WatchFailure)
+		return troubled(r.Version + " has failed its watch period, with no earlier version to switch back to: " + r.WatchFailure)
 	case r.Serving != "" && restarts >= wire.CrashLimit:
 		return serviceFailure(CodeCrashing, "%s was restarted %d times within ten minutes on %s: %s", process, restarts, host, r.Problem)
 	case r.Serving != "" && isUnhealthy(r):

@@ -66,7 +66,7 @@ func (p Place) effectOfLosing(gone []string) (effect diagnosis.EnvironmentEffect
 	case len(present) == 0 && len(p.Live.Revision.Service.Volumes) > 0 && p.NewestBackup() == nil:
 		effect.Reason = "its data is on " + record.Names(gone) + ", and has no backup"
 	case len(present) == 0:
-		effect.Reason = "it has no present host but " + record.Names(gone)
+		effect.Reason = "it has no connected host other than " + record.Names(gone)
 	default:
 		effect.Reason = cmp.Or(outage.Detail, "it goes on serving on "+record.Names(present))
 	}

@@ -104,9 +104,9 @@ func (e *Environment) obstacle(now time.Time) (due bool, behind string) {
 	case e.Holder() != "":
 		return false, e.Holder() + " runs a revision which the database lacks"
 	case p.ByHand != "" && p.RolledBack:
-		return false, fmt.Sprintf("a %s by hand holds until it publishes again", p.ByHand)
+		return false, fmt.Sprintf("a manual %s stays in effect until the channel's next promotion", p.ByHand)
 	case p.ByHand != "":
-		return false, fmt.Sprintf("a %s by hand holds until it publishes again; to end that: %s", p.ByHand, byName)
+		return false, fmt.Sprintf("a manual %s stays in effect until the channel's next promotion; to end that: %s", p.ByHand, byName)
 	case e.Channel != e.Followed && now.Sub(p.At) > requestTime && now.Sub(e.SetAt) > requestTime:
 		return true, "no rollout has been requested: the cluster is in maintenance, no coordinator runs, or the release cannot be read"
 	case e.Channel != e.Followed:

@@ -143,7 +143,7 @@ func (r Rollout) Document() model.Rollout {
 		doc.Phase = r.Progress.Phase
 	}
 	if until := r.Progress.BeforeUntil; doc.Phase == model.Revert && !until.IsZero() {
-		doc.Reason += fmt.Sprintf("; it waits for before to end on %s, until %s at the latest",
+		doc.Reason += fmt.Sprintf("; it waits for the `before` command to finish on %s, until %s at the latest",
 			r.Progress.Hosts[0], until.UTC().Format("2006-01-02 15:04:05 UTC"))
 	}
 	return doc

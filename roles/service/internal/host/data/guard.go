@@ -193,7 +193,7 @@ func (g *Guard) swap(a home.Activity) (effects Effects) {
 		return effects
 	}
 	if err != nil {
-		g.swapProblem = fmt.Sprintf("the restore cannot be finished or taken back: %v", err)
+		g.swapProblem = fmt.Sprintf("the restore cannot be finished or undone: %v", err)
 		g.cfg.Loop.WakeAt(time.Now().Add(time.Second))
 		return effects
 	}

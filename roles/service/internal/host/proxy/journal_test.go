@@ -116,7 +116,7 @@ func TestRequestLogNamesTheCauseOfEachResponseFromTheProxyItself(t *testing.T) {
 	_, notes := recorded(t, r)
 	const notesPerWindow = 10
 	require.Less(t, len(notes), 3*notesPerWindow)
-	require.Contains(t, notes[notesPerWindow], "more answers of the proxy follow")
+	require.Contains(t, notes[notesPerWindow], "further notes of the proxy are omitted")
 }
 
 func TestRequestLogRecordsRequestsAndReportsDroppedEntries(t *testing.T) {

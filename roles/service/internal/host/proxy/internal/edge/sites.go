@@ -104,7 +104,7 @@ func (ss *Sites) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		// A browser reuses a connection for all names in its certificate.
 		// If the connection belongs to another site, the status 421 makes the browser open a new one.
 		if asked := all.find(req.TLS.ServerName); asked == nil || asked.Environment != s.Environment {
-			http.Error(w, "this connection was opened for another name", http.StatusMisdirectedRequest)
+			http.Error(w, "this connection was opened for another domain", http.StatusMisdirectedRequest)
 			return
 		}
 	}

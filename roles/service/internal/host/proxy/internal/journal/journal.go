@@ -76,7 +76,8 @@ func (j *Journal) Note(version, text string) {
 	}
 	j.noted++
 	if j.noted == notesPerWindow+1 {
-		text = fmt.Sprintf("more answers of the proxy follow; only %d are shown in %s, and env logs --requests has all of them", notesPerWindow, noteWindow)
+		text = fmt.Sprintf("further notes of the proxy are omitted; only %d are shown in %s, and env logs --requests has all of them",
+			notesPerWindow, noteWindow)
 	}
 	if j.noted <= notesPerWindow+1 {
 		j.backlog.Add(routes.Record{Notes: []routes.Note{{Version: version, Text: text}}})
