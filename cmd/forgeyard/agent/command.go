@@ -93,7 +93,7 @@ func Command(build string) *cobra.Command {
 				processes.Close()
 			}()
 			cfg.Executor, cfg.Disk, cfg.DiskFree = processes, limits.Disk, limits.DiskFree
-			cfg.CacheSpace = cmp.Or(int64(cacheSpace), -1) // the flag's 0 means none
+			cfg.CacheSpace = cmp.Or(int64(cacheSpace), -1) // On the command line 0 disables the cache, which the configuration expresses as -1.
 			if os.Getenv(unsupervisedEnv) == "1" {
 				cfg.Executor = runner.ExecutorFunc(unsupervised)
 			}

@@ -63,12 +63,12 @@ func (c *containerFlags) apply(ctx context.Context, cfg *runner.AgentConfig, p r
 	return nil
 }
 
-// inDockerGroup reports whether this process may use Docker's socket through its group. Its jobs then may, too.
+// inDockerGroup reports whether this process may use Docker's socket through its group. If so, its jobs can use that socket too.
 func inDockerGroup() bool {
 	docker, err := user.LookupGroup("docker")
 	if err != nil {
 		return false // the machine has no Docker
 	}
-	groups, _ := os.Getgroups() // it does not fail on Linux
+	groups, _ := os.Getgroups() // The error is ignored, because Getgroups does not fail on Linux.
 	return slices.ContainsFunc(groups, func(id int) bool { return strconv.Itoa(id) == docker.Gid })
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// size is a flag of bytes, with or without a unit.
+// size is a flag value that holds a number of bytes, written with or without a unit.
 type size int64
 
 func (s *size) String() string { return units.Bytes(int64(*s)) }

@@ -58,7 +58,7 @@ func (w *Writer) Fd() uintptr {
 // Read always returns io.EOF. It exists because terminal detection requires a readable file.
 func (w *Writer) Read([]byte) (int, error) { return 0, io.EOF }
 
-// Flush waits until all queued lines are written, or until the timeout bound has passed.
+// Flush waits until all queued lines are written, or for at most the given duration.
 func (w *Writer) Flush(bound time.Duration) { w.await(bound, false) }
 
 // Close flushes the log. Later writes are discarded.

@@ -1,4 +1,4 @@
-// Package cli is the command line: every command, one output contract, one set of exit codes.
+// Package cli implements Forgeyard's command line. All commands share the same output formats and exit codes.
 //
 // This file builds the command tree.
 package cli
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-// Deps are the parts of the command tree that live elsewhere. A nil command is left out.
+// Deps holds the commands and settings that other packages supply to the command tree. A nil command is left out.
 type Deps struct {
 	Daemon *cobra.Command
 	Agent  *cobra.Command
@@ -48,7 +48,7 @@ type app struct{ *shell.App }
 func Run(ctx context.Context, io shell.IO, deps Deps, args []string) int {
 	a := &app{&shell.App{IO: io, Transport: deps.Transport}}
 	root := a.tree(deps)
-	root.SetArgs(append([]string{}, args...)) // given nil, cobra would use the process's own arguments
+	root.SetArgs(append([]string{}, args...)) // Never pass nil, because cobra would then parse os.Args.
 	defer a.Close()
 	if ran, err := root.ExecuteContextC(ctx); err != nil {
 		if wrong := (*shell.UsageError)(nil); errors.As(err, &wrong) && !a.Structured() {

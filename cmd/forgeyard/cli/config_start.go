@@ -96,14 +96,14 @@ func identityFault(cfg config.Config, now time.Time) error {
 	if err := id.Usable(pki.KindNode, now); err != nil {
 		return err
 	}
-	node, _ := id.Subject().NodeID() // Usable has checked the kind
+	node, _ := id.Subject().NodeID() // The error is ignored, because Usable has checked that this is a node's certificate.
 	return config.CheckIdentity(cfg.IdentityDir(), config.NodeState{Cluster: id.Subject().Cluster, Node: node})
 }
 
 // startWarnings returns the warnings about secrets that a daemon would log at startup.
 func startWarnings(cfg config.Config) (warnings []string) {
 	for _, p := range cfg.Release.Publishers {
-		if warning, _ := checkWebhookSecret(p); warning != "" { // startFaults reports the error
+		if warning, _ := checkWebhookSecret(p); warning != "" { // The error is ignored here, because startFaults reports it.
 			warnings = append(warnings, "webhook "+p.Name+": "+warning)
 		}
 	}

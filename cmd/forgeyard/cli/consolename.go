@@ -46,7 +46,7 @@ func (a *app) checkConsoleFlag(ctx context.Context, f *setup.Init) error {
 
 // consoleFlags returns the flags of init that give a server's console a public name.
 func consoleFlags(server string, settings config.Config) string {
-	if model.CheckDomain(server) != nil { // It is an IP address, or has no dot.
+	if model.CheckDomain(server) != nil { // The server's address is not a valid domain, for example because it is an IP address or has no dot.
 		server = "NAME"
 	}
 	if settings.ACME.Directory == "" {

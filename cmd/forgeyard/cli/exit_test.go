@@ -152,7 +152,7 @@ func TestCommandFallsBackToTheNextEndpoint(t *testing.T) {
 	require.Equal(t, "FY-QUORUM-001", s.problem(t).Code, "an answer explains more than a refused connection")
 }
 
-// A change is sent to a second daemon only if the first one certainly did nothing.
+// A request that changes something is resent to a second daemon only if the first one certainly did nothing.
 func TestWriteRequestIsResentOnlyIfItHadNoEffect(t *testing.T) {
 	var second int
 	counting := fleet{

@@ -72,7 +72,7 @@ func (f fleet) serve(t *testing.T) string {
 	return srv.URL
 }
 
-// golden compares with a file of testdata; UPDATE_GOLDEN=1 writes it.
+// golden compares output with a file in testdata. With UPDATE_GOLDEN=1 it writes that file.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -205,7 +205,7 @@ func (s *screen) problem(t *testing.T) access.Problem {
 	return d.Error
 }
 
-// cancelled is a context that has ended as by Ctrl-C.
+// cancelled returns a context that is already canceled, as it would be after Ctrl-C.
 func cancelled(t *testing.T) context.Context {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

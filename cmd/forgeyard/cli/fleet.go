@@ -31,7 +31,7 @@ type fleetApp struct {
 	jobWait       time.Duration
 	overwrite     bool
 	useThisFolder bool
-	absent        uint     // absent is how many machines may be left out without a failure.
+	absent        uint     // absent is how many unreachable machines the command may skip and still succeed.
 	leftOut       []string // leftOut lists the machines that the command has skipped, because they are off.
 }
 
@@ -82,7 +82,7 @@ func (f *fleetApp) installer() (in installer.Installer, err error) {
 	return in, err
 }
 
-// open reads the folder, and checks the machines that were named; none means all.
+// open reads the fleet's folder, and checks the machine names that the user gave. No names means all machines.
 func (f *fleetApp) open(named []string) (in installer.Installer, hosts []string, err error) {
 	if in, err = f.installer(); err != nil {
 		return in, nil, err

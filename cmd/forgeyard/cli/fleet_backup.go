@@ -96,8 +96,8 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 	return c
 }
 
-// changeRepository updates the backup repository's address or access keys in a recovery file, if they are given. The file keeps its password
-// and region. If the secrets file contains a password, it is only returned, because it may belong to an application.
+// changeRepository updates the backup repository's address or access keys in a recovery file, if they are given. The file keeps its password and region. If
+// the secrets file contains a password, that password is returned but not saved, because it may belong to an application.
 func (f *fleetApp) changeRepository(ctx context.Context, r *setup.Recovery, address, secretsFile string) (givenPassword string, err error) {
 	password := cmp.Or(r.Password(), rand.Text())
 	if secretsFile != "" {
@@ -266,7 +266,7 @@ func (a *app) backUpFolderAfter(c *cobra.Command, flag, relative string) {
 				return run(c, given)
 			}
 			f := fleetApp{app: a, dir: filepath.Join(c.Flag(flag).Value.String(), relative)}
-			f.useThisFolder, _ = c.Flags().GetBool(useThisFolderFlag) // only the fleet commands have it
+			f.useThisFolder, _ = c.Flags().GetBool(useThisFolderFlag) // The error is ignored, because only the fleet commands have this flag.
 			before, callsFleet := f.folderVersion(), c.Parent().Name() == "fleet"
 			err := run(c, given)
 			if refused := err != nil && callsFleet && f.folderVersion() == before; !refused {
@@ -278,7 +278,7 @@ func (a *app) backUpFolderAfter(c *cobra.Command, flag, relative string) {
 }
 
 func (f *fleetApp) folderVersion() setup.Version {
-	versions, _ := setup.ReadVersions(userinput.Path(f.dir)) // the command itself reports a failure
+	versions, _ := setup.ReadVersions(userinput.Path(f.dir)) // The error is ignored here, because the command itself reports it.
 	return versions.Current()
 }
 

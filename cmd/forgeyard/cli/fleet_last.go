@@ -53,7 +53,8 @@ func (f *fleetApp) takeLastBackup(ctx context.Context, yes bool) error {
 	}})
 }
 
-// restoreCommandOf returns the command that continues a move. Only a single server with a DNS name can hand that name over.
+// restoreCommandOf returns the `fleet restore` command to run on the new server when a fleet moves. Only a single server with a DNS name can pass that name
+// on to the new one.
 func restoreCommandOf(folder setup.Fleet) string {
 	command, machines := "forgeyard fleet restore RECOVERY-FILE --data --postgres ", folder.Machines()
 	if !folder.UsesLocalPostgres() {
@@ -90,7 +91,7 @@ func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
 	if err := move.CheckBegun(); err != nil {
 		return err
 	}
-	// The question is always asked, because a restore that is under way has left no snapshot yet.
+	// Always ask for confirmation, even if no successor is found, because a restore that is still running has left no snapshot yet.
 	successor, _ := move.Successor(ctx)
 	if move.Snapshot() != "" {
 		danger := cmp.Or(successor, "a new server may be restoring this fleet") +

@@ -69,7 +69,7 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 				}
 				defer func() { daemonsRun = r.DaemonsRun() }()
 				if err := f.restore(c.Context(), r, o); err != nil {
-					_ = r.Close() // the next restore deletes what is left
+					_ = r.Close() // The error is ignored, because the next restore deletes any leftover files.
 					return err
 				}
 				return r.Close()
@@ -77,7 +77,7 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 			if !daemonsRun || !o.OnThisServer || c.Context().Err() != nil {
 				return err
 			}
-			f.rememberFleet(in.Folder.Dir) // The server is in use now, even if an environment has failed.
+			f.rememberFleet(in.Folder.Dir) // Remember the fleet even if restoring an environment has failed, because the server is now in use.
 			if unretained := installer.RetainPrograms(c.Context(), in); err == nil {
 				return unretained
 			}

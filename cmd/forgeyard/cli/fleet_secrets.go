@@ -39,8 +39,8 @@ func (f *fleetApp) rotateSecretKey(ctx context.Context, named []string) error {
 	return f.done(in.Folder.Hosts, text)
 }
 
-// trustedAgent returns a command that runs standalone's second agent. It has the daemon trust the agent first, so the
-// agent never takes a job without a right to secrets.
+// trustedAgent returns a command that runs standalone's second agent. It first tells the daemon to mark the agent as trusted, so that the agent never takes
+// an untrusted job.
 func trustedAgent(agent *cobra.Command, dir string, cfg config.Config, slots int) (*cobra.Command, error) {
 	dir, err := setup.WriteStandaloneSecrets(dir)
 	if err != nil {

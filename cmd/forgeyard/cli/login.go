@@ -96,7 +96,7 @@ func (a *app) codeFromPerson(ctx context.Context, page, challenge string) (strin
 	}
 	a.Note("then paste the code that it shows, and press Enter:")
 	return shell.UntilInterrupted(ctx, func() (string, error) {
-		line, _ := bufio.NewReader(a.IO.In).ReadString('\n') // The last line may lack a newline.
+		line, _ := bufio.NewReader(a.IO.In).ReadString('\n') // The error is ignored, because the input may end without a newline.
 		if line = strings.TrimSpace(line); line == "" {
 			return "", &shell.Refusal{Message: "no code was given", Hint: "run forgeyard login again"}
 		}
@@ -125,11 +125,12 @@ func (a *app) codeFromBrowser(ctx context.Context, page, challenge string) (stri
 		}
 	})}
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = server.Serve(l) }) // it ends with Shutdown
+	serving.Go(func() { _ = server.Serve(l) }) // The error is ignored, because Serve always returns one after Shutdown.
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		_, _ = server.Shutdown(ctx), server.Close() // a browser may hold a connection that it never uses
+		// Also call Close, because a browser may keep an unused connection open, which Shutdown would wait for.
+		_, _ = server.Shutdown(ctx), server.Close()
 		serving.Wait()
 	}()
 	link := page + "?challenge=" + challenge + "&port=" + strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
@@ -165,7 +166,7 @@ func (a *app) openBrowser(link string) {
 		return
 	}
 	if browser := exec.Command(program, link); browser.Start() == nil {
-		_ = browser.Process.Release() // it may outlive this command
+		_ = browser.Process.Release() // Do not wait for the browser, which may outlive this command.
 	}
 }
 
@@ -199,7 +200,7 @@ func (a *app) logoutCommand() *cobra.Command {
 	}
 }
 
-// forgetConnectedToken deletes the token of forgeyard connect. Only an admin can revoke it.
+// forgetConnectedToken deletes the local copy of the token that `forgeyard connect` saved. The token stays valid, because only an admin can revoke it.
 func (a *app) forgetConnectedToken() error {
 	if err := a.ForgetLogin(); err != nil {
 		return err

@@ -115,7 +115,7 @@ func (a *app) pkiRenewCommand() *cobra.Command {
 			if doc.Certificates == nil {
 				return err
 			}
-			return errors.Join(err, a.Print(doc.result())) // what was replaced before an error is shown too
+			return errors.Join(err, a.Print(doc.result())) // Print the result even after an error, to show which certificates were already replaced.
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "pki", "directory of the authority")
@@ -292,7 +292,7 @@ func toRevoke(dir, serial string, given []string) (req revocation, err error) {
 		}
 		certs = append(certs, cert)
 	}
-	subject, _ := pki.SubjectOf(certs[0]) // Both cases have checked it.
+	subject, _ := pki.SubjectOf(certs[0]) // The error is ignored, because both branches above have validated the certificate.
 	req.Holder, req.cluster = holderOf(certs[0]), subject.Cluster
 	for _, c := range certs {
 		req.Certificates = append(req.Certificates, fsm.Revocation{ID: pki.SerialOf(c), Expires: fsm.UnixMilli(c.NotAfter.UnixMilli())})

@@ -136,7 +136,7 @@ func rotationOf(r *pki.Rotation) fsm.Rotation {
 	return fsm.Rotation{From: pki.AuthorityID(r.From), To: pki.AuthorityID(r.To)}
 }
 
-// loadRotation reads the rotation in progress, and checks that the command calls its fleet.
+// loadRotation reads the CA rotation that is in progress, and checks that the command is calling the fleet to which it belongs.
 func (a *app) loadRotation(ctx context.Context, dir string) (*pki.Rotation, error) {
 	a.WorkOn(folderOfAuthority(dir))
 	r, err := shell.UntilInterrupted(ctx, func() (*pki.Rotation, error) { return pki.LoadRotation(dir) })
@@ -150,7 +150,7 @@ func (a *app) loadRotation(ctx context.Context, dir string) (*pki.Rotation, erro
 	return r, a.checkCluster(ctx, ca.Cluster())
 }
 
-// nextSteps says what follows a step of a rotation.
+// nextSteps holds the advice that is printed after a step of a CA rotation.
 type nextSteps struct {
 	byHand       string // what to do for a fleet that was set up by hand
 	fleetCommand string // the equivalent command for a fleet from forgeyard init

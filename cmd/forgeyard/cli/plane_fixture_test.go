@@ -22,7 +22,7 @@ const (
 
 func later(d time.Duration) *time.Time { t := when().Add(d); return &t }
 
-// waiting is a run of which one job is done and two wait.
+// waiting returns a sample run with one finished job and two waiting jobs.
 func waiting() runner.RunDocument {
 	took := runner.Duration(61 * time.Second)
 	return runner.RunDocument{APIVersion: shell.APIVersion, Kind: "Run", Run: runner.Run{

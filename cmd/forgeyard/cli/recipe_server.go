@@ -21,7 +21,7 @@ type checkedRecipe interface {
 	Check() error
 }
 
-// environmentRecipe completes a command whose argument is an environment. Its Example has one command.
+// environmentRecipe finishes setting up a recipe command that takes an environment as its argument. The command's Example must have exactly one command line.
 func (a *app) environmentRecipe(c *cobra.Command, defaultDir string, build func(environment string) checkedRecipe) *cobra.Command {
 	dir := c.Flags().String("dir", defaultDir, "`directory` to write")
 	c.Args = shell.Args(1, 1, "ENV")
@@ -152,9 +152,10 @@ func (a *app) ciRecipeCommand(system recipe.CISystem, title, defaultBranch strin
 	flags.StringVar((*string)(&r.Architecture), "arch", string(recipe.AMD64), "the server's `processor`: amd64 or arm64")
 	return a.environmentRecipe(c, ".", func(environment string) checkedRecipe {
 		if system == recipe.GitLab {
-			r.Pipeline, _ = os.ReadFile(recipe.GitLabFile) // Without that file, the job gets a stage that GitLab has by default.
+			// The error is ignored: without an existing pipeline file, the generated job uses one of GitLab's default stages.
+			r.Pipeline, _ = os.ReadFile(recipe.GitLabFile)
 		}
-		folder, _ := a.ChooseFolder("") // In doubt, the text shows the default folder as an example.
+		folder, _ := a.ChooseFolder("") // The error is ignored: if no fleet folder can be chosen, the recipe shows the default folder as an example.
 		r.Environment, r.Authority = environment, render.Path(filepath.Join(folder, "pki", "api-ca.crt"))
 		return r
 	})

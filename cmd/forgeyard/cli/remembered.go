@@ -44,11 +44,11 @@ func (a *app) withChosenFolder(fleet *cobra.Command) *cobra.Command {
 	dir := fleet.PersistentFlags().Lookup("dir")
 	dir.Usage += "; without it, also that of the shell's variables or of init --server"
 	folder := func() string {
-		path, _ := filepath.Abs(userinput.Path(dir.Value.String())) // The command itself reports a failure.
+		path, _ := filepath.Abs(userinput.Path(dir.Value.String())) // The error is ignored here, because the command itself reports it.
 		return path
 	}
 	for _, c := range fleet.Commands() {
-		if c.Name() == "restore" { // It creates its folder, and the recovery file names its fleet.
+		if c.Name() == "restore" { // `fleet restore` needs no existing folder: it creates one, and the recovery file identifies the fleet.
 			c.PreRun = func(*cobra.Command, []string) { a.WorkOn(dir.Value.String()) }
 			continue
 		}
@@ -57,7 +57,7 @@ func (a *app) withChosenFolder(fleet *cobra.Command) *cobra.Command {
 				return err
 			}
 			if a.IO.InTTY && folder() == a.RememberedFleet() {
-				_ = a.ensureSudo(c.Context()) // Without sudo, the installer reaches this machine over ssh.
+				_ = a.ensureSudo(c.Context()) // The error is ignored, because without sudo the installer reaches this machine over ssh.
 			}
 			return nil
 		}

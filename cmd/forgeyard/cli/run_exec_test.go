@@ -173,7 +173,7 @@ func TestCtrlCDuringSubmissionSaysWhetherARunMayExist(t *testing.T) {
 			f[c.route] = func(_ http.ResponseWriter, r *http.Request) {
 				_, _ = io.Copy(io.Discard, r.Body)
 				keys <- os.Interrupt
-				<-r.Context().Done() // it never answers
+				<-r.Context().Done() // The fake daemon never answers this request.
 			}
 			s := invoke(t, []string{f.serve(t)}, func(s *screen) { s.Interrupts = keys.deliver }, append(append([]string{"run", "exec"}, c.args...), "--", "vet")...)
 			require.Equal(t, shell.ExitInterrupted, s.code, s.err.String())

@@ -64,7 +64,8 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 			others := []*cobra.Command{agent}
 			if deps.TrustedAgent != nil {
 				if trusted, err := trustedAgent(deps.TrustedAgent, dir, cfg.Config, slots); err != nil {
-					a.Note("warning: jobs get no stored secrets: %v", err) // the authority's key may have been moved to a safe place
+					// This is only a warning, because the operator may have moved the CA's key to a safe place.
+					a.Note("warning: jobs get no stored secrets: %v", err)
 				} else {
 					others = append(others, trusted)
 				}

@@ -22,7 +22,7 @@ func developerPermissions(project string) ([]string, error) {
 		return nil, shell.Usagef("give the part before the slash, as in --developer shop; see: forgeyard env list",
 			"--developer: %.80q is not a project's name in lower case", project)
 	}
-	all := []string{string(access.ClusterRead)} // Every page of the console needs it.
+	all := []string{string(access.ClusterRead)} // Every page of the console needs the permission cluster.read.
 	for _, p := range []access.Permission{
 		access.EnvRead, access.EnvDeploy, access.EnvExec, access.ReleaseRead, access.ReleaseCreate, access.ReleasePromote,
 	} {
@@ -51,7 +51,8 @@ func (a *app) colleagueAdvice(ctx context.Context, file string) (text, command s
 	if file != "" {
 		flags = " --token-file " + render.Path(filepath.Base(file))
 	}
-	list, _ := shell.Call(ctx, a.App, (*client.Client).Domains) // Without PostgreSQL, the daemon's own address still works.
+	// The error is ignored, because the daemon's own address can still be suggested while PostgreSQL is down.
+	list, _ := shell.Call(ctx, a.App, (*client.Client).Domains)
 	if name := list.Console().Name; name != "" {
 		return "on the colleague's machine, run:", "forgeyard connect https://" + name + flags
 	}

@@ -1,5 +1,5 @@
-// This file opens the artifact store, and starts the loops that track which site owns it. A site is a fleet with its
-// database, as opposed to a restored copy.
+// This file opens the artifact store, and starts the loops that track which site owns it. A site is one set of daemons with their database, so a fleet that
+// is restored from a backup is a second site.
 
 package daemon
 

@@ -44,7 +44,7 @@ func FuzzBodies(f *testing.F) {
 		"cancel": runner.CancelRequest{Job: "vet", Reason: "too slow"}, "cancel all": runner.CancelRequest{}, "agent": runner.AgentRequest{Reason: "its disk fails"},
 		"add": membership.AddRequest{Node: fsm.NodeID{15: 1}, Name: "node-d", TTL: "15m"}, "promote": membership.PromoteRequest{Node: "node-d"}, "collect": artifact.CollectRequest{DryRun: true},
 		"token": token.Request{KeyID: "k", Subject: "ci", Permissions: []access.Permission{access.RunSubmit, access.RunRead}, TTLSeconds: 3600},
-		// Multiplied by a second, this overflows 64 bits and wraps to a little over a minute.
+		// In nanoseconds, this number of seconds overflows 64 bits and wraps around to a little over a minute.
 		"a token of ages": token.Request{KeyID: "k", Subject: "ci", Permissions: []access.Permission{access.RunSubmit}, TTLSeconds: -9223372037},
 	} {
 		b, err := json.Marshal(v)

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// highDescriptor is above the descriptors that a daemon usually has open, and below the usual limit of 1024.
+// highDescriptor is a file descriptor number above those that a daemon usually has open, and below the usual limit of 1024.
 const highDescriptor = 1000
 
 // closeFirst duplicates a socket's descriptor to a high number, and returns a function that closes the duplicate.

@@ -38,9 +38,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// stopBound is how long a graceful shutdown may take. A watchdog exits the process stopGrace after that, even if some
-// part ignores its deadline, as a store on a hung file system does. Until it exits, the process still votes, and might
-// become the leader without running any actors.
+// stopBound is how long a graceful shutdown may take. After a further stopGrace, a watchdog exits the process, even if some part ignores its deadline, as a
+// store on a hung file system does. Until it exits, the process still votes, and might become the leader without running any actors.
 const (
 	stopBound = 15 * time.Second
 	stopGrace = 5 * time.Second

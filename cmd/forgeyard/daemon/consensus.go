@@ -28,7 +28,7 @@ type consensus struct {
 	*process
 	engine    cluster.Backend // the backend itself
 	backend   cluster.Backend // the backend wrapped with metrics, which the other parts use
-	audit     *audit.Log      // kept here because each record includes the current epoch
+	audit     *audit.Log      // the audit log; it is kept here because each record includes the current epoch
 	endpoints *endpoints
 
 	// These are nil in standalone mode.

@@ -49,7 +49,7 @@ func openDatabase(ctx context.Context, p *process) (*database, error) {
 	}
 	witness := commitwitness.Open(p.cfg.DataDir, p.self.Node, p.log)
 	var warm []string
-	if !p.out.Polling { // Tests in virtual time set Polling. Query planning takes no time there, so they skip preparing statements.
+	if !p.out.Polling { // Prepare statements in advance, except in tests with virtual time, which set Polling. Query planning takes no time there.
 		warm = scheduler.Statements()
 	}
 	pools, err := store.Open(ctx, store.Config{

@@ -30,7 +30,7 @@ func profileRoute() access.Route {
 				return err
 			}
 			w.Header().Set("Content-Type", "application/octet-stream")
-			_, _ = profile.WriteTo(w) // An error means that the client has disconnected.
+			_, _ = profile.WriteTo(w) // The error is ignored, because it only means that the client has disconnected.
 			return nil
 		}),
 	}

@@ -60,7 +60,7 @@ func consoleURL(cfg config.Config) string {
 	if public := publicURL(cfg); public != "" || cfg.API.Cert.IsZero() {
 		return public
 	}
-	host, port, _ := net.SplitHostPort(cfg.HTTP.Listen) // The configuration has already validated both addresses.
+	host, port, _ := net.SplitHostPort(cfg.HTTP.Listen) // The errors are ignored, because both addresses were validated with the configuration.
 	if host == "" || net.ParseIP(host).IsUnspecified() {
 		host, _, _ = net.SplitHostPort(cfg.Cluster.Advertise)
 	}

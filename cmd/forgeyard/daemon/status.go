@@ -46,7 +46,8 @@ func observe(c *consensus, commits *commitwitness.Witness, cfg health.Config) *f
 		})
 		c.nodes.Handle(transport.FamilyControl, methodEcho, func(_ context.Context, _ transport.Peer, body []byte) (any, error) {
 			var witness []byte
-			if cbor.Unmarshal(body, &witness) == nil { // The first release sends the value true instead, which fails to decode and is ignored.
+			// Forgeyard's first release sends the value true instead of a commit witness. That fails to decode and is ignored.
+			if cbor.Unmarshal(body, &witness) == nil {
 				commits.Learn(witness)
 			}
 			return true, nil

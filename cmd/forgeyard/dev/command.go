@@ -223,7 +223,7 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 		HTTPPort: freePort(8000), HTTPSPort: freePort(8443), Env: []string{fleet.CrashEnv},
 	})
 	switch {
-	case err != nil && ctx.Err() != nil && temporary: // Ctrl-C while it started
+	case err != nil && ctx.Err() != nil && temporary: // The user pressed Ctrl-C while the fleet was starting.
 		return errors.Join(ctx.Err(), os.RemoveAll(dir))
 	case err != nil:
 		return errors.Join(err, fmt.Errorf("the logs are kept in %s", dir))

@@ -57,7 +57,7 @@ func openControl(f *fleet.Fleet) (*control, error) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(statusOf(f)) // the client is gone
+		_ = json.NewEncoder(w).Encode(statusOf(f)) // The error is ignored, because it only means that the client has disconnected.
 	})
 	mux.HandleFunc("POST /failover/{kind}", serveFailover(f))
 	mux.HandleFunc("POST /crash", serveCrash(f))

@@ -32,10 +32,11 @@ func answering(t *testing.T, dir string) {
 	l, err := net.Listen("unix", filepath.Join(dir, socketName))
 	require.NoError(t, err)
 	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(Status{Dir: dir, Endpoints: []string{"http://127.0.0.1:7480"}}) // the client sees what is missing
+		// The error is ignored, because the client would notice an incomplete response.
+		_ = json.NewEncoder(w).Encode(Status{Dir: dir, Endpoints: []string{"http://127.0.0.1:7480"}})
 	})}
 	served := make(chan error, 1)
-	go func() { served <- srv.Serve(l) }() // the clean-up waits for it
+	go func() { served <- srv.Serve(l) }() // The test's cleanup waits for this goroutine.
 	t.Cleanup(func() {
 		require.NoError(t, srv.Close())
 		require.ErrorIs(t, <-served, http.ErrServerClosed)
@@ -43,7 +44,7 @@ func answering(t *testing.T, dir string) {
 }
 
 func TestCommandsFindTheRunningDevFleet(t *testing.T) {
-	t.Setenv("TMPDIR", shortDir(t)) // The pointer file is in this directory.
+	t.Setenv("TMPDIR", shortDir(t)) // Use a private TMPDIR, because the file that records the last started fleet is kept there.
 	t.Setenv("FORGEYARD_DEV", "")
 	_, err := connect()
 	require.ErrorIs(t, err, errNoFleet)

@@ -79,7 +79,7 @@ func findVictim(ctx context.Context, f *fleet.Fleet, pattern, name string) (foun
 		nodes = []*fleet.Node{n}
 	}
 	matches := func(i actors.ActorInfo) bool {
-		matched, _ := path.Match(pattern, i.Path) // a malformed pattern matches nothing
+		matched, _ := path.Match(pattern, i.Path) // The error is ignored, so a malformed pattern matches nothing.
 		return matched || i.Path == pattern
 	}
 	var unanswered error

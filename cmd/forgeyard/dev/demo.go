@@ -113,7 +113,8 @@ type stage struct {
 	check   func(ctx context.Context) error
 }
 
-// stages runs all stages of the demo first and checks their results afterwards, so that a later kill cannot damage an earlier result unnoticed.
+// stages runs all stages of the demo, and only then checks their results. So it notices if killing a daemon in a later stage has damaged an earlier stage's
+// result.
 func (d *demoRun) stages(ctx context.Context) error {
 	all := []stage{
 		{"jobs", fsm.SchedulerLeader, d.killAmidJobs, d.checkJobs},
@@ -141,7 +142,7 @@ func (d *demoRun) stages(ctx context.Context) error {
 	return problems
 }
 
-// untilHit repeats a stage until its kill interrupts the work. It restarts the victim after each attempt.
+// untilHit repeats a stage of the demo until the daemon is killed in the middle of its work. It restarts the killed daemon after each attempt.
 func (d *demoRun) untilHit(ctx context.Context, s stage) error {
 	for n := 1; n <= demoAttempts; n++ {
 		owner, epoch, err := d.fleet.RoleOwner(ctx, s.role, 0)

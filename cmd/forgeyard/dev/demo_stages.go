@@ -174,7 +174,7 @@ func (d *demoRun) modules(version string) (file, revision string, err error) {
 	return file, deploytest.Revision(data), os.WriteFile(file, data, 0o600)
 }
 
-// deploy makes a version live with no fault.
+// deploy deploys a version of the policy modules without killing any daemon.
 func (d *demoRun) deploy(ctx context.Context, version string) error {
 	file, _, err := d.modules(version)
 	if err != nil {

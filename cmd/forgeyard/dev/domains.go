@@ -23,7 +23,7 @@ func freePort(wanted uint16) uint16 {
 			return l.Addr().(*net.TCPAddr).AddrPort().Port()
 		}
 	}
-	return wanted // If the hosts cannot open the port, `env status` shows why.
+	return wanted // Fall back to the wanted port. If the hosts cannot open it, `env status` shows why.
 }
 
 // curlLine returns a curl command that requests a domain from the first host. authority is the file of the CA that

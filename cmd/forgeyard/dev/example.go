@@ -185,7 +185,7 @@ func (e *example) awaitRollout(ctx context.Context) (string, error) {
 	return fmt.Sprintf("%s follows %s, on %d hosts", e.site.name, exampleChannel, len(env.Hosts)), err
 }
 
-// took is how long the job's last attempt ran.
+// took returns the duration of the job's last attempt.
 func took(j runner.Job) time.Duration {
 	if len(j.Leases) == 0 || j.Leases[len(j.Leases)-1].Duration == nil {
 		return 0

@@ -42,13 +42,13 @@ func bindPrivately(path string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("administration socket: %w", err)
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // The directory is empty or no longer needed.
+	defer func() { _ = os.RemoveAll(dir) }() // The error is ignored, because the temporary directory is no longer needed.
 	inner := filepath.Join(dir, "s")
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: inner, Net: "unix"})
 	if err != nil {
 		return nil, fmt.Errorf("administration socket: %w", err)
 	}
-	l.SetUnlinkOnClose(false) // The listener knows only the temporary path.
+	l.SetUnlinkOnClose(false) // The listener would unlink the temporary path instead of the final one, so turn that off.
 	if err := errors.Join(os.Chmod(inner, 0o600), os.Rename(inner, path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("administration socket: %w", err), l.Close())
 	}

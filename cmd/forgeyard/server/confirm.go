@@ -33,8 +33,8 @@ func (s *Server) confirmed(route access.Route, next http.Handler) http.Handler {
 type confirmingWriter struct {
 	http.ResponseWriter
 	confirm  func() error
-	begun    bool // The final status has been sent.
-	replaced bool // An error has replaced the handler's answer.
+	begun    bool // whether the final status has been sent
+	replaced bool // whether an error has replaced the handler's response
 }
 
 func (w *confirmingWriter) WriteHeader(status int) {

@@ -59,8 +59,8 @@ func (s *Server) flow(route access.Route) http.Handler {
 	return route.Handler
 }
 
-// admit limits concurrent requests to the capacity of the semaphore places. A slot may be held for a long time, so further
-// requests are rejected rather than queued, and the client retries here or at another daemon.
+// admit limits concurrent requests to the capacity of the semaphore named places. A slot may be held for a long time, so further requests are rejected rather
+// than queued, and the client retries here or at another daemon.
 func admit(places chan struct{}, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
@@ -85,7 +85,7 @@ func (s *Server) stream(next http.Handler) http.Handler {
 			access.WriteError(w, err)
 			return
 		}
-		w.Header().Set("X-Accel-Buffering", "no") // Otherwise nginx holds lines back until its buffer is full.
+		w.Header().Set("X-Accel-Buffering", "no") // Turn off nginx's buffering, which would hold lines back until its buffer is full.
 		ended := make(chan struct{})
 		stop := context.AfterFunc(s.stopping, func() {
 			defer close(ended)
@@ -140,7 +140,7 @@ func (w *streamWriter) extend() error { return w.setDeadline(time.Now().Add(Stre
 
 // clearDeadline removes the write deadline after each write, because under HTTP/2 an expired deadline ends the request even while nothing is being written.
 func (w *streamWriter) clearDeadline() {
-	_ = w.setDeadline(time.Time{}) // the next write reports a connection that is gone
+	_ = w.setDeadline(time.Time{}) // The error is ignored, because the next write reports a closed connection.
 }
 
 // setDeadline sets the write deadline. If the server is stopping, it uses the short deadline for a final write instead.

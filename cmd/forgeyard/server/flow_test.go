@@ -45,7 +45,7 @@ func ticker(tick <-chan string) http.HandlerFunc {
 					return
 				}
 			case <-r.Context().Done():
-				_, _ = io.WriteString(w, "bye\n") // the client may be gone
+				_, _ = io.WriteString(w, "bye\n") // The error is ignored, because the client may have disconnected.
 				return
 			}
 		}
@@ -134,7 +134,7 @@ func TestClientThatStopsReadingDoesNotBlockShutdown(t *testing.T) {
 	s, base, _ := serve(t, Config{Routes: []access.Route{streaming(func(w http.ResponseWriter, r *http.Request) {
 		block := []byte(strings.Repeat("x", 1<<20))
 		for i := 0; r.Context().Err() == nil; i++ {
-			if i == 16 { // far more than the buffers of a connection hold
+			if i == 16 { // By now the server has written far more than a connection's buffers hold.
 				close(blocked)
 			}
 			if _, err := w.Write(block); err != nil {
@@ -264,10 +264,10 @@ func slowly(l *pipeListener, path string, n int, pause time.Duration) (int, erro
 				return
 			}
 		}
-		_ = w.Close() // always nil
+		_ = w.Close() // Closing a pipe never fails.
 	}()
 	resp, err := l.client().Post("http://pipe"+path, "application/json", r)
-	_ = r.Close() // always nil
+	_ = r.Close() // Closing a pipe never fails.
 	if err != nil {
 		return 0, err
 	}

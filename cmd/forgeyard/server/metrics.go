@@ -77,7 +77,8 @@ func (m *Metrics) observe(route access.Route, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		begun, method := time.Now(), route.Method
 		if method == "" {
-			method = "other" // Callers choose the method, so the label's values would be unbounded.
+			// Count all unknown methods under one label. Callers choose the method, so the number of label values would otherwise be unbounded.
+			method = "other"
 		}
 		out := &statusWriter{ResponseWriter: w, status: http.StatusOK}
 		panicked := true

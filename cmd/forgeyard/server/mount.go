@@ -139,7 +139,7 @@ func (s *Server) deny(w http.ResponseWriter, r *http.Request, route access.Route
 	access.WriteError(w, err)
 }
 
-// wrongMethod answers a known path asked with a method it does not have.
+// wrongMethod responds to a request for a known path with an unsupported HTTP method.
 func wrongMethod(allowed []string) http.Handler {
 	slices.Sort(allowed)
 	list := strings.Join(slices.Compact(allowed), ", ")

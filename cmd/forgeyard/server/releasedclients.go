@@ -16,7 +16,7 @@ import (
 // releasedClient is the prefix of those old clients' User-Agent. They use Go's default, whereas later clients set their own.
 const releasedClient = "Go-http-client/"
 
-// hideNewRoles leaves the roles of feature version 3 and later out of the lists in an answer to such a client.
+// hideNewRoles removes the roles of feature version 3 and later from a response if the client is an old Go client, which would fail on their names.
 func hideNewRoles(route access.Route, next http.Handler) http.Handler {
 	if !strings.HasPrefix(route.Pattern, "/v1/cluster/") || route.Stream {
 		return next
@@ -66,7 +66,7 @@ func withoutNewRoles(v any) any {
 	return v
 }
 
-// isNewRole reports whether a list's element is the name of such a role, or an object about one.
+// isNewRole reports whether a JSON list element is the name of a role that old clients do not know, or an object about such a role.
 func isNewRole(v any) bool {
 	if object, ok := v.(map[string]any); ok {
 		v = object["role"]

@@ -66,7 +66,8 @@ type Config struct {
 
 	Sickness    func() string          // returns why clients should prefer another daemon, or "" if this one is healthy; may be nil
 	Maintenance func() fsm.Maintenance // returns the cluster's maintenance state, which is checked against Route.Activity; nil forbids nothing
-	Audit       cluster.Audit          // takes the records of Route.Audit, without node and epoch; nil keeps none
+	// receives the audit records of routes that set Route.Audit, without node and epoch; if nil, nothing is recorded
+	Audit cluster.Audit
 
 	// Confirmation, if set, is called before a request that changes the database. The function that it returns is called
 	// before the success response is sent, and an error from it replaces that response.
@@ -161,7 +162,7 @@ func (s *Server) Failed() <-chan error { return s.failed }
 func (s *Server) serve(l net.Listener, h http.Handler, web bool) {
 	srv := &http.Server{
 		Handler: h, ReadHeaderTimeout: HeaderTimeout, ReadTimeout: ReadTimeout, WriteTimeout: WriteTimeout,
-		// Twice the limit, so that wrap's own check applies first; net/http would send no error document.
+		// Allow twice the header limit, so that wrap's own check applies first. net/http would reject the request without an error document.
 		IdleTimeout: IdleTimeout, MaxHeaderBytes: 2 * MaxHeader,
 		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
 	}

@@ -64,7 +64,7 @@ func (s *Server) wrap(next http.Handler, web bool) http.Handler {
 	})
 }
 
-// declines reports whether to turn a request away because this daemon is slow or faulty (sick) and the client has another daemon to try.
+// declines reports whether to reject a request, which it does if this daemon is slow or faulty (sick) and the client has another daemon to try.
 func (s *Server) declines(r *http.Request) bool {
 	return r.Header.Get(access.AlternativeHeader) == "true" && s.cfg.Sickness != nil && s.cfg.Sickness() != ""
 }

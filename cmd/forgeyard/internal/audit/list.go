@@ -27,8 +27,8 @@ const matchingSQL = `
 SELECT seq, at, actor, action, target, outcome, detail, node, epoch FROM coordination.audit
  WHERE seq < $1 AND at >= $2 AND strpos(actor, $3) > 0 AND strpos(action, $4) > 0 AND strpos(target, $5) > 0`
 
-// byColumnSQL finds the records that contain a substring in a column that has few distinct values. It skips through the column's index from value to
-// value, and reads only the newest records of the values that match. BETWEEN keeps the planner from walking the primary key instead.
+// byColumnSQL finds the records that contain a substring in a column that has few distinct values. It skips through the column's index from value to value,
+// and reads only the newest records of the values that match. Using BETWEEN keeps the planner from walking the primary key instead.
 const byColumnSQL = `
 WITH RECURSIVE known (value) AS (
   SELECT min(%[1]s) FROM coordination.audit
@@ -53,7 +53,8 @@ func (q Query) sql() string {
 // recent is a time span short enough that all of its records can be read through the index on time, regardless of the other filters.
 const recent = 32 * 24 * time.Hour
 
-// List returns the stored entries; the first page begins with those still pending in this node's local file.
+// List returns the audit entries that match a query. The first page begins with those that are still in this node's local file, waiting to be written to
+// PostgreSQL.
 func (l *Log) List(ctx context.Context, q Query) model.AuditList {
 	list := model.AuditList{APIVersion: "forgeyard.dev/v1", Kind: "AuditList", Entries: []model.AuditEntry{}}
 	if q.Before == 0 {

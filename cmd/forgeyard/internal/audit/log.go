@@ -25,10 +25,10 @@ import (
 )
 
 const (
-	writeTimeout = 700 * time.Millisecond // An action must not wait long for a hung database.
+	writeTimeout = 700 * time.Millisecond // This is short, so that an audited action does not wait long for a hung database.
 	retryEvery   = 2 * time.Second
-	maxText      = 1024     // bytes of each text of a record
-	maxPending   = 64 << 20 // bytes of the local file
+	maxText      = 1024     // the maximum size of each text field of a record, in bytes
+	maxPending   = 64 << 20 // the maximum size of the local file, in bytes
 )
 
 // Config configures a Log.
@@ -186,7 +186,7 @@ func (l *Log) flush(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if info, err := os.Stat(l.file); err != nil || info.Size() != int64(size) {
-		return err // The file has grown, and Record has already requested another flush.
+		return err // Keep the file, because more records were added meanwhile. Record has already requested another flush for them.
 	}
 	return os.Remove(l.file)
 }

@@ -150,7 +150,8 @@ func (c *Console) act(w http.ResponseWriter, r *http.Request) {
 func changeMember(verb, back string, method func(*client.Client, context.Context, admin.Request) (admin.Change, error)) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		q.Back = back
-		expected, _ := strconv.ParseUint(q.Fields.Get("config"), 10, 64) // absent before the question was asked
+		// The error is ignored, because the field is absent until the confirmation page has been shown.
+		expected, _ := strconv.ParseUint(q.Fields.Get("config"), 10, 64)
 		req := admin.Request{Node: q.Fields.Get("node"), DryRun: !confirmed, ExpectedConfig: fsm.ConfigVersion(expected)}
 		plan, err := method(v.console.api, v.request.Context(), req)
 		problem := problemOf(err)

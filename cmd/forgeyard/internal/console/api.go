@@ -75,7 +75,7 @@ func with[A, T any](method func(context.Context, A) (T, error), arg A) func(cont
 	return func(ctx context.Context) (T, error) { return method(ctx, arg) }
 }
 
-// readWith is read for a method with one argument.
+// readWith is like read, for an API method that takes one argument.
 func readWith[A, T any](v *visit, method func(context.Context, A) (T, error), arg A) T {
 	return read(v, with(method, arg))
 }

@@ -160,14 +160,14 @@ type view struct {
 	Status   health.ClusterStatus
 	Caller   access.Caller
 	CSRF     string
-	Live     bool // the page refreshes itself
+	Live     bool // whether the page refreshes itself
 	Problems []access.Problem
 	Data     any
 	Query    url.Values
 	Now      time.Time
 }
 
-// May reports whether the visitor holds a permission, so that a page offers only what would work.
+// May reports whether the signed-in user has a permission, so that a page offers only actions that would work.
 func (v view) May(p string) bool { return v.Caller.May(access.Permission(p)) }
 
 // SignedIn reports whether the visitor has a session that can be ended.

@@ -11,7 +11,7 @@ import (
 
 func (v *visit) deployments() any { return readWith(v, v.console.api.Deployments, client.Page{}) }
 
-// progress is how far a node or a host came in a phase.
+// progress describes how far a node or a host has got in one phase of a deployment or a rollout.
 type progress string
 
 const (

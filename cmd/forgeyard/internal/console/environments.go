@@ -103,7 +103,7 @@ func (p environmentPage) Serves() bool { return serves(p.Environment) }
 
 func serves(e model.Environment) bool { return e.Live != nil && e.Live.Action != model.Stop }
 
-// afterwards is an extra last column for a rollout that failed after going live, or was rolled back.
+// afterwards returns an extra last column of the rollout's grid, for a rollout that failed after going live or was rolled back.
 const afterwards model.Step = "afterwards"
 
 type hostRow struct {
@@ -147,7 +147,7 @@ func (v *visit) environment() any {
 	return page
 }
 
-// markUndone adds a failed step to the rows of a rollout that went live and did not last, so that it does not look like a success.
+// markUndone adds a failed step to the rows of a rollout that went live but later failed or was rolled back, so that it does not look like a success.
 func (p *environmentPage) markUndone(r model.Rollout) {
 	if len(p.Steps) == 0 || !r.Undone && r.WatchFailure == "" {
 		return
@@ -190,7 +190,7 @@ func (v *visit) versionChoices(project string) (choices []versionChoice, presele
 	return choices, preselected
 }
 
-// failuresOf returns the environments in which a version has failed because of the version itself.
+// failuresOf returns the environments in which a version's rollout has failed through a fault of that version, and not for an external reason.
 func (v *visit) failuresOf(project, version string) (failures []model.Outcome, known bool) {
 	r := readAllowed(v, func(ctx context.Context) (release.Release, error) {
 		return v.console.api.Release(ctx, project, version)

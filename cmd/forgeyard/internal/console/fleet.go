@@ -54,7 +54,7 @@ func (v *visit) overview() any {
 
 type memberCard struct {
 	health.MemberRow
-	Facts   *diagnosis.NodeFacts // nil when it did not answer
+	Facts   *diagnosis.NodeFacts // nil if the member did not answer
 	CanStop diagnosis.WhatIf
 }
 
@@ -76,7 +76,7 @@ func factsOf(s health.ClusterStatus, report diagnosis.Report, m health.MemberRow
 		return nil
 	}
 	facts := report.Nodes[i]
-	if m.Self { // the status is fresher than the report
+	if m.Self { // For this node, use the cluster status, which is more recent than doctor's report.
 		facts.Leader, facts.Term = s.Leader.Name, s.Term
 	}
 	return &facts
@@ -154,7 +154,7 @@ func (v *visit) actors() any {
 	forest := read(v, func(ctx context.Context) (actors.Forest, error) { return v.console.api.Actors(ctx, "", -1) })
 	top := &actorNode{}
 	byPath := map[string]*actorNode{"": top}
-	for _, a := range forest.Actors { // parents come first
+	for _, a := range forest.Actors { // The list has each parent before its children.
 		node := &actorNode{ActorInfo: a, Name: strings.TrimPrefix(a.Path, a.Parent+"/")}
 		parent, ok := byPath[a.Parent]
 		if !ok {
@@ -189,7 +189,7 @@ func (v *visit) recovery() any {
 }
 
 func (v *visit) audit() any {
-	before, _ := strconv.ParseInt(v.query("before"), 10, 64) // absent on the first page
+	before, _ := strconv.ParseInt(v.query("before"), 10, 64) // The error is ignored, because the first page has no such parameter.
 	filter := client.AuditFilter{Actor: v.query("actor"), Action: v.query("action"), Before: before}
 	return struct {
 		model.AuditList

@@ -70,7 +70,7 @@ type logView struct {
 	Skipped          int // the number of search matches before those on this page
 }
 
-// logPart is a step, or the lines before the first. A step outside the window has no lines.
+// logPart is the section of a log that belongs to one step, or precedes the first step. It has no lines if it is outside the range that the page shows.
 type logPart struct {
 	joblog.Step
 	Lines []joblog.Line

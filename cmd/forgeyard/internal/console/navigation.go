@@ -52,7 +52,7 @@ func sections() []section {
 type navEntry struct {
 	Heading          group // Heading is set for the first entry of an unfolded group.
 	Title, Path, Key string
-	Hidden           bool // A hidden entry is kept for its keyboard shortcut.
+	Hidden           bool // A hidden entry stays in the page, so that its keyboard shortcut still works.
 }
 
 // navigation returns the navigation entries for the page at path. A group is expanded on its own pages. The group for
@@ -80,7 +80,8 @@ func navigation(path string, usesBuilds bool) (entries []navEntry) {
 
 // usesBuilds reports whether the visitor can see a repository or an agent. It returns false if a read fails, since that only collapses some links.
 func (v *visit) usesBuilds() bool {
-	refreshing := v.request.Header.Get(refreshHeader) != "" // A refresh does not replace the navigation.
+	// Skip these reads when a page refreshes itself, because a refresh does not replace the navigation.
+	refreshing := v.request.Header.Get(refreshHeader) != ""
 	if refreshing || len(v.status.PostgreSQL.Writable) == 0 {
 		return false
 	}

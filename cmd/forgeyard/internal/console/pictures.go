@@ -129,7 +129,7 @@ func (h *lagHistory) add(s health.ClusterStatus) {
 	}
 }
 
-// sparkline is a line in a box of 240 by 36; unknown values leave gaps.
+// sparkline is a small line chart of 240 by 36 pixels. Unknown values leave gaps.
 type sparkline struct {
 	Path string
 	Peak int64

@@ -150,7 +150,7 @@ func (p *runPage) choose(v *visit, sorted []*runner.Job) {
 	}
 }
 
-// list fills the tallies, the failed jobs and one page of the table.
+// list fills in the job counts, the failed jobs and one page of the job table.
 func (p *runPage) list(sorted []*runner.Job, name, state string, page int, now time.Time) {
 	p.Page = min(page, (len(sorted)-1)/jobsListed)
 	p.Skipped = p.Page * jobsListed

@@ -29,7 +29,7 @@ func secretRows(e service.Environment, stored []model.Secret) (rows []secretRow)
 	for _, s := range stored {
 		states[s.Name] = "unused"
 		if len(s.UsedBy) > 0 {
-			states[s.Name] = "used" // It may be used only by the backup.
+			states[s.Name] = "used" // The secret counts as used, although it may be used only by the backup.
 		}
 	}
 	for _, name := range e.Secrets {
@@ -60,7 +60,7 @@ func setSecret(v *visit, q *question, confirmed bool) *access.Problem {
 	}
 	_, err := v.console.api.SetSecrets(v.request.Context(), in)
 	if err == nil && in.Environment != "" && len(readAllowed(v, with(v.console.api.Environment, in.Environment)).NewerSecrets) > 0 {
-		q.Next = pagePath("environments", in.Environment) // That page offers a restart.
+		q.Next = pagePath("environments", in.Environment) // Continue on the environment's page, which offers a restart to apply the secret.
 	}
 	return problemOf(err)
 }

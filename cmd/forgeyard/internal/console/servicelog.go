@@ -20,7 +20,7 @@ import (
 
 const (
 	serviceLogLines = 500
-	serviceLineSize = 2000 // characters
+	serviceLineSize = 2000 // the maximum length of a displayed line, in characters
 	// searchTimeout gives the hosts time to read their whole logs.
 	searchTimeout = 30 * time.Second
 )

@@ -94,7 +94,8 @@ func newMockProvider(t *testing.T) *mockProvider {
 			if p.forge.key != nil {
 				signer = p.forge.key
 			}
-			text, _ := jwt.NewWithClaims(jwt.SigningMethodEdDSA, said).SignedString(signer) // an empty token is refused
+			// The error is ignored: the token is then empty, and the sign-in fails.
+			text, _ := jwt.NewWithClaims(jwt.SigningMethodEdDSA, said).SignedString(signer)
 			access.WriteJSON(w, http.StatusOK, jwt.MapClaims{"access_token": "a", "token_type": "bearer", "id_token": text})
 		}
 	}))

@@ -28,7 +28,7 @@ func absentHosts(e model.Environment) (names []string) {
 	return names
 }
 
-// askSite reads the form's environment, and warns about the hosts that a change of its maintenance would not reach.
+// askSite reads the environment's name from the form, and warns about disconnected hosts, which would not learn that maintenance mode has changed.
 func (q *question) askSite(v *visit) (model.Environment, error) {
 	name := q.Fields.Get("environment")
 	q.Back, q.Once = pagePath("environments", name), true

@@ -78,7 +78,7 @@ type variableInput struct {
 type variableForm struct {
 	*question
 	environment model.Environment
-	present     model.Variable // present is zero if no variable has the name.
+	present     model.Variable // the existing variable with this name, or zero if there is none
 	typed       variableInput  // what the user typed; it may contain a secret's value, so it is never shown
 	remove      bool
 	discard     bool
@@ -122,7 +122,7 @@ func changeVariable(remove bool) action {
 	}
 }
 
-// readVariableForm takes what the user has entered out of the question's hidden fields.
+// readVariableForm removes the user's input from the confirmation page's hidden fields, and returns it.
 func readVariableForm(q *question, remove bool) variableForm {
 	take := func(field string) string {
 		defer q.Fields.Del(field)
@@ -187,7 +187,7 @@ func (f variableForm) ask(refusal *access.Problem) {
 // API's last refusal, because the hosts do not report every risk.
 func (f variableForm) offerChoices(refused string) {
 	e := f.environment
-	if refused != model.ErrUnkept.Code { // Omit the warning after that refusal, whose message has the same text.
+	if refused != model.ErrUnkept.Code { // Omit the warning if the API has just refused for this reason, because its error message has the same text.
 		f.warnOfUnkept(e)
 	}
 	if unkeptLoss(e) != "" || refused == model.ErrUnkept.Code || f.discard {

@@ -90,7 +90,8 @@ func (in Input) examined(f health.Finding) bool {
 	if needsDatabase && noDatabase(in) != "" {
 		return false
 	}
-	if f.Code == codeStandby { // A silent server may still be missing. If the primary has not answered, nothing is known.
+	// A standby that does not answer may still be missing. If the primary has not answered, nothing is known about the standbys.
+	if f.Code == codeStandby {
 		singleServer := len(in.Locations.PostgresHosts) == 1
 		return len(serversIn(in.Replication, store.ServerSilent)) == 0 && (len(in.Replication.Servers) > 0 || singleServer)
 	}

@@ -92,7 +92,7 @@ func (e *Examiner) connected() map[string]time.Time {
 	}
 	all := map[string]time.Time{}
 	for _, c := range agents.PeerCertificates() {
-		subject, _ := pki.SubjectOf(c) // it was verified at the handshake
+		subject, _ := pki.SubjectOf(c) // The error is ignored, because the certificate was verified during the handshake.
 		holder := string(subject.Kind) + "/" + subject.ID
 		all[holder] = earlier(all[holder], c.NotAfter)
 	}

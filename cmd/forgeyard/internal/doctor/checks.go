@@ -239,7 +239,8 @@ func moduleFindings(in Input) (found []health.Finding) {
 				found = append(found, f)
 			}
 		}
-		if n.FindingsIncomplete && noDatabase(in) == "" { // A missing database is a finding of its own.
+		// Do not report incomplete checks while the database is unavailable, because that has its own finding.
+		if n.FindingsIncomplete && noDatabase(in) == "" {
 			found = append(found, health.Finding{
 				Code: codeNoFacts, Severity: note, Subject: n.Name, Summary: "the checks of " + n.Name + "'s modules timed out, so findings may be missing",
 				Evidence: "they may take " + describeTimeout.String(),

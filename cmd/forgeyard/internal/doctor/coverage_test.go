@@ -34,7 +34,7 @@ const otherFinding = "OtherFinding"
 
 // coverage lists the notification and the alert for each finding code. The service module's tests check that the notifications about environments are sent.
 var coverage = map[string]struct {
-	severity health.Severity // the lowest severity that is announced, or else the code's highest
+	severity health.Severity // the lowest severity that causes a notification or, if none does, the highest severity that this code can have
 	kind     model.News
 	alert    string
 	whyNone  string

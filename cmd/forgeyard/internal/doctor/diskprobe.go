@@ -57,6 +57,6 @@ func appendBlock(f *os.File) error {
 // Close frees the file. It does not wait for a Run that hangs.
 func (p *DiskProbe) Close() {
 	if f := p.file.Swap(nil); f != nil {
-		_ = f.Close() // its content does not matter
+		_ = f.Close() // The error is ignored, because the file's content does not matter.
 	}
 }

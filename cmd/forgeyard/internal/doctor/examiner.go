@@ -85,7 +85,7 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 	})
 	wg.Wait()
 	in.HostDisks = e.hostDisks(ctx, in)
-	// Read the Raft view after the database. Otherwise a fence that was raised in between would seem to be ahead of the view.
+	// Read the Raft view after the database. Otherwise, if a role got a new epoch between the two reads, the database would wrongly seem to be ahead of Raft.
 	observed := e.parts().Observer.Observe(ctx)
 	observed.Found, observed.LastBackup = found, e.parts().LastBackup()
 	in.Status, in.View = health.Build(observed), observed.View.View

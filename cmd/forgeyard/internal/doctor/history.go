@@ -22,8 +22,8 @@ const Vacant = "vacant"
 // historyRows bounds how far back a history reads.
 const historyRows = 5000
 
-// historySQL selects the leaders' projected events and the operators' actions. Rows with the same time are ordered by
-// epoch, and the end of an epoch comes after its grant.
+// historySQL selects the Raft events that leaders have copied to PostgreSQL, and the operators' actions. Rows with the same time are ordered by epoch, and
+// the end of an epoch comes after its grant.
 const historySQL = `
 SELECT at, kind, data FROM (
   (SELECT at, kind, data FROM coordination.events ORDER BY at DESC LIMIT $1)
@@ -67,7 +67,7 @@ func readEvents(ctx context.Context, db *store.Store) (events []event, err error
 		if err := rows.Scan(&e.at, &e.kind, &data); err != nil {
 			return nil, err
 		}
-		if json.Unmarshal(data, &e) == nil { // a newer build may write other shapes
+		if json.Unmarshal(data, &e) == nil { // Skip events that do not decode, because a newer Forgeyard release may write other formats.
 			events = append(events, e)
 		}
 	}
@@ -89,7 +89,7 @@ func present(s health.ClusterStatus) (events []event) {
 }
 
 func changes(events []event, s health.ClusterStatus) []diagnosis.Change {
-	names := map[string]string{} // This includes removed members.
+	names := map[string]string{} // The names include those of removed members.
 	for _, e := range events {
 		if e.kind == "member.changed" {
 			names[e.Node] = e.Name

@@ -27,9 +27,9 @@ type Locations struct {
 // Standbys says where PostgreSQL's standbys are.
 type Standbys struct {
 	Count     int      // Count includes the streaming standbys that the connection string does not name.
-	Required  int      // Required is the number for which a commit waits.
-	Streaming []string // Streaming lists the named standbys that follow the primary.
-	Missing   []string // Missing lists the named standbys that do not.
+	Required  int      // Required is the number of standbys for which a commit waits.
+	Streaming []string // Streaming lists the standbys in the connection string that follow the primary.
+	Missing   []string // Missing lists the standbys in the connection string that do not follow the primary.
 }
 
 // setReplication fills in the standbys, and also the primary if it is still unknown. The function machine maps a host of the connection string to a machine.
@@ -56,7 +56,7 @@ func (l Locations) hasServer(address string) bool {
 const amazonS3 = "Amazon S3"
 
 func addressOf(m fsm.Member) string {
-	host, _, _ := net.SplitHostPort(string(m.Endpoint)) // a standalone daemon may have none
+	host, _, _ := net.SplitHostPort(string(m.Endpoint)) // The error is ignored, because a standalone daemon may have no endpoint.
 	return host
 }
 

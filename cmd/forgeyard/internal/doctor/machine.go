@@ -25,7 +25,7 @@ import (
 func Inspect(dataDir string, id *pki.Identity, caFile string) diagnosis.MachineFacts {
 	m := diagnosis.MachineFacts{DataDir: dataDir, Snapshot: newestSnapshot(filepath.Join(dataDir, "raft"))}
 	if id != nil {
-		for _, e := range id.Expiries() { // Expiries is called first because it reloads replaced files.
+		for _, e := range id.Expiries() { // Call Expiries first, because it reloads certificate files that have been replaced.
 			switch e.What {
 			case pki.APICertificate:
 				m.APICertExpires = e.At
@@ -50,7 +50,7 @@ func Inspect(dataDir string, id *pki.Identity, caFile string) diagnosis.MachineF
 // authorityExpiry returns the latest expiry of the trusted authorities, because the old one may expire during a
 // rotation.
 func authorityExpiry(file string) (last time.Time) {
-	text, _ := os.ReadFile(file) // an unreadable file is reported by the identity
+	text, _ := os.ReadFile(file) // The error is ignored here, because the node's Identity already reports an unreadable CA file.
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil && c.NotAfter.After(last) {
 			last = c.NotAfter

@@ -22,7 +22,8 @@ const AskTimeout = time.Second
 // Source gathers the facts that the routes need. Examiner implements it.
 type Source interface {
 	Status(ctx context.Context) (health.ClusterStatus, fsm.View)
-	// Probe asks the members now. A status may still show a member as healthy that stopped a second ago.
+	// Probe contacts the members and returns those that answer now. It is needed because the cluster status may still show a member as healthy a second after
+	// it has stopped.
 	Probe(ctx context.Context) membership.Reachable
 	Gather(ctx context.Context) Input
 	Survey(ctx context.Context) Survey

@@ -18,7 +18,7 @@ func (e *Examiner) hostDisks(ctx context.Context, in Input) []diagnosis.HostDisk
 	}
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
-	placement, _ := e.Services(ctx) // If the list of hosts cannot be read, the daemons' own disk findings raise the alarm.
+	placement, _ := e.Services(ctx) // The error is ignored: without the list of hosts, the daemons' own disk findings raise the alarm.
 	return placement.Disks
 }
 

@@ -52,7 +52,7 @@ func singlePoints(in Input) (found []health.Finding) {
 	return found
 }
 
-// agentMachines names the machines of the connected agents. A trusted agent has its machine's name with a suffix.
+// agentMachines returns the names of the machines on which the connected agents run. A trusted agent's name is its machine's name plus a suffix.
 func (in Input) agentMachines() (names []string) {
 	for holder := range in.connected() {
 		if name, isAgent := strings.CutPrefix(holder, "agent/"); isAgent {

@@ -18,7 +18,7 @@ func serversIn(r store.Replication, states ...store.ServerState) []store.Server 
 	return slices.DeleteFunc(slices.Clone(r.Servers), func(s store.Server) bool { return !slices.Contains(states, s.State) })
 }
 
-// streamingStandbys counts the named standbys that stream, and the primary's other standbys.
+// streamingStandbys counts the streaming standbys that the connection string lists, plus the primary's standbys that it does not list.
 func streamingStandbys(r store.Replication) int {
 	named := len(r.Servers) - len(serversIn(r, store.ServerPrimary))
 	return len(serversIn(r, store.ServerStreaming)) + max(0, r.Senders-named)

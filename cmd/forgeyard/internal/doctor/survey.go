@@ -62,7 +62,7 @@ func resolver(ctx context.Context) func(string) []string {
 			began := time.Now()
 			ctx, cancel := context.WithTimeout(ctx, left)
 			defer cancel()
-			known[name], _ = net.DefaultResolver.LookupHost(ctx, name) // without an answer only the names are compared
+			known[name], _ = net.DefaultResolver.LookupHost(ctx, name) // The error is ignored: without addresses, machines are compared only by name.
 			left -= time.Since(began)
 		}
 		return known[name]

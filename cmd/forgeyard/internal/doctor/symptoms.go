@@ -28,7 +28,7 @@ const methodSymptoms = "symptoms"
 
 const (
 	statusTimeout = 300 * time.Millisecond
-	peerTimeout   = statusTimeout * 2 / 3 // This leaves the caller time for the round trip.
+	peerTimeout   = statusTimeout * 2 / 3 // This is shorter than statusTimeout, to leave the caller time for the round trip.
 )
 
 // sources are where the examiner finds symptoms.
@@ -95,7 +95,7 @@ func (e *Examiner) askSymptoms(ctx context.Context) []health.Finding {
 	found := make([][]health.Finding, len(probes))
 	var wg tasks.Children
 	for i, p := range probes {
-		if p.Err == "" { // an unreachable member is a finding already
+		if p.Err == "" { // Skip unreachable members, which already have their own finding.
 			wg.Go(func() {
 				var text []byte
 				if e.host.Endpoint.Call(ctx, p.Node, transport.FamilyControl, methodSymptoms, true, &text) == nil {
@@ -120,7 +120,7 @@ func (e *Examiner) storeSymptoms(ctx context.Context) []health.Finding {
 		return nil
 	}
 	probed, isBucket := e.cfg.Site.BucketCondition()
-	err := errors.Join(probed.Health, probed.Ownership) // At most one is set.
+	err := errors.Join(probed.Health, probed.Ownership) // At most one of the two errors is set.
 	if !isBucket {
 		err = e.cfg.Site.Owns(ctx)
 	}

@@ -21,7 +21,7 @@ const (
 	ampleSpace  = 20 << 30 // free bytes that are enough on a disk of any size
 	ampleInodes = 100_000
 	fewInodes   = 100
-	largeStore  = 5 << 30 // bytes from which a retention is suggested
+	largeStore  = 5 << 30 // the size of the artifact store, in bytes, from which doctor suggests a retention policy
 )
 
 const retentionAdvice = `retention: (releases: "720h")`

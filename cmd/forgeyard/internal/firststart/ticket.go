@@ -17,7 +17,7 @@ import (
 // File is the ticket's name in the data directory.
 const File = "first-start.json"
 
-// Ticket says how a node becomes a member. Only one of its fields is set.
+// Ticket tells a node at its first start how to become a cluster member. Only one of its fields is set.
 type Ticket struct {
 	Found   *Founding  `json:"found,omitempty"`
 	Join    *Joining   `json:"join,omitempty"`
@@ -27,7 +27,7 @@ type Ticket struct {
 // Restoring lets a node without Raft state become the only voter of a cluster that forgeyard fleet restore brings back.
 type Restoring struct {
 	State  []byte         `json:"state"`  // an exported snapshot
-	Above  fsm.Generation `json:"above"`  // the new generation must be higher
+	Above  fsm.Generation `json:"above"`  // The restored cluster's generation must be higher than this one.
 	Detail string         `json:"detail"` // for the audit log
 }
 
@@ -36,7 +36,7 @@ type Restoring struct {
 type Founding struct {
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`
-	Adopt      bool           `json:"adopt,omitempty"` // the database is that of a standalone daemon
+	Adopt      bool           `json:"adopt,omitempty"` // whether the cluster takes over the database of a standalone daemon
 }
 
 // Joining lets a node join the cluster, and ask to become a voter once it has caught up.

@@ -80,7 +80,7 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 	return state, r.Write(b.files().RecoveryFile())
 }
 
-// CheckFolder refuses an outdated folder, before a command changes the backup's settings from there.
+// CheckFolder returns an error if this copy of the fleet's folder is outdated. Commands call it before they change the backup's settings.
 func (b Backups) CheckFolder(ctx context.Context) error {
 	if b.Overwrite {
 		return nil
@@ -124,7 +124,7 @@ func (b Backups) StoreFolder(ctx context.Context) error {
 	return err
 }
 
-// Request asks for a backup with the folder as it is now.
+// Request asks the daemons for a backup that includes the current content of the fleet's folder.
 func (b Backups) Request(ctx context.Context, request model.FleetBackupRequest) (model.FleetBackup, error) {
 	if err := b.StoreFolder(ctx); err != nil {
 		return model.FleetBackup{}, err

@@ -20,7 +20,7 @@ import (
 // trialTimeout limits the test of a bucket, whose failure is only a warning.
 const trialTimeout = 30 * time.Second
 
-// bucketAccess is a store's URL with the AWS variables under which it is used.
+// bucketAccess holds an artifact store's URL, and the AWS environment variables with which to access it.
 type bucketAccess struct {
 	url    string
 	getenv func(string) string
@@ -48,7 +48,7 @@ func (b bucketAccess) resolve() (string, artifact.Options) {
 	}
 	address, err := url.Parse(b.url)
 	if err != nil {
-		return b.url, options // Opening the store reports the error.
+		return b.url, options // The error is ignored here, because opening the store reports it.
 	}
 	if query, region := address.Query(), cmp.Or(b.getenv("AWS_REGION"), b.getenv("AWS_DEFAULT_REGION")); region != "" && !query.Has("region") {
 		query.Set("region", region)

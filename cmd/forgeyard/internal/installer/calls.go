@@ -15,7 +15,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// call asks the daemons on these hosts, in turn, as the folder's admin.
+// call sends an API request to the daemons on the given hosts, one after another, with the admin certificate from the fleet's folder.
 func call[T any](ctx context.Context, in Installer, hosts []string, method func(API, context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -1,4 +1,5 @@
-// This file changes single environments for a planned move or a restore, and waits until their hosts confirm each change.
+// This file starts, stops and backs up individual environments when a fleet is restored or moved to another server, and waits until their hosts confirm each
+// change.
 
 package installer
 
@@ -28,13 +29,13 @@ const (
 	startLimit = 20 * time.Minute
 )
 
-// environments works on the environments of a fleet. It is safe for concurrent use.
+// environments changes the environments of a fleet through the API. It is safe for concurrent use.
 type environments struct {
 	api  API
 	note func(format string, args ...any)
 }
 
-// withEnvironments calls use with a connection to the daemons.
+// withEnvironments connects to the daemons, and passes the connection to the function use.
 func (in Installer) withEnvironments(use func(environments) error) error {
 	api, err := in.Dial(in.Folder, in.Folder.Hosts)
 	if err != nil {
@@ -197,7 +198,7 @@ func (s environments) awaitCommands(ctx context.Context, name string) error {
 	return err
 }
 
-// backUp takes a new backup after any that is running.
+// backUp takes a new backup of an environment, after waiting for any backup that is already running.
 func (s environments) backUp(ctx context.Context, name string) error {
 	if err := s.awaitCommands(ctx, name); err != nil {
 		return err
@@ -211,7 +212,7 @@ func (s environments) backUp(ctx context.Context, name string) error {
 	}
 	read := func(ctx context.Context) (service.Command, error) { return s.api.Command(ctx, name, c.ID) }
 	ended, err := await(ctx, s.note, read, func(c service.Command) (bool, string, error) { return c.State.Final(), "", nil })
-	for line := range strings.Lines(ended.Log) { // One of them says that the service had to be killed.
+	for line := range strings.Lines(ended.Log) { // Look through the backup's log, because one of its lines may say that the service had to be killed.
 		if warning, found := strings.CutPrefix(strings.TrimSpace(line), "== warning: "); found {
 			s.note("warning: %s: %s", name, warning)
 		}
@@ -225,8 +226,8 @@ func (s environments) backUp(ctx context.Context, name string) error {
 // parallelTurns limits how many environments a command changes at a time.
 const parallelTurns = 4
 
-// inTurns calls do for each turn, once those that it waits for have succeeded. A failure stops only the turns that wait for it.
-// The error describes all failures.
+// inTurns calls the function do for each environment in a list of turns, after the turns on which it depends have succeeded. A failure stops only the turns
+// that depend on it. The error describes all failures.
 func inTurns(ctx context.Context, turns []plan.Turn, do func(i int) error) error {
 	errs, ended, slots := make([]error, len(turns)), make([]chan struct{}, len(turns)), make(chan struct{}, parallelTurns)
 	var running sync.WaitGroup
@@ -261,7 +262,7 @@ func inTurns(ctx context.Context, turns []plan.Turn, do func(i int) error) error
 	return errors.New(strings.Join(failures, "; "))
 }
 
-// explain keeps the advice of a daemon's refusal, which its message alone lacks.
+// explain adds the hint of a daemon's refusal to the error's message, which would otherwise lose it.
 func explain(err error) string {
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Problem.Hint != "" {
 		return fmt.Sprintf("%s (%s)", refusal.Problem.Message, refusal.Problem.Hint)
@@ -269,7 +270,7 @@ func explain(err error) string {
 	return err.Error()
 }
 
-// independent returns turns that wait for nothing.
+// independent returns a turn for each environment, without any dependencies, so that all of them may run concurrently.
 func independent(names []string) (turns []plan.Turn) {
 	for _, name := range names {
 		turns = append(turns, plan.Turn{Environment: name})

@@ -20,9 +20,9 @@ import (
 // hasOtherHostKey reports whether an ssh server answers at an address with a host key other than this machine's own keys, which are in dir.
 func hasOtherHostKey(ctx context.Context, address netip.AddrPort, dir string) bool {
 	key := hostKeyAt(ctx, address)
-	files, _ := filepath.Glob(filepath.Join(dir, "*.pub")) // The pattern is valid.
+	files, _ := filepath.Glob(filepath.Join(dir, "*.pub")) // The error is ignored, because Glob fails only for a malformed pattern.
 	return key != nil && !slices.ContainsFunc(files, func(file string) bool {
-		text, _ := os.ReadFile(file) // An unreadable file holds no key.
+		text, _ := os.ReadFile(file) // The error is ignored, so an unreadable file counts as having no key.
 		own, _, _, _, err := ssh.ParseAuthorizedKey(text)
 		return err == nil && bytes.Equal(own.Marshal(), key.Marshal())
 	})
@@ -36,9 +36,10 @@ func hostKeyAt(ctx context.Context, address netip.AddrPort) (key ssh.PublicKey) 
 		return nil
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(patience)) // It fails only on a closed connection.
+	_ = conn.SetDeadline(time.Now().Add(patience)) // The error is ignored, because SetDeadline fails only on a closed connection.
 	presented := make(chan ssh.PublicKey, 1)
-	_, _, _, _ = ssh.NewClientConn(conn, address.String(), &ssh.ClientConfig{ // The callback makes the handshake fail.
+	// The error is expected, because the callback aborts the handshake once it has the host key.
+	_, _, _, _ = ssh.NewClientConn(conn, address.String(), &ssh.ClientConfig{
 		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
 			presented <- key
 			return errors.New("only the host key is needed")

@@ -38,11 +38,11 @@ type Installer struct {
 
 	JobWait       time.Duration // how long an agent's jobs may run before it is restarted
 	Overwrite     bool          // the folder's files replace files that were edited on a machine
-	UseThisFolder bool          // UseThisFolder applies the folder even if it lacks another copy's changes.
+	UseThisFolder bool          // UseThisFolder applies this copy of the fleet's folder even if it lacks changes that were made from another copy.
 	// RestartKeepers lets an upgrade restart the keepers that cannot replace themselves, or whose flags have changed.
 	RestartKeepers bool
 
-	restoring *firststart.Restoring // see setup.Tickets
+	restoring *firststart.Restoring // the first-start ticket of a restore; see setup.Tickets
 	adding    []string              // adding lists the machines to which the command gives a new role.
 }
 
@@ -168,7 +168,7 @@ func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) e
 	})
 }
 
-// Renew issues and installs new certificates for machines, and with admin also for the folder.
+// Renew issues and installs new certificates for machines. If the parameter admin is true, it also renews the folder's admin certificate.
 func (in Installer) Renew(ctx context.Context, hosts []string, admin bool) error {
 	if _, err := in.Folder.Certificates().Admin(); err != nil && admin {
 		return err

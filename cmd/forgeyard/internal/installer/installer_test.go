@@ -191,7 +191,7 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 		w.refuses(dir, "no machine", func() error { return in.Remove(ctx, "typo", false) })
 		w.refuses(dir, "feature version 8 is active", func() error { return in.Upgrade(ctx, in.Folder.Hosts, []byte(`{"version": "0.7.0"}`)) })
 		w.refuses(dir, "the fleet is alive", restore)
-		w.refuses(dir, "does not load into PostgreSQL 16", func() error { // A drill that passes changes nothing either.
+		w.refuses(dir, "does not load into PostgreSQL 16", func() error { // A successful restore drill must not change anything either.
 			r := w.newRestore(dir, nil)
 			defer r.Close()
 			p, err := r.Drill(ctx)
@@ -218,7 +218,7 @@ func TestOutdatedCopyOfTheFolderIsRefused(t *testing.T) {
 		require.NoError(t, w.apply(ctx, dir), "an apply without a change outdates no copy")
 
 		stale := w.open(other)
-		for _, host := range stale.Folder.Hosts[1:] { // there is neither a quorum nor a backup
+		for _, host := range stale.Folder.Hosts[1:] { // Stop the other daemons, so that there is neither a quorum nor a backup.
 			clear(w.machines[host].Units)
 		}
 		for _, command := range []func() error{
@@ -237,7 +237,7 @@ func TestOutdatedCopyOfTheFolderIsRefused(t *testing.T) {
 
 		stale.UseThisFolder = true
 		require.NoError(t, stale.Apply(ctx, stale.Folder.Hosts))
-		w.requireCurrent(other) // This holds although the host h still records the overridden version.
+		w.requireCurrent(other) // The other folder counts as current, although the host h still records the folder version that was overridden.
 		w.refuses(dir, "got from another copy", func() error { return w.apply(ctx, dir) })
 	})
 }

@@ -28,10 +28,10 @@ const finishOrResume = "fix the cause, and repeat forgeyard fleet backup --last;
 // Move is a planned move of an installer's fleet, whose folder was opened with setup.OpenDuringMove.
 type Move struct {
 	in   Installer
-	last *setup.LastBackup // last is nil until the first change.
+	last *setup.LastBackup // last is the move's saved progress. It is nil until the move has changed something.
 }
 
-// NewMove reads how far the move has come.
+// NewMove reads the progress of a planned move to another server from the fleet's folder.
 func NewMove(in Installer) (*Move, error) {
 	last, err := setup.ReadLastBackup(in.Folder.Dir)
 	if last != nil && last.Restored {
@@ -53,10 +53,11 @@ func (m *Move) save(last setup.LastBackup) error {
 	return m.in.Folder.Backup().SaveLast(last)
 }
 
-// Plan makes all checks that can refuse the last backup without changing anything.
+// Plan runs all checks that could refuse the final backup before a move. It changes nothing.
 func (m *Move) Plan(ctx context.Context) (plan.Departure, error) {
 	d, err := m.depart(ctx)
-	if refusal, ok := errors.AsType[*cluster.Error](err); ok && m.last != nil { // The folder refuses the commands of other advice.
+	// Replace the error's advice, because the commands that it suggests are refused in this folder during a move.
+	if refusal, ok := errors.AsType[*cluster.Error](err); ok && m.last != nil {
 		return d, refusal.Hinted(finishOrResume)
 	}
 	return d, err
@@ -141,13 +142,13 @@ func (m *Move) Run(ctx context.Context, d plan.Departure) error {
 	return e.runLocked(ctx, nil, func(f plan.Facts) plan.Plan { return plan.SwitchDaemons(f, plan.SwitchOff) })
 }
 
-// SwitchOff repeats the last step of Run.
+// SwitchOff switches the daemons off, which repeats the last step of Run.
 func (m *Move) SwitchOff(ctx context.Context) error {
 	e := executor{in: m.in}
 	return e.carryOut(ctx, nil, func(f plan.Facts) plan.Plan { return plan.SwitchDaemons(f, plan.SwitchOff) })
 }
 
-// rehearse takes every backup while the sites still serve. That finds a broken backup in time, and leaves less to upload later.
+// rehearse runs every backup once while the websites are still serving. That finds a broken backup early, and leaves less to upload during the downtime.
 func (m *Move) rehearse(ctx context.Context, d plan.Departure) error {
 	m.in.Note("backing everything up once while the sites still serve")
 	var list []service.Environment
@@ -187,7 +188,7 @@ func (m *Move) freeze(ctx context.Context, s environments, d plan.Departure) err
 		return err
 	}
 	list = slices.DeleteFunc(list, func(e service.Environment) bool { return !slices.Contains(d.Record.Stopped, e.Name) })
-	// A long task is awaited while the sites are open.
+	// Wait for running tasks first, while the websites are still open, so that a long task does not lengthen the downtime.
 	if err := inTurns(ctx, independent(d.Record.Stopped), func(i int) error { return s.awaitCommands(ctx, d.Record.Stopped[i]) }); err != nil {
 		return err
 	}
@@ -221,7 +222,8 @@ func (m *Move) freeze(ctx context.Context, s environments, d plan.Departure) err
 	return plan.CheckStillStopped(list, stops)
 }
 
-// closeAndStop returns the id of the stop once all of an environment's processes have exited.
+// closeAndStop stops an environment, after showing its maintenance page if the parameter closes is true. It returns the ID of the stopping rollout once all
+// processes have exited.
 func (s environments) closeAndStop(ctx context.Context, name string, closes bool) (stop string, err error) {
 	if closes {
 		s.note("%s: showing the maintenance page", name)
@@ -260,7 +262,7 @@ func (m *Move) takeSnapshot(ctx context.Context) error {
 	return m.save(last)
 }
 
-// Successor says whether another server has restored the last backup. It returns "" if none has, and an error if the repository
+// Successor describes the fleet that has restored the final backup on another server. It returns "" if there is none, and an error if the backup repository
 // cannot tell.
 func (m *Move) Successor(ctx context.Context) (string, error) {
 	if m.Snapshot() == "" {
@@ -277,7 +279,7 @@ func (m *Move) Successor(ctx context.Context) (string, error) {
 	return fmt.Sprintf("another server has restored this fleet, and has backed it up at %s UTC", successor.Time.UTC().Format(time.DateTime)), nil
 }
 
-// CheckBegun refuses to take back a last backup that has not begun.
+// CheckBegun returns an error if no final backup has begun, so that there is nothing to undo.
 func (m *Move) CheckBegun() error {
 	if m.last == nil {
 		return plan.ErrBlocked.Because("the folder %s has no last backup to take back", m.in.Folder.Dir).
@@ -286,7 +288,7 @@ func (m *Move) CheckBegun() error {
 	return nil
 }
 
-// Resume takes the last backup back: it starts the daemons and the environments, and opens the sites. It can be repeated.
+// Resume cancels a planned move. It starts the daemons and the environments again, and ends the websites' maintenance. It is idempotent.
 func (m *Move) Resume(ctx context.Context) error {
 	unlock, err := m.in.lock(ctx)
 	if err != nil {
@@ -302,7 +304,7 @@ func (m *Move) Resume(ctx context.Context) error {
 			return err
 		}
 	}
-	// From now on the newest snapshot must not pass for the last one, because the sites will write again.
+	// Clear the record of the final snapshot first. That snapshot will be outdated once the applications write again.
 	if err := m.save(setup.LastBackup{Stopped: m.last.Stopped, Closed: m.last.Closed, Changed: m.last.Changed}); err != nil {
 		return err
 	}
@@ -331,7 +333,7 @@ func (m *Move) Resume(ctx context.Context) error {
 	case err != nil:
 		return errHost.Wrap(err, "").Hinted("repeat forgeyard fleet backup --resume")
 	}
-	// The record goes even after a failure, because it would block the commands that a repair may need.
+	// Delete the record of the move even after a failure, because it would block the commands that a repair may need.
 	if err := m.in.Folder.Backup().ForgetLast(); err != nil {
 		return err
 	}
@@ -342,7 +344,7 @@ func (m *Move) Resume(ctx context.Context) error {
 		Hinted("see: forgeyard env list; then run what is left: %s", strings.Join(append(left.Commands(), "forgeyard cluster doctor"), "; "))
 }
 
-// allowChanges ends the cluster's maintenance, if a last backup has begun it.
+// allowChanges ends the cluster's maintenance mode, if the final backup of a move has turned it on.
 func allowChanges(ctx context.Context, api API) error {
 	now, err := persist(ctx, api.Maintenance)
 	if err != nil || now.State == fsm.Normal || now.Reason != plan.MoveReason {

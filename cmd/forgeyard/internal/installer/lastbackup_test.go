@@ -49,7 +49,7 @@ func (w *memory) takeLastBackup(ctx context.Context, dir string) error {
 	return m.Run(ctx, departure)
 }
 
-// replaceServers leaves empty machines, and the newest snapshots.
+// replaceServers simulates new servers: it empties the machines, and keeps only the newest backup snapshots.
 func (w *memory) replaceServers(apps map[string]memoryApp, cluster model.Maintenance) {
 	w.lose()
 	w.wipe("c", "h")

@@ -21,7 +21,8 @@ func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 			release()
 		}
 	}
-	for _, host := range slices.Sorted(slices.Values(in.Folder.Hosts)) { // always in the same order, so that one of two commands gets all locks
+	// Always lock in the same order, so that one of two concurrent commands gets all the locks.
+	for _, host := range slices.Sorted(slices.Values(in.Folder.Hosts)) {
 		switch release, err := in.Machines.Lock(ctx, host); {
 		case err == nil:
 			held = append(held, release)

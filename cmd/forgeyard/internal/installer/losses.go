@@ -43,7 +43,8 @@ func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
 	}
 	recovery := r.recovery(ctx, list)
 	outcome.Commands = recovery.Commands()
-	if outcome.Moved && len(outcome.Commands) > 0 { // In the fleet's first snapshot, everything is still stopped.
+	// Suggest a new backup of the fleet too, because in the restored fleet's first snapshot everything is still stopped.
+	if outcome.Moved && len(outcome.Commands) > 0 {
 		outcome.Commands = append(outcome.Commands, "forgeyard fleet backup")
 	}
 	for _, note := range slices.Concat(recovery.Emptied, recovery.Notes) {
@@ -61,11 +62,11 @@ func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
 	return nil
 }
 
-// recovery plans the return of the environments. The hosts are asked for their files after the list was read, so that a
+// recovery plans how to start the environments again after a restore. It asks the hosts for their files after it has listed the environments, so that a
 // repeated restore sees everything that has been written since the first one.
 func (r *Restore) recovery(ctx context.Context, list []service.Environment) plan.Recovery {
 	hosts := plan.Hosts{Volumes: r.progress.Volumes, VolumesNow: observer{r.in}.volumes(ctx, r.in.Folder.DeployHosts), Successors: map[string]string{}}
-	if hosts.Volumes == nil { // A release before 0.8.0 has begun this restore.
+	if hosts.Volumes == nil { // The restore was begun by a Forgeyard release before 0.8.0, which did not record the hosts' volumes.
 		hosts.Volumes = hosts.VolumesNow
 	}
 	for _, host := range r.progress.Empty {
@@ -79,7 +80,7 @@ func (r *Restore) recovery(ctx context.Context, list []service.Environment) plan
 	return plan.Recover(list, hosts, *cmp.Or(r.progress.Move, new(setup.LastBackup)), r.progress.Revived)
 }
 
-// revive brings the environments back, if the operator has asked for that.
+// revive restores and starts the environments, if the operator has asked for that.
 func (r *Restore) revive(ctx context.Context) error {
 	if !r.opts.Data {
 		return nil
@@ -116,7 +117,7 @@ func (r *Restore) revive(ctx context.Context) error {
 		return err
 	}
 	if _, err := (Backups{Installer: r.in, Overwrite: true}).Request(ctx, model.FleetBackupRequest{}); err != nil && ctx.Err() == nil {
-		r.in.Note("the fleet has not begun its next backup: %v", err) // The hourly one follows anyway.
+		r.in.Note("the fleet has not begun its next backup: %v", err) // This is only a note, because the hourly backup follows anyway.
 	}
 	return ctx.Err()
 }

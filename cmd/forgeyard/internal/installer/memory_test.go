@@ -42,7 +42,7 @@ type memoryMachine struct {
 
 func (m *memoryMachine) name() string { return strings.Split(m.Owner, " ")[0] }
 
-// memory implements all of Outside.
+// memory is a simulated fleet that implements all interfaces of Outside.
 type memory struct {
 	API // The embedded API is nil, and only satisfies the interface for the methods that no test calls.
 	t   *testing.T

@@ -1,4 +1,4 @@
-// This file adds environments with data to the fleet in memory. They run on the host h, and write after every change.
+// This file adds environments with data to the fleet in memory. They run on the host h, and write new data after every change to the fleet.
 
 package installer
 
@@ -23,7 +23,7 @@ type memoryApp struct {
 	maintenance bool
 }
 
-// memoryApps is the zero value unless a test has called addApps.
+// memoryApps holds the simulated environments. It is the zero value unless a test has called addApps.
 type memoryApps struct {
 	apps      map[string]memoryApp
 	cluster   model.Maintenance

@@ -124,7 +124,8 @@ func (o observer) askDaemon(ctx context.Context, m *plan.Machine) {
 		m.Standing = plan.Leader
 	}
 	if o.in.Folder.Backup().HasRecoveryFile() {
-		state, _ := call(ctx, o.in, []string{m.Host}, API.FleetBackup) // a plan must also work without PostgreSQL
+		// The error is ignored, because planning must also work while PostgreSQL is down.
+		state, _ := call(ctx, o.in, []string{m.Host}, API.FleetBackup)
 		m.CannotBackUp = state.Unable
 		m.OtherBackup = state.Repository != "" && !o.in.Folder.Backup().Descends(state.FolderDigest)
 	}

@@ -15,7 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// continueWithin is how long an interrupted run can be continued. A later command probably follows newer updates, so it begins anew.
+// continueWithin is how long an interrupted `fleet reboot` can be resumed. After that the command starts over, because the machines have probably received
+// newer updates.
 const continueWithin = 24 * time.Hour
 
 // RebootOptions configures Reboot.
@@ -35,7 +36,7 @@ type Rebooted struct {
 	Local string   // Local is the command's own machine if it is about to reboot, and otherwise empty.
 }
 
-// rebooter holds the state of one run.
+// rebooter holds the state of one `fleet reboot` command.
 type rebooter struct {
 	in Installer
 	RebootOptions
@@ -248,7 +249,7 @@ func (r *rebooter) finish(ctx context.Context) error {
 	return r.relock(ctx, before.Host)
 }
 
-// relock takes the locks again after a reboot has released the one on a daemon's machine.
+// relock acquires the fleet's locks again, because rebooting a daemon's machine releases the lock on that machine.
 func (r *rebooter) relock(ctx context.Context, host string) error {
 	if !r.in.Folder.Has(host, setup.Daemon) {
 		return nil

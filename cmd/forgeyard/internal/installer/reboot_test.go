@@ -258,7 +258,8 @@ func TestCommandsLeaveOutAMachineThatIsOff(t *testing.T) {
 			return in
 		}
 		delete(w.machines, "h")
-		w.refuses(dir, "h: cannot be inspected", func() error { return w.apply(ctx, dir) }) // The daemons have never seen it.
+		// A machine that has never connected to the daemons is not skipped as switched off, so the command fails.
+		w.refuses(dir, "h: cannot be inspected", func() error { return w.apply(ctx, dir) })
 
 		w.off = map[string]*memoryMachine{"h": h}
 		w.refuses(dir, "h: cannot be inspected", func() error { return open().Apply(ctx, []string{"h"}) })

@@ -105,7 +105,7 @@ func (r *rebooter) checkSpare(ctx context.Context, next *plan.Reboot, accepted [
 	if effects != nil && effects.Replication != nil {
 		before.Standbys = effects.Replication.Streaming
 	}
-	if effects != nil && effects.Unexamined != "" { // The operator has accepted that nothing is known about the environments.
+	if effects != nil && effects.Unexamined != "" { // The effects on the environments cannot be predicted, and the operator has accepted that.
 		return before, nil
 	}
 	list, err := call(ctx, r.in, r.in.Folder.Hosts, API.Environments)
@@ -141,11 +141,11 @@ func (r *rebooter) checkRebooted(ctx context.Context, before setup.Rebooting) er
 	return nil
 }
 
-// awaitService waits until the machine has been in service for Settle without a break. That time does not count towards the limit.
+// awaitService waits until the machine has been in service for the duration Settle without a break. That time does not count towards the limit.
 func (r *rebooter) awaitService(ctx context.Context, before setup.Rebooting, limit time.Duration) error {
 	settle := r.Settle
 	if !slices.ContainsFunc(before.Roles, func(role setup.Role) bool { return !role.IsAgent() }) {
-		settle = 0 // No load balancer sends requests to an agent.
+		settle = 0 // Do not wait for a load balancer, because none sends requests to an agent's machine.
 	}
 	var link process
 	var since time.Time

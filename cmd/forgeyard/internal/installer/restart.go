@@ -20,13 +20,14 @@ import (
 
 const (
 	readyWithin = 2 * time.Minute
-	spareWithin = 20 * time.Second // The previously restarted daemon may still be catching up.
+	// how long to wait until a daemon can be stopped safely, because the previously restarted one may still be catching up
+	spareWithin = 20 * time.Second
 	callTimeout = 10 * time.Second
 	pollEvery   = 250 * time.Millisecond
 	watchEvery  = time.Second
 )
 
-// units restarts the units of machines, and waits for them.
+// units restarts the systemd units of machines, and waits until they are back in service.
 type units struct{ in Installer }
 
 // process identifies a role's process before its restart, so that the new process can be told apart from it.
@@ -61,7 +62,7 @@ func (u units) restartNow(ctx context.Context, host string, r setup.Role, before
 	if _, err := u.in.change(ctx, host, machine.Restart, nil, string(unit)); err != nil {
 		return errors.Join(err, u.watch(ctx, host, unit))
 	}
-	if r == setup.DeployHost { // any later report comes from the new process
+	if r == setup.DeployHost { // For a host, remember the time of its last contact, because any later report comes from the new process.
 		if link, err := u.in.link(ctx, u.in.label(host)); err == nil && link.LastSeen != nil {
 			before.stopped = *link.LastSeen
 		}
@@ -224,7 +225,7 @@ func (u units) ready(ctx context.Context, host string, r setup.Role, before proc
 		return errors.New("it has not joined; daemons need UDP 7443 to each other")
 	case row.Incarnation.String() == before.id || row.Health != health.MemberHealthy:
 		return errors.New(cmp.Or(row.Reason, "the cluster does not count its new process as healthy yet"))
-	case row.State == fsm.Draining: // it stays unready until an operator undrains it
+	case row.State == fsm.Draining: // Do not wait for a drained daemon, which stays unready until an operator undrains it.
 		return nil
 	}
 	_, err = call(ctx, u.in, []string{host}, API.Ready)

@@ -57,7 +57,8 @@ func (r *Restore) do(ctx context.Context, s plan.Step) (err error) {
 		if r.store, err = r.fetchStore(ctx, false); err != nil || r.store == "" || !r.hasBucket() {
 			return err
 		}
-		return r.fillBucket(ctx, r.store) // This precedes the first change, so that the old fleet can continue if the upload fails.
+		// Fill the bucket before the first change to the fleet, so that the old fleet can continue if the upload fails.
+		return r.fillBucket(ctx, r.store)
 	case plan.PlaceFolder:
 		if err := r.in.Folder.Backup().SaveProgress(r.progress); err != nil {
 			return err
@@ -238,7 +239,7 @@ func (r *Restore) copyStore(ctx context.Context, from string) error {
 		return packStore(packing, from)
 	})
 	_, err = r.in.change(ctx, host, machine.Store, archive, store)
-	_ = archive.Close() // it never fails
+	_ = archive.Close() // The error is ignored, because this Close never fails.
 	if unpacked := <-packed; unpacked != nil && !errors.Is(unpacked, io.ErrClosedPipe) {
 		return unpacked
 	}
@@ -286,7 +287,7 @@ func (r *Restore) revokeLost(ctx context.Context) error {
 	return nil
 }
 
-// connect brings a machine without a daemon up to date, unless it does not answer.
+// connect applies the fleet's folder to a machine that has no daemon. It skips a machine that does not answer.
 func (r *Restore) connect(ctx context.Context, host string) error {
 	if _, err := r.in.Machines.Inspect(ctx, host, nil); err != nil {
 		r.outcome.Notes = append(r.outcome.Notes,
@@ -303,12 +304,12 @@ func (r *Restore) connect(ctx context.Context, host string) error {
 // handOverToSuccessor copies the labels of a replaced host to its replacement, and removes the replaced machine from the fleet's lists.
 func (r *Restore) handOverToSuccessor(ctx context.Context, host string) error {
 	former, name := r.formerName(host), r.progress.Replaced[host]
-	if former == r.in.Folder.NameOf(name) { // the machine had moved, and is back at its first address
+	if former == r.in.Folder.NameOf(name) { // The names are equal if the machine had changed its address, and is now back at its first one.
 		return nil
 	}
 	old, err := r.in.link(ctx, setup.Label(former))
 	if name != "" && len(old.Labels) > 0 {
-		if _, err := Label(ctx, r.in, []string{name}, old.Labels); err != nil { // The notes would repeat those of listLosses.
+		if _, err := Label(ctx, r.in, []string{name}, old.Labels); err != nil { // Ignore Label's notes, because listLosses prints the same ones.
 			return err
 		}
 	}

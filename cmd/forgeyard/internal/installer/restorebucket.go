@@ -90,7 +90,7 @@ func (r *Restore) checkBucket(ctx context.Context) error {
 	return nil
 }
 
-// checkLiveReleases fails if a file of a live release, which the restored fleet needs at once, is neither in the snapshot nor in the bucket.
+// checkLiveReleases fails if a file of a live application release, which the restored fleet needs at once, is neither in the snapshot nor in the bucket.
 func (r *Restore) checkLiveReleases(ctx context.Context) (notes []string, err error) {
 	const unchecked = "the files of the live releases were not looked for in the bucket: "
 	switch {

@@ -72,7 +72,7 @@ type Restore struct {
 
 // NewRestore makes a scratch folder beside the installer's folder, which need not exist.
 func NewRestore(in Installer, opts RestoreOptions) (r *Restore, err error) {
-	in.UseThisFolder = true // the machines that have survived may have changes from after the snapshot
+	in.UseThisFolder = true // Let the snapshot's folder win, although surviving machines may have changes from after the snapshot.
 	r = &Restore{opts: opts, dir: in.Folder.Dir, in: in}
 	scratch := in.Folder.Dir + ".restoring"
 	if err = os.MkdirAll(scratch, 0o700); err == nil {
@@ -91,7 +91,7 @@ func NewRestore(in Installer, opts RestoreOptions) (r *Restore, err error) {
 	return r, nil
 }
 
-// Close deletes the scratch folder. If the restore has not begun, it also undoes the takeover of the old server's name.
+// Close deletes the scratch folder. If the restore has not begun, it also stops treating the old server's host name as this machine.
 func (r *Restore) Close() (err error) {
 	if r.borrowsName && r.in.Folder.Dir != r.dir {
 		err = setup.ForgetOwnName(context.Background())
@@ -99,7 +99,7 @@ func (r *Restore) Close() (err error) {
 	return errors.Join(err, os.RemoveAll(r.scratch.Name()), r.scratch.Close())
 }
 
-// DaemonsRun reports whether the restore has come so far that the fleet answers.
+// DaemonsRun reports whether the restore has progressed far enough for the daemons to be running.
 func (r *Restore) DaemonsRun() bool {
 	return r.in.Folder.Dir == r.dir && r.progress.Phase() == setup.DaemonsRun
 }
@@ -190,7 +190,7 @@ func (r *Restore) unpackUnlessInDoubt(ctx context.Context) (RestorePlan, error) 
 	return p, nil
 }
 
-// Drill makes the plan of a restore, and verifies the whole snapshot. With an administrator of PostgreSQL, it also loads the dump
+// Drill rehearses a restore: it makes the plan, and verifies the whole snapshot. If it has the login of a PostgreSQL administrator, it also loads the dump
 // into a scratch database.
 func (r *Restore) Drill(ctx context.Context) (RestorePlan, error) {
 	p, err := r.decide(ctx, true)
@@ -291,7 +291,8 @@ func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFa
 		return f, err
 	}
 	if daemons := r.in.Folder.Hosts; r.opts.OnThisServer && len(daemons) == 1 {
-		if err := r.claimServerName(ctx, p); err != nil { // The daemon may still be reached over ssh.
+		// A failure here is not fatal, because the daemon's machine may still be reachable over ssh.
+		if err := r.claimServerName(ctx, p); err != nil {
 			p.Notes = append(p.Notes, err.Error())
 		}
 	}
@@ -305,7 +306,7 @@ func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFa
 		}
 	}
 	r.progress.Volumes = observer{r.in}.volumes(ctx, hosts)
-	if r.opts.Database.Admin+r.opts.Database.Owner == "" { // Only a drill may omit the database.
+	if r.opts.Database.Admin+r.opts.Database.Owner == "" { // Only a restore drill may be run without a database URL.
 		return f, nil
 	}
 	f.NoDatabase = r.in.Database.Redirect(ctx, r.opts.Database, r.in.Folder.Dir, func(db setup.Target) error {
@@ -345,7 +346,8 @@ func (r *Restore) renewAdmin() {
 		err = r.in.Folder.Certificates().Renew(admin)
 	}
 	if err != nil {
-		r.in.Note("the admin's certificate was not renewed: %v", err) // The operator can fix this once the folder is in place.
+		// This is only a note, because the operator can renew the certificate once the folder is in place.
+		r.in.Note("the admin's certificate was not renewed: %v", err)
 	}
 }
 
@@ -354,7 +356,7 @@ func (r *Restore) replaceMachines(p *RestorePlan) error {
 	if err := plan.CheckReplacements(folder.Machines(), r.opts.Replace); err != nil {
 		return err
 	}
-	settings, _ := os.ReadFile(filepath.Join(folder.Dir, "settings.ron")) // Open has read it
+	settings, _ := os.ReadFile(filepath.Join(folder.Dir, "settings.ron")) // The error is ignored, because setup.Open has already read this file.
 	for _, host := range slices.Sorted(maps.Keys(r.opts.Replace)) {
 		for _, file := range folder.HostFiles().Overrides(host) {
 			p.Notes = append(p.Notes, fmt.Sprintf("the edits of %s for %s are dropped; --folder-only still gives you that file", filepath.Base(file), host))

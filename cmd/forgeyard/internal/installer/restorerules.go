@@ -59,7 +59,7 @@ func ruleNotes(environments []service.Environment, last *setup.LastBackup) (note
 			open = append(open, e.Name)
 		}
 	}
-	if last != nil && last.Complete { // No rule has changed since the snapshot.
+	if last != nil && last.Complete { // After the final backup of a planned move, no access rule can have changed since the snapshot.
 		return notes
 	}
 	if len(open) > 0 {

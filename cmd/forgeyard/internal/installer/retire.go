@@ -1,4 +1,4 @@
-// This file uninstalls the old server after a move. It uses no name, because the names lead to the new server by then.
+// This file uninstalls the old server after a move. It never connects by host name, because the names resolve to the new server by then.
 
 package installer
 
@@ -16,11 +16,11 @@ import (
 
 // Retirement describes the machine on which this program runs.
 type Retirement struct {
-	Host  string   // Host is its name in the folder.
-	Lines []string // Lines describe it for the confirmation.
+	Host  string   // Host is this machine's name in the fleet's folder.
+	Lines []string // Lines describe this machine for the confirmation prompt.
 }
 
-// PlanRetirement refuses a machine that may still be the fleet's server.
+// PlanRetirement describes this machine before it is uninstalled. It returns an error if the machine may still be the fleet's server.
 func (m *Move) PlanRetirement(ctx context.Context) (r Retirement, err error) {
 	state, err := m.in.Machines.Inspect(ctx, machine.Here, nil)
 	if err != nil {
@@ -35,7 +35,8 @@ func (m *Move) PlanRetirement(ctx context.Context) (r Retirement, err error) {
 	r.Host = machines[i]
 	facts := plan.RetirementFacts{Host: r.Host, Moved: m.Snapshot() != "", DaemonRuns: state.Runs(setup.DaemonUnit), Only: len(machines) == 1}
 	if facts.Successor, facts.NoRepository = m.Successor(ctx); facts.Successor == "" {
-		addresses, _ := m.in.LookupHost(ctx, r.Host) // An unknown name proves nothing.
+		// The error is ignored, because a name that does not resolve is no evidence that the server was replaced.
+		addresses, _ := m.in.LookupHost(ctx, r.Host)
 		facts.NameLeadsAway = len(addresses) > 0 && !m.in.IsThisMachine(ctx, r.Host)
 	}
 	evidence, err := plan.Retire(facts)

@@ -1,4 +1,4 @@
-// This file brings environments back, after a restore or after a last backup that was taken back.
+// This file starts environments again, after a restore or after a planned move was cancelled.
 
 package installer
 
@@ -20,7 +20,7 @@ func (s environments) settle(ctx context.Context) ([]service.Environment, error)
 		return nil, err
 	}
 	for _, e := range list {
-		// A rollout that waits may do so for the very restore that is yet to be requested.
+		// Wait for a queued rollout only if it moves data. Any other may itself be waiting for the restore that this command has yet to request.
 		if r := e.Latest; r != nil && (r.State == service.Running || r.State == service.Waiting && r.Action.MovesData()) {
 			s.note("%s: waiting for its %s to end", e.Name, r.Action)
 			if _, err := s.awaitRollout(ctx, r.ID); err != nil {
@@ -31,7 +31,7 @@ func (s environments) settle(ctx context.Context) ([]service.Environment, error)
 	return s.list(ctx)
 }
 
-// revive carries out the revivals. It calls done, one call at a time, for each environment that serves again.
+// revive carries out the plans for starting the environments. It calls the function done for each environment that serves again, never concurrently.
 func (s environments) revive(ctx context.Context, revivals []plan.Revival, done func(name string) error) error {
 	var turns []plan.Turn
 	for _, r := range revivals {
@@ -65,7 +65,7 @@ func (s environments) reviveOne(ctx context.Context, r plan.Revival) error {
 	return s.setMaintenance(ctx, r.Environment, "")
 }
 
-// take carries out an action other than plan.Open, which must wait until the service is healthy.
+// take performs one action on an environment. It does not handle plan.Open, which must wait until the service is healthy.
 func (s environments) take(ctx context.Context, r plan.Revival, action plan.RevivalAction) (err error) {
 	name := r.Environment
 	switch action {
@@ -85,7 +85,8 @@ func (s environments) take(ctx context.Context, r plan.Revival, action plan.Revi
 		_, err = s.act(ctx, name, service.Deploy)
 	case plan.Retry:
 		var e service.Environment
-		if e, err = persist(ctx, s.reader(name)); err == nil && !isHealthy(e) { // Its host might wait minutes before its next attempt.
+		// Restart an unhealthy service now, because its host might wait minutes before it tries again.
+		if e, err = persist(ctx, s.reader(name)); err == nil && !isHealthy(e) {
 			s.note("%s: restarting", name)
 			_, err = s.act(ctx, name, service.Restart)
 		}
@@ -100,7 +101,7 @@ func (s environments) takeEmptyVolumes(ctx context.Context, r plan.Revival) erro
 	if err != nil {
 		return err
 	}
-	// The host reports the loss of its data as a problem until it has received the decision.
+	// Wait until the host has learned that it may start with empty volumes. Until then it reports the lost data as a problem.
 	_, err = s.awaitHosts(ctx, r.Environment, startLimit, func(e service.Environment) bool {
 		accepted := func(h service.HostStatus) bool {
 			return h.Name == r.Host && h.Present && (h.Version != "" || h.Current && h.Problem == "")
@@ -114,7 +115,7 @@ func (s environments) takeEmptyVolumes(ctx context.Context, r plan.Revival) erro
 func (s environments) withWarning(ctx context.Context, name string, failure error) error {
 	asking, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	e, _ := s.api.Environment(asking, name) // The failure is reported in any case.
+	e, _ := s.api.Environment(asking, name) // The error is ignored, because the original failure is reported with or without the warning.
 	if i := slices.IndexFunc(e.Hosts, func(h service.HostStatus) bool { return h.Warning != "" }); i >= 0 {
 		return fmt.Errorf("%s; %s", explain(failure), e.Hosts[i].Warning)
 	}

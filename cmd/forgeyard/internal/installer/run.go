@@ -47,7 +47,7 @@ type executor struct {
 // decision is a planning function of package plan, bound to a command's arguments.
 type decision func(plan.Facts) plan.Plan
 
-// decide observes machines, and returns a command's plan for them.
+// decide inspects the machines, and returns the plan of a command for them.
 func (in Installer) decide(ctx context.Context, hosts []string, decide decision) (plan.Plan, error) {
 	facts, err := observer{in}.facts(ctx, hosts)
 	if err != nil {

@@ -40,7 +40,8 @@ func CheckServer(ctx context.Context, dir, name string, note func(format string,
 		return err
 	}
 	if owner == "" { // Check the ports only on a new machine. On an installed one, Forgeyard itself occupies them.
-		sockets, _ := setup.AsUser(ctx, "root", "ss", "-Hlntup").Output() // Without ss, the daemon or the keeper reports a taken port.
+		// The error is ignored: if ss is missing, the daemon or the keeper reports a port that is in use later.
+		sockets, _ := setup.AsUser(ctx, "root", "ss", "-Hlntup").Output()
 		if taken := takenPorts(string(sockets)); taken != nil {
 			return errServer.Because("%s; nothing was changed", strings.Join(taken, ", and ")).
 				Hinted("move that program to other ports, or turn it off with sudo systemctl disable --now UNIT; then repeat the command")
@@ -51,7 +52,7 @@ func CheckServer(ctx context.Context, dir, name string, note func(format string,
 
 // installedAs returns the marker that says which fleet and host name this machine was installed as, or "" if nothing is installed. See setup.HostFiles.Owner.
 func installedAs() string {
-	owner, _ := os.ReadFile("/opt/forgeyard/owner") // A new machine has none.
+	owner, _ := os.ReadFile("/opt/forgeyard/owner") // The error is ignored, because a new machine has no such file.
 	return strings.TrimSpace(string(owner))
 }
 
@@ -62,7 +63,7 @@ func claimName(ctx context.Context, name string, note func(format string, args .
 	if err != nil || !address.IsValid() {
 		return err
 	}
-	if installedAs() != "" { // The name may have moved to a successor, or belong to another fleet.
+	if installedAs() != "" { // Do not claim the name on an installed machine, because it may have moved to a new server, or belong to another fleet.
 		return errServer.Because("%s resolves to %s, an address that this machine has not had before", name, address).Hinted("%s", foreignHint(address))
 	}
 	// Nothing listens on these ports of a new server, so whatever answers is another machine.
@@ -81,7 +82,8 @@ func claimName(ctx context.Context, name string, note func(format string, args .
 func translatedAddress(name string, addresses []netip.Addr, own setup.OwnAddresses) (address netip.Addr, err error) {
 	notOnInterface := setup.OwnAddresses{Interfaces: own.Interfaces}.Foreign(addresses)
 	switch foreign := own.Foreign(addresses); {
-	case net.ParseIP(name) != nil && len(notOnInterface) > 0: // A daemon listens on the address by which it is known.
+	// An IP address must be on one of this machine's interfaces, because the daemon listens on it.
+	case net.ParseIP(name) != nil && len(notOnInterface) > 0:
 		return address, errServer.Because("%s is not an address of this machine", name).Hinted("give --server a DNS name that points at this machine")
 	case len(addresses) == 0:
 		return address, errServer.Because("no DNS record was found for %s", name).
@@ -128,7 +130,7 @@ func answersAt(ctx context.Context, address netip.Addr, ports ...uint16) bool {
 // RetainPrograms makes the programs that a fleet needs start at boot, and keeps them installed if the package that pulled
 // them in is removed. It does nothing unless this machine is one of the daemons.
 func RetainPrograms(ctx context.Context, in Installer) error {
-	folder, err := setup.Open(in.Folder.Dir) // A restore has only just written it.
+	folder, err := setup.Open(in.Folder.Dir) // Read the folder again, because a restore has only just written it.
 	if err != nil {
 		return err
 	}

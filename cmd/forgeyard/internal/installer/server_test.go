@@ -68,7 +68,7 @@ func TestProbeSucceedsIfAnyPortIsOpen(t *testing.T) {
 	require.NoError(t, err)
 	defer l.Close()
 	open := l.Addr().(*net.TCPAddr).AddrPort()
-	const closed = 0 // Nothing can listen there.
+	const closed = 0 // Nothing can listen on port 0.
 	require.True(t, answersAt(t.Context(), open.Addr(), closed, open.Port()))
 	require.False(t, answersAt(t.Context(), open.Addr(), closed))
 }

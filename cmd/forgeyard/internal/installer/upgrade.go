@@ -18,7 +18,7 @@ func (u units) switchImage(ctx context.Context, host string, r setup.Role, image
 	if _, err := u.in.change(ctx, host, machine.Stage, bytes.NewReader(image), digest); err != nil {
 		return err
 	}
-	// An agent also stays drained while it is rolled back.
+	// An agent stays drained until the function returns, including during a rollback of its binary.
 	before, undrain, err := u.spare(ctx, host, r)
 	defer func() { err = errors.Join(err, undrain()) }()
 	if err != nil {

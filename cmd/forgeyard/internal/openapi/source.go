@@ -21,7 +21,7 @@ type source struct {
 }
 
 var sources = sync.OnceValue(func() (all map[string]source) {
-	_ = json.Unmarshal(sourceFile, &all) // a test compares the file with what it should be
+	_ = json.Unmarshal(sourceFile, &all) // The error is ignored, because a test checks the embedded file.
 	return all
 })
 

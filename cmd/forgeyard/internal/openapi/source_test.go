@@ -20,7 +20,7 @@ import (
 
 var update = flag.Bool("update", false, "write source.json")
 
-// documentPackages are patterns of folders below the module's root.
+// documentPackages lists the packages that declare the API's documents, as path patterns relative to the module's root.
 var documentPackages = []string{
 	"roles/*/model", "roles/deploy/internal/bundle", "roles/client", "cluster/model", "cluster/diagnosis", "cluster/health", "cluster/access",
 }
@@ -67,7 +67,7 @@ func addDeclaration(all map[string]source, prefix string, d *ast.GenDecl) {
 				continue
 			}
 			if literal, ok := spec.Values[0].(*ast.BasicLit); ok && literal.Kind == token.STRING {
-				value, _ := strconv.Unquote(literal.Value) // the parser has checked it
+				value, _ := strconv.Unquote(literal.Value) // The error is ignored, because the parser has validated the literal.
 				all[prefix+of.Name] = source{Values: append(all[prefix+of.Name].Values, value)}
 			}
 		}

@@ -40,7 +40,8 @@ type Node struct {
 	distrust atomic.Pointer[string]             // why peers would refuse this node's certificate; nil when they would not
 }
 
-// Module makes the operator with its routes, and the services that follow the cluster's trust.
+// Module creates the operator, which performs administrative commands, with its routes. It also adds the services that apply certificate revocations and
+// member removals.
 func Module(host module.Host, cfg Config) (module.Module, *Node) {
 	n := &Node{host: host, cfg: cfg}
 	operator := admin.Config{
@@ -61,7 +62,7 @@ func Module(host module.Host, cfg Config) (module.Module, *Node) {
 		m.Checks = []module.Check{{Name: "membership", Ask: n.isServingMember}}
 	}
 	if id := cfg.Identity; id != nil {
-		id.SetRevoked(host.Coordination.View().Revoked) // This must precede opening the agents' port and the API.
+		id.SetRevoked(host.Coordination.View().Revoked) // Load the revoked certificates before the agents' port and the API are opened.
 		m.Services = append(m.Services, actors.Service{Name: "trust", Run: n.followTrust}, actors.Service{Name: "expiry", Run: func(ctx context.Context) error {
 			id.WarnOfExpiry(ctx, host.Logger, host.Now)
 			return nil

@@ -63,7 +63,7 @@ type Pointer struct {
 	Err       error
 }
 
-// Read asks each channel's publishers. It returns when ctx ends, also while a file system hangs.
+// Read asks the publishers of each release channel which version it points to. It returns when ctx is done, even if a file system hangs.
 func (all Publishers) Read(ctx context.Context, channels []store.Channel) (list []Pointer) {
 	for _, c := range channels {
 		for _, name := range c.Publishers {

@@ -107,7 +107,7 @@ func checkDescription(folder string, r Recipe, repository string) error {
 // SettingsFile returns the name of the environment's file, such as production.yaml.
 func (a App) SettingsFile() string { return path.Base(a.Environment) + ".yaml" }
 
-// DatabaseHasBackup reports whether a file of the database was found, and each such file has a backup.
+// DatabaseHasBackup reports whether at least one settings file of the database's environment was found, and all such files configure a backup.
 func (a App) DatabaseHasBackup() bool {
 	files := a.Neighbours.named(a.Database)
 	return len(files) > 0 && !slices.ContainsFunc(files, func(f EnvironmentFile) bool { return f.Backup == nil })

@@ -18,7 +18,7 @@ import (
 // CISystem is a system that runs jobs. Its value is the folder of its template.
 type CISystem string
 
-// The systems.
+// These are the supported CI systems.
 const (
 	GitHub CISystem = "github"
 	GitLab CISystem = "gitlab"
@@ -50,7 +50,7 @@ type CI struct {
 	Servers []string
 	// Console is the console's public name. A job that uses it needs neither Servers nor the fleet's CA certificate.
 	Console string
-	// Branch is the one that is deployed. For GitLab, "" stands for the default branch.
+	// Branch is the Git branch that is deployed. For GitLab, "" stands for the default branch.
 	Branch string
 	// Settings is the path of the environment's settings file in the repository, or "" if the job does not apply one.
 	Settings string

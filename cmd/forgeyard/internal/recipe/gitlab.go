@@ -36,7 +36,7 @@ func (c CI) pipelineLacksJob() bool { return c.Pipeline != nil && c.pipelineValu
 
 // pipelineValue returns the value of a top-level key of the pipeline, or nil if the key is missing or the file is not YAML.
 func (c CI) pipelineValue(key string) *yaml.Node {
-	// A pipeline with inputs has two documents.
+	// Read every YAML document, because a GitLab pipeline with inputs has two.
 	for decoder := yaml.NewDecoder(bytes.NewReader(c.Pipeline)); ; {
 		var document yaml.Node
 		if decoder.Decode(&document) != nil {

@@ -57,7 +57,7 @@ func FindNeighbours(folders ...string) (found Neighbours) {
 }
 
 func yamlFiles(folder string, depth int) (names []string) {
-	entries, _ := os.ReadDir(folder) // A folder that cannot be read has no neighbours.
+	entries, _ := os.ReadDir(folder) // The error is ignored, so an unreadable folder counts as empty.
 	for _, entry := range entries {
 		name := filepath.Join(folder, entry.Name())
 		switch info, err := os.Stat(name); {
@@ -88,6 +88,7 @@ func (n Neighbours) PathOf(environment, dir string) string {
 	if len(files) != 1 {
 		return ""
 	}
-	path, _ := filepath.Rel(absolute(dir), absolute(files[0].Path)) // It fails only without a working directory, and then returns "".
+	// The error is ignored: Rel fails only without a working directory, and the path is then "".
+	path, _ := filepath.Rel(absolute(dir), absolute(files[0].Path))
 	return path
 }

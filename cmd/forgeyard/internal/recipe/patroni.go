@@ -37,7 +37,7 @@ const authorityCertificatePath = "proxy/ca.crt"
 
 // Patroni describes a cluster of PostgreSQL servers.
 type Patroni struct {
-	// Name is that of the cluster, and of the application's database and role.
+	// Name is the name of the PostgreSQL cluster, and also of the application's database and role.
 	Name string
 	// Addresses are the private IPv4 addresses of the machines.
 	Addresses []string

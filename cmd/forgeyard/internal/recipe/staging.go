@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
-// Staging describes the copies of an application and of the environments that it uses.
+// Staging describes the staging copies of an application and of the environments that it uses.
 type Staging struct {
 	// Copies lists the copies in dependency order, so the application is last.
 	Copies []*environmentCopy
@@ -24,7 +24,7 @@ type Staging struct {
 	notCopied []string
 }
 
-// Application returns the copy of the application.
+// Application returns the staging copy of the application itself.
 func (s Staging) Application() *environmentCopy { return s.Copies[len(s.Copies)-1] }
 
 // OriginalDomain returns the first domain of the original application, or "".
@@ -42,7 +42,7 @@ func (s Staging) OriginalUses() string {
 
 func (c *environmentCopy) baseName() string { return strings.Replace(c.Name, "/", "-", 1) }
 
-// File returns the name of the copy's file. The scripts derive this and the next two names in the same way.
+// File returns the name of the staging copy's settings file. The recipe's scripts derive this name, and those from the next two methods, in the same way.
 func (c *environmentCopy) File() string { return c.baseName() + ".yaml" }
 
 // PasswordFile returns the path of the file with the generated password, which is a database server's or that of the application's site.
@@ -52,10 +52,10 @@ func (c *environmentCopy) PasswordFile() string {
 
 func (c *environmentCopy) secretsFile() string { return path.Join(secretsDir, c.baseName()+".env") }
 
-// HasPassword reports whether the recipe generates a password for the copy.
+// HasPassword reports whether the recipe generates a password for this staging copy.
 func (c *environmentCopy) HasPassword() bool { return c.IsApplication || c.Kind.Secret != "" }
 
-// settingsFile renders the copy's file, and passes it through the parser that env set uses.
+// settingsFile renders the staging copy's settings file, and validates it with the parser that `env set` uses.
 func (c *environmentCopy) settingsFile() (File, error) {
 	files, err := render("staging-copy", c)
 	if err != nil {
@@ -67,7 +67,7 @@ func (c *environmentCopy) settingsFile() (File, error) {
 	return File{Path: c.File(), Content: files[0].Content}, nil
 }
 
-// missingSecrets returns the secrets that the copy's service names, and for which the user must choose values.
+// missingSecrets returns the secrets that the staging copy's service uses, and for which the user must choose values.
 func (s Staging) missingSecrets(c *environmentCopy) []string {
 	return slices.DeleteFunc(slices.Clone(c.secrets), func(name string) bool {
 		isURL := slices.ContainsFunc(c.URLs, func(u serverURL) bool { return u.Variable == name })

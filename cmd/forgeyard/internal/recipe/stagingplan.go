@@ -1,4 +1,4 @@
-// This file decides what the copies of the staging recipe take over from their originals, and what they get of their own.
+// This file decides which settings a staging copy inherits from its original environment, and which ones it gets anew.
 
 package recipe
 
@@ -22,11 +22,11 @@ import (
 
 // StagingRequest has the arguments of the staging recipe.
 type StagingRequest struct {
-	// Environment is the name of the application's copy.
+	// Environment is the name of the application's staging environment.
 	Environment string
 	// From lists the path of the application's settings file, followed by the files of any environments that it uses and that are not stored next to it.
 	From []string
-	// Domain is "" for a copy that listens only on loopback.
+	// Domain is "" for a staging copy that listens only on loopback.
 	Domain string
 	Shared []string
 	// Labels replace those of each original, unless they are empty.
@@ -128,7 +128,7 @@ func (p *stagingPlanner) check() error {
 		return fmt.Errorf("--domain: %s belongs to %s; the copy needs a name of its own", p.in.Domain, original.Name)
 	}
 	for _, name := range p.in.Shared {
-		if !runs.ValidSecretName(name) { // It may be a secret's value by mistake, so the error does not quote it.
+		if !runs.ValidSecretName(name) { // The error does not quote the name, because the user may have passed a secret's value by mistake.
 			return errors.New("--share: give only the names of secrets, like SECRET_KEY_BASE")
 		}
 		if name == postgresKind.variable || name == redisKind.variable {
@@ -138,7 +138,7 @@ func (p *stagingPlanner) check() error {
 	return nil
 }
 
-// copyName returns the name of an environment's copy. For example, db/production becomes db/staging, and db/reports becomes db/staging-reports.
+// copyName returns the name of an environment's staging copy. For example, db/production becomes db/staging, and db/reports becomes db/staging-reports.
 func (p *stagingPlanner) copyName(original string) string {
 	name := path.Dir(original) + "/" + path.Base(p.in.Environment)
 	if path.Base(original) != path.Base(p.given[0].Name) {
@@ -147,7 +147,7 @@ func (p *stagingPlanner) copyName(original string) string {
 	return name
 }
 
-// addCopy plans the copy of an environment, after those of the environments that it uses.
+// addCopy plans the staging copy of an environment, after those of the environments that it uses.
 func (p *stagingPlanner) addCopy(original EnvironmentFile, service model.Service) (*environmentCopy, error) {
 	c := &environmentCopy{
 		Name: p.copyName(original.Name), Original: original, IsApplication: original.Name == p.given[0].Name, Labels: original.Hosts,
@@ -183,7 +183,7 @@ var (
 	plainValue = regexp.MustCompile(`^([A-Za-z_]{0,16}|[0-9]{1,4}|[A-Z][a-z]+/[A-Za-z_]+|(C|[a-z]{2}_[A-Z]{2})\.UTF-8)$`)
 )
 
-// copyVariables takes over a variable only if its value is a word, a small number, a time zone or a locale, and its name suggests
+// copyVariables copies a variable to the staging environment only if its value is a word, a small number, a time zone or a locale, and its name suggests
 // neither an address nor a credential.
 func (c *environmentCopy) copyVariables() {
 	for _, name := range slices.Sorted(maps.Keys(c.Original.Env)) {
@@ -204,8 +204,8 @@ func portOf(listen string) int {
 	return n
 }
 
-// chooseAddress chooses the copy's port. It keeps the one from an earlier run, or else takes the first port above the
-// original's that no other environment file uses.
+// chooseAddress chooses the staging copy's port. It keeps the one from an earlier run, or else takes the first port above the original's that no other
+// environment file uses.
 func (p *stagingPlanner) chooseAddress(c *environmentCopy) {
 	host, port := model.PrivateAddress, portOf(c.Original.Listen)
 	if c.IsApplication {
@@ -238,7 +238,7 @@ func (p *stagingPlanner) addUsed(c *environmentCopy) error {
 	return nil
 }
 
-// usedCopy returns nil for an environment that is not copied.
+// usedCopy returns the staging copy of an environment that another one uses, or nil if that environment is not copied.
 func (p *stagingPlanner) usedCopy(name string) (*environmentCopy, error) {
 	if c, planned := p.copyOf[name]; planned {
 		return c, nil
@@ -268,7 +268,7 @@ func (p *stagingPlanner) usedCopy(name string) (*environmentCopy, error) {
 	return p.addCopy(files[0], service)
 }
 
-// addURL gives the copy the URL of a server. Of several servers of one kind, the one with the usual name wins.
+// addURL gives a staging copy the URL of a database or Redis server. If there are several servers of one kind, it prefers the one with the usual name.
 func (c *environmentCopy) addURL(host string, server *environmentCopy) {
 	u := serverURL{Variable: server.Kind.variable, Of: server.Name, Host: host}
 	switch server.Kind.Secret {

@@ -13,7 +13,7 @@ type Store struct {
 	// Application is the environment that gets the server's URL.
 	Application string
 	Labels      []string
-	// Port is the one on the host's private address.
+	// Port is the port on which the server listens at the host's private address.
 	Port int
 	// Repository is restic's address for the backups, or "".
 	Repository string

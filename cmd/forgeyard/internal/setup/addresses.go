@@ -105,6 +105,6 @@ func (f Fleet) DomainsAddress() (ip, port string) {
 	flags.ParseErrorsAllowlist.UnknownFlags = true
 	flags.StringVar(&ip, "bind", "", "")
 	flags.StringVar(&port, "http-port", "80", "")
-	_ = flags.Parse(f.KeeperFlags) // The keeper reports wrong flags.
+	_ = flags.Parse(f.KeeperFlags) // The error is ignored here, because the keeper reports invalid flags.
 	return cmp.Or(ip, "127.0.0.1"), port
 }

@@ -34,7 +34,7 @@ var (
 	settingsStart = regexp.MustCompile(`(?m)^\(`)
 	notifyStart   = regexp.MustCompile(`(?m)^\s*notify\s*:\s*\(`)
 	consoleStart  = regexp.MustCompile(`(?m)^\s*console\s*:\s*\(`)
-	// consoleName matches the setting console up to the end of its name. Its group is what precedes that field.
+	// consoleName matches the `console` setting up to the end of its name field. Its capture group is the text before that field.
 	consoleName = regexp.MustCompile(`(?m)(^\s*console\s*:\s*\((?://.*\n|[^)/]|/\d)*?)\bname\s*:\s*"[^"]*"`)
 )
 
@@ -42,7 +42,7 @@ func hasField(text, name string) bool {
 	return regexp.MustCompile(`\b` + name + `\s*:`).MatchString(commentLine.ReplaceAllString(text, ""))
 }
 
-// insertAfter returns the text unchanged if the pattern does not match.
+// insertAfter inserts a text after the match of a pattern. It changes nothing if the pattern does not match.
 func insertAfter(text string, pattern *regexp.Regexp, addition string) string {
 	if at := pattern.FindStringIndex(text); at != nil {
 		return text[:at[1]] + addition + text[at[1]:]

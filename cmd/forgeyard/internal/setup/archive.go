@@ -28,8 +28,7 @@ type Backup struct{ fleet Fleet }
 // Backup returns the manager of the folder's backup files.
 func (f Fleet) Backup() Backup { return Backup{fleet: f} }
 
-// historyName is the file that lists the digest of each archive that was made of this folder, or of the one from which
-// it was copied.
+// historyName is the file that lists the digest of each archive that was made of this fleet folder, or of the folder from which it was copied.
 const historyName = "backup.sums"
 
 // maxArchive limits the archive's size, so that it fits into one request to a daemon.
@@ -47,7 +46,7 @@ func archived(name string, info fs.FileInfo) bool {
 	return !slices.ContainsFunc(omitted, func(pattern string) bool { found, _ := path.Match(pattern, name); return found })
 }
 
-// archivedFiles follows links, because the folder pki or a file of secrets may be kept on another disk.
+// archivedFiles lists the files to archive. It follows symlinks, because the folder pki or a file of secrets may be kept on another disk.
 func archivedFiles(folder fs.FS, dir string) (names []string, err error) {
 	entries, err := fs.ReadDir(folder, dir)
 	for _, entry := range entries {

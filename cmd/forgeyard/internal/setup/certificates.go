@@ -26,8 +26,9 @@ const day = 24 * time.Hour
 
 // Lifetimes of certificates, in days.
 const (
-	machineDays  = 5*365 + 1
-	apiDays      = 824 // Apple's systems refuse more than 825 days, even from a private authority, and a certificate starts an hour early
+	machineDays = 5*365 + 1
+	// Apple's systems refuse a certificate that is valid for more than 825 days, even from a private CA. One day less allows for our backdating by an hour.
+	apiDays      = 824
 	adminDays    = 365
 	shortestDays = 90 // a certificate must be due for renewal before doctor warns of its last 30 days
 )
@@ -143,7 +144,7 @@ func (certs Certificates) Record(file string) error {
 	}
 	holder, err := pki.SubjectOf(cert)
 	if err != nil || slices.ContainsFunc(pki.IssuedTo(pkiDir(certs.fleet.Dir), holder.Kind, holder.ID), cert.Equal) {
-		return nil // an API certificate has no holder, and cannot be revoked
+		return nil // Skip an API certificate, which identifies no node, agent or user, and so cannot be revoked.
 	}
 	issued := pki.Issued{Certificate: cert, CertPEM: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})}
 	return issued.Record(pkiDir(certs.fleet.Dir))
@@ -152,7 +153,7 @@ func (certs Certificates) Record(file string) error {
 // AuthorityNotes returns advice if the authority expires soon, because a renewed certificate cannot outlast it.
 func (certs Certificates) AuthorityNotes() []string {
 	ca, err := pki.LoadAuthority(pkiDir(certs.fleet.Dir))
-	if err != nil || time.Until(ca.Expires()) > authorityNotice { // Open has reported the error
+	if err != nil || time.Until(ca.Expires()) > authorityNotice { // An error is ignored here, because Open has already reported it.
 		return nil
 	}
 	return []string{fmt.Sprintf("the authority and all its certificates end on %s; run forgeyard pki extend --dir %s, and then forgeyard fleet renew",
@@ -191,7 +192,8 @@ func (certs Certificates) Subject(host string, r Role) (pki.Subject, error) {
 	return pki.SubjectOf(cert)
 }
 
-// Retire deletes a machine's certificates for some roles, so that the next Open issues new ones, and adds the old ones to the revocations in p.
+// Retire deletes a machine's certificates for some roles, so that the next Open issues new ones, and adds the old ones to the certificates that the restore p
+// will revoke.
 func (certs Certificates) Retire(p *Progress, host string, roles ...Role) error {
 	for _, r := range roles {
 		request, err := certs.Revocation(host, r, "forgeyard fleet restore")

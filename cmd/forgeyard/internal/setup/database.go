@@ -39,7 +39,7 @@ func (d Database) withTenant(ctx context.Context) Database {
 		return d
 	}
 	var role string
-	if conn, err := connect(ctx, d.Admin); err == nil { // a later step reports a failure
+	if conn, err := connect(ctx, d.Admin); err == nil { // An error is ignored here, because a later step connects again and reports it.
 		defer conn.Close(context.WithoutCancel(ctx))
 		_ = conn.QueryRow(ctx, "SELECT session_user").Scan(&role)
 	}
@@ -278,7 +278,8 @@ func (db *database) administer(ctx context.Context, adminURL string) error {
 			if _, err = admin.Exec(ctx, s.sql); s.plain != "" && pglogin.RefusesHashes(err) {
 				_, err = admin.Exec(ctx, s.plain)
 			}
-			if strings.HasPrefix(s.sql, "CREATE DATABASE") && sqlState(err) == "22023" { // the server's locale demands another encoding
+			// The server's default locale requires another encoding, so retry with the locale C.
+			if strings.HasPrefix(s.sql, "CREATE DATABASE") && sqlState(err) == "22023" {
 				_, err = admin.Exec(ctx, s.sql+" LOCALE 'C'")
 			}
 		}
@@ -323,5 +324,5 @@ func (db *database) close(ctx context.Context) {
 	if db.store != nil {
 		db.store.Close()
 	}
-	_ = db.conn.Close(context.WithoutCancel(ctx)) // No transaction is open.
+	_ = db.conn.Close(context.WithoutCancel(ctx)) // The error is ignored, because no transaction is open.
 }

@@ -31,7 +31,7 @@ var errFolder = &cluster.Error{
 // Role is a function of a machine, such as daemon or agent. Its value is the key of the corresponding list in fleet.yaml.
 type Role string
 
-// The roles.
+// These are the values of Role.
 const (
 	Daemon     Role = "daemons"
 	Agent      Role = "agents"
@@ -292,7 +292,7 @@ func (f Fleet) Forget(host string) error {
 	return errors.Join(f.Tickets().renameFounder(host, ""), os.RemoveAll(f.HostDir(host)))
 }
 
-// Installed lists the roles for which a host has a certificate. They can be more than fleet.yaml says.
+// Installed lists the roles for which a host has a certificate. They may include roles that fleet.yaml no longer assigns.
 func (f Fleet) Installed(host string) (roles []Role) {
 	for _, r := range Roles() {
 		if exists(f.Certificates().File(host, r)) {
@@ -304,7 +304,7 @@ func (f Fleet) Installed(host string) (roles []Role) {
 
 // Dropped lists the hosts whose role was deleted from fleet.yaml without the host being removed from the fleet.
 func (f Fleet) Dropped() (hosts []string) {
-	folders, _ := os.ReadDir(filepath.Join(f.Dir, "hosts")) // Open has already checked the directory.
+	folders, _ := os.ReadDir(filepath.Join(f.Dir, "hosts")) // The error is ignored, because Open has already checked the directory.
 	for _, folder := range folders {
 		if host := folder.Name(); slices.ContainsFunc(f.Installed(host), func(r Role) bool { return !f.Has(host, r) }) {
 			hosts = append(hosts, host)

@@ -121,7 +121,7 @@ func bracketed(host string) string { return strings.TrimSuffix(net.JoinHostPort(
 func render[P page | settingsPage](name string, p P) []byte {
 	var out bytes.Buffer
 	if err := templates.ExecuteTemplate(&out, name, p); err != nil {
-		panic(err) // the templates are part of the program
+		panic(err) // This can only be a bug, because the templates are embedded in the program.
 	}
 	return out.Bytes()
 }

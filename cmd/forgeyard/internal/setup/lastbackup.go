@@ -25,12 +25,12 @@ type LastBackup struct {
 	Complete bool `json:"complete"`
 	// Snapshot is the ID of the fleet's final snapshot. It is empty in the copy of this record that is inside that snapshot.
 	Snapshot string `json:"snapshot,omitempty"`
-	// Restored marks the new server's copy, which blocks no command. It stays until the environments run again, because a
-	// restore from one of that server's first snapshots must still know what ran.
+	// Restored is set in the new server's copy of this record, which blocks no command. That copy stays until the environments run again, because a restore
+	// from one of that server's first snapshots must still know what ran.
 	Restored bool `json:"restored,omitempty"`
 }
 
-// ReadLastBackup returns nil if the folder has no such record.
+// ReadLastBackup reads the record of `fleet backup --last` from a fleet's folder. It returns nil if there is none.
 func ReadLastBackup(dir string) (*LastBackup, error) {
 	file, last := filepath.Join(dir, lastBackupName), new(LastBackup)
 	text, err := os.ReadFile(file)
@@ -46,7 +46,7 @@ func ReadLastBackup(dir string) (*LastBackup, error) {
 	return last, nil
 }
 
-// SaveLast records the progress of a last backup.
+// SaveLast records the progress of `fleet backup --last`.
 func (b Backup) SaveLast(last LastBackup) error {
 	text, err := json.Marshal(last)
 	if err != nil {
@@ -55,7 +55,7 @@ func (b Backup) SaveLast(last LastBackup) error {
 	return replace(filepath.Join(b.fleet.Dir, lastBackupName), text, 0o600)
 }
 
-// ForgetLast deletes the record of a last backup.
+// ForgetLast deletes the record of `fleet backup --last`.
 func (b Backup) ForgetLast() error { return os.RemoveAll(filepath.Join(b.fleet.Dir, lastBackupName)) }
 
 // refuseAfterLastBackup returns an error if the folder's final backup before a move has begun. That keeps other commands from

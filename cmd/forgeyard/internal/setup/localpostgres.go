@@ -73,7 +73,7 @@ func AsUser(ctx context.Context, user string, args ...string) *exec.Cmd {
 		prefix = []string{"env", "PATH=" + os.Getenv("PATH") + ":/usr/sbin:/sbin", "runuser", "-u", user, "--"}
 	}
 	cmd := exec.CommandContext(ctx, prefix[0], append(prefix[1:], args...)...)
-	cmd.Dir = "/" // The other user may not enter the working directory.
+	cmd.Dir = "/" // Run in the root directory, because the other user may have no access to the working directory.
 	return cmd
 }
 
@@ -129,6 +129,6 @@ func BorrowLocalAdmin(ctx context.Context) (url string, drop func() error, err e
 		return "", nil, errLocalPostgres.Wrap(err, "this machine's PostgreSQL accepts no password on localhost").
 			Hinted("%s", loginHint(err, cmp.Or(strings.TrimSpace(hbaFile), "its pg_hba.conf")))
 	}
-	_ = conn.Close(ctx) // No transaction is open.
+	_ = conn.Close(ctx) // The error is ignored, because no transaction is open.
 	return url, drop, nil
 }

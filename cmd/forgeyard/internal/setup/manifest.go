@@ -20,7 +20,7 @@ import (
 // Unit is a systemd unit of a host.
 type Unit string
 
-// The units.
+// These are the systemd units that Forgeyard installs.
 const (
 	DaemonUnit  Unit = "forgeyard.service"
 	AgentUnit   Unit = "forgeyard-agent.service"
@@ -48,7 +48,7 @@ func (r Role) user() string {
 type File struct {
 	Owner  string
 	Mode   fs.FileMode
-	Unit   Unit   // Unit must restart when the file changes.
+	Unit   Unit   // Unit is the systemd unit that must restart when the file changes.
 	Source string // Source is the path in the host's folder.
 	Path   string // Path is the path on the host.
 }
@@ -160,7 +160,7 @@ func (d Digests) write(path string) error {
 // Owner returns the marker that identifies a host and its cluster. install.sh stores it on the machine, and refuses a
 // machine with a different marker.
 func (h HostFiles) Owner(host string) string {
-	text, _ := os.ReadFile(filepath.Join(h.fleet.HostDir(host), markFile)) // Open has written it
+	text, _ := os.ReadFile(filepath.Join(h.fleet.HostDir(host), markFile)) // The error is ignored, because Open has written this file.
 	return strings.TrimSpace(string(text))
 }
 

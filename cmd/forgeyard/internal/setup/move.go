@@ -66,7 +66,8 @@ func Move(f Fleet, from, to string) error {
 	if err := f.renameInDescription(from, to); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(f.HostDir(to)); err != nil { // Open has generated this folder if fleet.yaml was edited first.
+	// Remove the host folder for the new address, which Open has generated if the operator edited fleet.yaml first.
+	if err := os.RemoveAll(f.HostDir(to)); err != nil {
 		return err
 	}
 	return os.Rename(old, f.HostDir(to))
@@ -77,7 +78,7 @@ func FilesThatName(f Fleet, address string) []string {
 	word := regexp.MustCompile(`[^\w.-]` + regexp.QuoteMeta(address) + `[^\w.-]`)
 	files := append(f.HostFiles().Overrides(address), settingsFile(f.Dir), ownerFile(f.Dir), appFile(f.Dir))
 	return slices.DeleteFunc(files, func(file string) bool {
-		text, _ := os.ReadFile(file) // Open has read it
+		text, _ := os.ReadFile(file) // The error is ignored, because Open has already read this file.
 		return !word.Match(text)
 	})
 }

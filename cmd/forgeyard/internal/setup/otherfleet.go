@@ -10,8 +10,8 @@ import (
 
 var errOtherFleet = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-INIT-007", Message: "the folder or the machine has a fleet already"}
 
-// CheckServerFolder refuses an init --server that would give a folder a second daemon, or a machine a second fleet.
-// owner is what the machine has recorded of HostFiles.Owner, or "" if nothing is installed.
+// CheckServerFolder refuses an init --server that would give a folder a second daemon, or a machine a second fleet. The parameter owner is the machine's
+// installation marker (see HostFiles.Owner), or "" if nothing is installed.
 func CheckServerFolder(dir, name, owner string) error {
 	f := Fleet{Dir: dir}
 	if exists(descriptionFile(dir)) {

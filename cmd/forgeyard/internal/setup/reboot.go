@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// rebootName is the progress file. It exists from the first reboot of a run to the end of the last one.
+// rebootName is the name of the progress file of `fleet reboot`. It exists from the first machine's reboot until the last machine is back.
 const rebootName = "reboot.json"
 
-// RebootProgress is the state of a run of reboots.
+// RebootProgress is the saved state of a `fleet reboot` command.
 type RebootProgress struct {
 	Machines []string   `json:"machines"` // Machines lists the machines that the command selected.
 	Updated  time.Time  `json:"updated"`
@@ -27,7 +27,7 @@ type Rebooting struct {
 	Host         string   `json:"host"`
 	Boot         string   `json:"boot"`
 	Roles        []Role   `json:"roles,omitempty"`        // Roles lists the roles that were in service.
-	Environments []string `json:"environments,omitempty"` // Environments lists those that were healthy on the machine.
+	Environments []string `json:"environments,omitempty"` // Environments lists the environments that were healthy on the machine.
 	Standbys     int      `json:"standbys,omitempty"`     // Standbys is the number of PostgreSQL's standbys that were streaming.
 	Ready        bool     `json:"ready,omitempty"`        // Ready reports that the host passed the check of a load balancer.
 }

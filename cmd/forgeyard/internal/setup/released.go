@@ -1,4 +1,4 @@
-// This file converts a folder written by the init of an older release, which has a configuration for each host and no fleet.yaml.
+// This file converts a folder written by `forgeyard init` of an older Forgeyard release, which has a configuration for each host and no fleet.yaml.
 
 package setup
 
@@ -43,7 +43,7 @@ func convertReleased(dir string) error {
 	if len(f.Hosts) == 0 {
 		return nil
 	}
-	// Only this file has the order of the daemons, which decides who votes.
+	// Read the file `env`, because only it records the order of the daemons, which decides which of them vote.
 	env, _ := os.ReadFile(filepath.Join(dir, "env"))
 	place := func(host string) int { return strings.Index(string(env), "//"+bracketed(host)+":") }
 	slices.SortStableFunc(f.Hosts, func(a, b string) int { return cmp.Compare(uint(place(a)), uint(place(b))) })

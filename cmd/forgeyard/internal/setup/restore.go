@@ -34,7 +34,7 @@ type Progress struct {
 	Volumes map[string][]string `json:"volumes,omitempty"`
 
 	Move *LastBackup `json:"move,omitempty"` // Move is set if the snapshot is the last backup before a planned move.
-	// Revived lists the environments that this restore has brought back. A repeated command leaves them alone.
+	// Revived lists the environments that this restore has already started again. A repeated command skips them.
 	Revived []string `json:"revived,omitempty"`
 }
 

@@ -53,7 +53,7 @@ func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) 
 	}
 	t := Target{Name: cfg.Database, Server: fmt.Sprint(cfg.Host, ":", cfg.Port), Local: isLocal(cfg.Host), Unchanged: old == db.owner}
 	conn, err := connect(ctx, login)
-	if sqlState(err) == "3D000" && d.Owner == "" { // the database does not exist
+	if sqlState(err) == "3D000" && d.Owner == "" { // SQLSTATE 3D000 means that the database does not exist.
 		conn, err = connect(ctx, d.Admin)
 	}
 	var ownerExists bool
@@ -89,7 +89,7 @@ SELECT current_setting('server_version_num')::int / 10000,
 func (db *database) checkPasswords(ctx context.Context) error {
 	for _, dsn := range []string{db.owner, db.app} {
 		if conn, err := connect(ctx, dsn); err == nil {
-			_ = conn.Close(ctx) // No transaction is open.
+			_ = conn.Close(ctx) // The error is ignored, because no transaction is open.
 		} else if sqlState(err) == "28P01" {
 			return errRoleExists.Wrap(err, "")
 		}
@@ -132,8 +132,8 @@ func (d Database) Load(ctx context.Context, dir string, s fleetbackup.Snapshot) 
 	return nil
 }
 
-// Rehearse does what Redirect and Load do, but in a scratch database. It then drops that database, and the roles that it has
-// created. dir must be a scratch folder.
+// Rehearse prepares a database and loads the dump, as the methods Redirect and Load do, but in a scratch database. It then drops that database, and the roles
+// that it has created. dir must be a scratch folder.
 func (d Database) Rehearse(ctx context.Context, dir string, s fleetbackup.Snapshot) (err error) {
 	d = Database{Admin: d.Admin, Name: "forgeyard_drill_" + strings.ToLower(rand.Text()[:8])}
 	admin, err := connect(ctx, d.Admin)

@@ -33,7 +33,7 @@ func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, e
 		return s, errInUse.Because("%s is the directory of a cluster now", dir)
 	}
 	if exists(s.Config) && d.Owner == "" {
-		return s, nil // Like a daemon, a prepared machine must start while PostgreSQL is down.
+		return s, nil // Do not contact the database, because a machine that is already set up must start while PostgreSQL is down, as a daemon does.
 	}
 	db, err := d.prepare(ctx, dir)
 	if err != nil {
@@ -60,7 +60,7 @@ func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, e
 // RenewStandalone renews the certificates of a prepared machine that are past half of their life.
 func RenewStandalone(dir string) error {
 	if !exists(filepath.Join(pkiDir(dir), pki.CAKeyFile)) {
-		return nil // The CA's key may have been moved to a safe place. Doctor warns before a certificate expires.
+		return nil // Skip the renewal, because the operator may have moved the CA's key to a safe place. Doctor warns before a certificate expires.
 	}
 	f := Fleet{Dir: dir}
 	for _, name := range []string{"data/identity/node.crt", "agent/agent.crt", "trusted/agent.crt", "host/host.crt"} {

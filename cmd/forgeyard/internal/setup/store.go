@@ -15,7 +15,7 @@ import (
 
 // StoreURL returns the daemons' setting cas.url.
 func StoreURL(f Fleet) string {
-	_, cfg, _ := f.HostFiles().settingsOf(f.HostFiles().page(f.Hosts[0])) // Open has checked the settings
+	_, cfg, _ := f.HostFiles().settingsOf(f.HostFiles().page(f.Hosts[0])) // The error is ignored, because Open has validated the settings.
 	return cfg.CAS.URL
 }
 
@@ -56,7 +56,7 @@ func environmentFile(f Fleet) string { return filepath.Join(f.Dir, "files", "dae
 
 // DaemonVariables returns the variables of files/daemon/environment that have single-line values.
 func DaemonVariables(f Fleet) map[string]string {
-	text, _ := os.ReadFile(environmentFile(f)) // the file is optional, and Open has read it
+	text, _ := os.ReadFile(environmentFile(f)) // The error is ignored, because the file is optional and Open has already read it.
 	variables := map[string]string{}
 	for line := range strings.Lines(string(userinput.Text(text))) {
 		if name, value, found := strings.Cut(line, "="); found {
@@ -72,7 +72,7 @@ func ShareBackupKeys(f Fleet, r Recovery) (bool, error) {
 	if have["AWS_ACCESS_KEY_ID"] != "" || r.Secrets["AWS_ACCESS_KEY_ID"] == "" {
 		return false, nil
 	}
-	text, _ := os.ReadFile(environmentFile(f)) // The file is optional, and Open has already read it.
+	text, _ := os.ReadFile(environmentFile(f)) // The error is ignored, because the file is optional and Open has already read it.
 	text = append(userinput.Text(text), "\n# The keys of the artifact store. forgeyard fleet restore has copied them from the fleet's backup.\n"...)
 	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"} {
 		if value := r.Secrets[name]; value != "" && have[name] == "" {

@@ -36,13 +36,13 @@ type OwnAddresses struct {
 
 // ReadOwnAddresses returns the addresses of this machine.
 func ReadOwnAddresses() (own OwnAddresses) {
-	networks, _ := net.InterfaceAddrs() // Without them, only loopback counts as this machine.
+	networks, _ := net.InterfaceAddrs() // The error is ignored: without the interfaces' addresses, only loopback counts as this machine.
 	for _, network := range networks {
 		if prefix, err := netip.ParsePrefix(network.String()); err == nil {
 			own.Interfaces = append(own.Interfaces, prefix.Addr())
 		}
 	}
-	text, _ := os.ReadFile(PublicAddressFile) // Most machines have none.
+	text, _ := os.ReadFile(PublicAddressFile) // The error is ignored, because most machines have no such file.
 	own.Translated = parseAddresses(strings.Fields(string(text)))
 	return own
 }
@@ -59,7 +59,7 @@ func parseAddresses(words []string) (addresses []netip.Addr) {
 
 // AddressesOf returns the addresses of a name, or none if it cannot be resolved.
 func AddressesOf(ctx context.Context, host string) []netip.Addr {
-	found, _ := net.DefaultResolver.LookupHost(ctx, host) // Callers treat every failure alike.
+	found, _ := net.DefaultResolver.LookupHost(ctx, host) // The error is ignored, because callers treat every failure as a name without addresses.
 	return parseAddresses(found)
 }
 
@@ -91,7 +91,7 @@ func IsThisMachine(ctx context.Context, host string) bool {
 }
 
 func isOwnName(host string) bool {
-	name, err := os.ReadFile(ownNameFile) // Most machines have none.
+	name, err := os.ReadFile(ownNameFile) // Most machines have no such file, so an error is normal.
 	return err == nil && strings.EqualFold(strings.TrimSpace(string(name)), host)
 }
 

@@ -51,7 +51,7 @@ func (t Tickets) founder(ctx context.Context, db *database, adopt bool) (first f
 	err = db.conn.QueryRow(ctx, `SELECT coalesce(max(generation), 0), (SELECT coalesce(max(epoch), 0) FROM coordination.fence),
 		(SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name LIKE 'forgeyard%')
 		FROM coordination.cluster`).Scan(&generation, &epoch, &daemons)
-	if err != nil && sqlState(err) != "42P01" { // a new database has no tables
+	if err != nil && sqlState(err) != "42P01" { // SQLSTATE 42P01 (undefined table) is expected, because a new database has no tables.
 		return first, errDatabase.Wrap(err, "")
 	}
 	file := filepath.Join(t.fleet.Dir, "founder.json")
@@ -78,7 +78,8 @@ func (t Tickets) founder(ctx context.Context, db *database, adopt bool) (first f
 	return first, create(file, append(text, '\n'))
 }
 
-// renameFounder changes the name in founder.json if it is host. A new machine with the old name then joins the cluster instead of creating one.
+// renameFounder renames the daemon that founder.json records as the cluster's creator, if that is the given host. A new machine with the old name then joins
+// the cluster instead of creating one.
 func (t Tickets) renameFounder(host, name string) error {
 	var first founder
 	file := filepath.Join(t.fleet.Dir, "founder.json")
@@ -118,7 +119,7 @@ func (t Tickets) Write(ctx context.Context) (waiting []string, err error) {
 // Admission says how a daemon without data can become a member.
 type Admission int
 
-// The admissions.
+// These are the values of Admission.
 const (
 	Refused Admission = iota // The daemon is a former member that lost its data. It may not rejoin, because it could vote twice in one term.
 	Joins
@@ -201,7 +202,7 @@ func (t Tickets) writeTicket(ctx context.Context, db *database, first founder, h
 
 func (db *database) hasJoined(ctx context.Context, node pki.Subject) (joined bool, err error) {
 	err = db.conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM coordination.join_tokens WHERE node_id = $1 AND redeemed_at IS NOT NULL)", node.ID).Scan(&joined)
-	if sqlState(err) == "42P01" { // a new database has no tables
+	if sqlState(err) == "42P01" { // SQLSTATE 42P01 (undefined table) is expected, because a new database has no tables.
 		return false, nil
 	}
 	return joined, err
@@ -213,7 +214,7 @@ func (db *database) joining(ctx context.Context, subject pki.Subject, voter bool
 	if err != nil || joined {
 		return nil, err
 	}
-	node, _ := subject.NodeID() // A subject made by pki.Node always has an id.
+	node, _ := subject.NodeID() // The error is ignored, because a subject made by pki.Node always has an ID.
 	token, err := membership.IssueToken(ctx, db.store.Tokens(), subject.Cluster, node, "forgeyard init")
 	return &firststart.Joining{Token: token, Voter: voter}, err
 }

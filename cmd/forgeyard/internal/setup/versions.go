@@ -86,7 +86,7 @@ func AddVersion(dir string, round int) error {
 	if err != nil {
 		return err
 	}
-	computer, _ := os.Hostname() // the name is only a hint for a colleague
+	computer, _ := os.Hostname() // The error is ignored, because the computer's name only tells colleagues where a version was made.
 	made := fmt.Sprintf("%s UTC by %.32s on %.64s",
 		time.Now().UTC().Format(time.DateTime), cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("USER"), "a user"), computer)
 	versions = append(versions, Version{Round: round, ID: rand.Text()[:16], Made: made})

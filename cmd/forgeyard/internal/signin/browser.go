@@ -87,7 +87,7 @@ func (s *Sessions) rememberNext(w http.ResponseWriter, r *http.Request, next str
 	}
 }
 
-// takeNext returns and forgets the page of rememberNext. It returns "" if there is none.
+// takeNext returns the page that rememberNext has stored, and deletes its cookie. It returns "" if there is none.
 func (s *Sessions) takeNext(w http.ResponseWriter, r *http.Request) string {
 	cookie, err := r.Cookie(nextCookie)
 	if err != nil {
@@ -210,7 +210,7 @@ func (s *Sessions) callback(w http.ResponseWriter, r *http.Request) {
 	state := r.URL.Query().Get("state")
 	var begun claims
 	if cookie, err := r.Cookie(flowCookie + state); err == nil {
-		begun, _ = s.verify(cookie.Value, flowAudience) // An invalid cookie is rejected below.
+		begun, _ = s.verify(cookie.Value, flowAudience) // The error is ignored here, because an invalid cookie is rejected below.
 		s.setCookie(w, r, cookie.Name, callbackPath, "", -time.Second)
 	}
 	f := begun.Flow

@@ -50,7 +50,8 @@ func (s *Sessions) inherit(c *claims, r *http.Request, caller access.Caller) (er
 		ends = signed.ExpiresAt.Time
 	case access.ByServiceToken:
 		c.Parent.ServiceToken = credentials.ID(text)
-		stored, _ := s.cfg.Backend.View().ServiceToken(c.Parent.ServiceToken) // A missing token yields an expired session.
+		// If the service token no longer exists, its zero expiry time makes the session expire at once.
+		stored, _ := s.cfg.Backend.View().ServiceToken(c.Parent.ServiceToken)
 		ends = time.UnixMilli(int64(stored.Expires))
 	case access.ByLogin:
 		login, err := s.verifyLogin(text)

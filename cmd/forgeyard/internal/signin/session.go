@@ -164,7 +164,7 @@ func (s *Sessions) begin(subject string) claims {
 	}
 }
 
-// permissions are a session's own, and those that this daemon's configuration gives its groups.
+// permissions returns the permissions stored in a session, plus those that this daemon's configuration grants to the user's groups.
 func (s *Sessions) permissions(c claims) []access.Permission {
 	all := append([]access.Permission{}, c.Permissions...)
 	for _, group := range c.Groups {
@@ -184,7 +184,7 @@ func reads(p access.Permission) bool {
 	return strings.HasSuffix(string(plain), ".read")
 }
 
-// routes are the API's routes of sessions, except for LinksPath.
+// routes returns the API's routes for sessions, except for LinksPath.
 func (s *Sessions) routes() []access.Route {
 	ended := access.JSONOf[model.SessionRevocation]()
 	return []access.Route{

@@ -66,7 +66,7 @@ func (f *Filter) Excludes(ctx context.Context, name string, dir bool) (bool, err
 	if n := len(f.Uploaded); f.ignored[name] && (n == 0 || !strings.HasPrefix(name, f.Uploaded[n-1]+"/")) {
 		f.Uploaded = append(f.Uploaded, name)
 	}
-	if dir && f.has(name, ".git") { // git does not look into submodules
+	if dir && f.has(name, ".git") { // Ask git again inside a submodule, because the outer repository does not report its ignored files.
 		return false, f.askGit(ctx, name)
 	}
 	return false, nil

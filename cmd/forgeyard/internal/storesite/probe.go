@@ -15,7 +15,8 @@ const (
 	probeEvery = 4 * time.Minute
 	// reprobeEvery is the interval between probes after a probe, or any other request to the bucket, has failed.
 	reprobeEvery = 3 * time.Second
-	// foreignEvery is the interval between probes once two in a row have found that another site owns the bucket. That state can last for weeks.
+	// foreignEvery is the interval between probes once two in a row have found that another copy of the cluster owns the bucket. That state can last for
+	// weeks.
 	foreignEvery = 30 * time.Second
 	probeTimeout = 15 * time.Second
 )

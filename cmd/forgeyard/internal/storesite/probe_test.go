@@ -79,7 +79,7 @@ func TestFollowerAnswersThroughABucketDespiteAFailedRead(t *testing.T) {
 			},
 		}
 		go follower.Answer(t.Context())
-		time.Sleep(4*bucketPoll + 1500*time.Millisecond) // A poll has just been made.
+		time.Sleep(4*bucketPoll + 1500*time.Millisecond) // At this time the daemon has just polled the bucket.
 		notes.mu.Lock()
 		idle := notes.reads
 		notes.toBeFailed = 1

@@ -22,8 +22,8 @@ const (
 // second.
 const (
 	Patience = 2500 * time.Millisecond
-	// Glance is how long to wait for another site's answer while computing a recovery plan. It is short, because a client
-	// waits at most three seconds for a plan.
+	// Glance is how long to wait for another copy of the cluster to answer while computing a recovery plan. It is short, because a client waits at most three
+	// seconds for a plan.
 	Glance = 1200 * time.Millisecond
 
 	lookEvery = 100 * time.Millisecond
@@ -36,19 +36,20 @@ const (
 	bucketPatience = bucketPoll + 5*time.Second
 )
 
-// RecoveryTimeout is the time that a client should allow a recovery, including its wait for another site's answer.
+// RecoveryTimeout is the time that a client should allow a recovery, including the wait for another copy of the cluster to answer.
 const RecoveryTimeout = time.Minute + bucketPatience
 
-// pollsBucket reports whether a daemon must read the question again, given the time since its last read. Every daemon polls, because a site cloned
-// from some of the machines regards the others as its own, and because the leader may be the one that cannot reach the bucket.
+// pollsBucket reports whether a daemon must read the question again, given the time since its last read. Every daemon polls, because a clone of some of the
+// fleet's machines would regard the other daemons as its own, and because the leader may be the one that cannot reach the bucket.
 func pollsBucket(feature fsm.FeatureVersion, since time.Duration) bool {
-	// Below feature version 9, a copy of this site may run a release before 0.9.0, which waits only for Patience.
+	// Below feature version 9, always poll. A restored copy of this fleet may run a Forgeyard release before 0.9.0, which waits for an answer only for the
+	// duration Patience.
 	return feature < fsm.Feature9 || since >= bucketPoll
 }
 
 type question struct {
 	ID   string              `json:"id"`
-	From []fsm.IncarnationID `json:"from"` // the daemons of the asking site, which must not answer
+	From []fsm.IncarnationID `json:"from"` // the daemons of the fleet that asks, which must not answer their own question
 }
 
 type answer struct {
@@ -57,8 +58,8 @@ type answer struct {
 	Process  fsm.IncarnationID `json:"process"`
 }
 
-// ask writes a question into the store and waits for a daemon of another site to answer. It returns that daemon, or "" if
-// none answers in time. The function own lists this site's daemons.
+// ask writes a question into the store and waits for a daemon of another copy of the cluster to answer. It returns that daemon, or "" if none answers in
+// time. The function own lists this fleet's own daemons.
 func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.IncarnationID, patience time.Duration) (user string, err error) {
 	q := question{ID: rand.Text(), From: own()}
 	if err := writeNote(ctx, notes, questionNote, q); err != nil {
@@ -78,7 +79,7 @@ func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.Incarnation
 		if err := readNote(ctx, notes, answerNote, &a); err != nil {
 			return "", err
 		}
-		// Check the list again, because one of this site's daemons may have restarted meanwhile.
+		// Check the list of our own daemons again, because one of them may have restarted with a new ID meanwhile.
 		if a.Question == q.ID && !slices.Contains(own(), a.Process) {
 			user = "daemon " + fsm.Clip(a.Node, 64)
 		}
@@ -87,7 +88,7 @@ func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.Incarnation
 	if err := readNote(ctx, notes, questionNote, &standing); err != nil && user == "" {
 		return "", err
 	}
-	if standing.ID == q.ID { // Leftover notes are harmless, because a question's ID is never reused.
+	if standing.ID == q.ID { // Remove the question only if it is still ours. A leftover one is harmless, because a question's ID is never reused.
 		_ = notes.RemoveNote(ctx, questionNote)
 		_ = notes.RemoveNote(ctx, answerNote)
 	} else if user == "" {
@@ -96,7 +97,8 @@ func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.Incarnation
 	return user, nil
 }
 
-// Answer tells other sites that this one uses the store, until ctx ends. It needs neither PostgreSQL nor a quorum.
+// Answer tells any restored copy of this cluster that asks that this fleet uses the artifact store, until ctx is done. It needs neither PostgreSQL nor a
+// quorum.
 func (k *Keeper) Answer(ctx context.Context) {
 	var answered string
 	var looked time.Time
@@ -105,15 +107,15 @@ func (k *Keeper) Answer(ctx context.Context) {
 		if isBucket(k.URL) && !pollsBucket(k.View().Feature, now.Sub(looked)) {
 			return
 		}
-		// After a failure, retry in a second, because the asking site will not wait until the next regular poll.
+		// After a failure, retry in a second, because the fleet that asks will not wait until the next regular poll.
 		if k.answerOnce(ctx, &answered) == nil {
 			looked = now
 		}
 	})
 }
 
-// answerOnce answers the pending question, unless this site asked it or it was already answered. The parameter answered
-// holds the ID of the last answered question.
+// answerOnce answers the pending question of whether the artifact store is in use, unless this fleet asked it or it was already answered. The parameter
+// answered holds the ID of the last answered question.
 func (k *Keeper) answerOnce(ctx context.Context, answered *string) error {
 	var q question
 	if err := readNote(ctx, k.notes, questionNote, &q); err != nil {

@@ -1,5 +1,4 @@
-// This file implements `cluster recover store`, which assigns the store at cas.url to this site, even if the store is
-// empty.
+// This file implements `cluster recover store`, which makes this fleet's database the owner of the artifact store at cas.url, even if the store is empty.
 
 package storesite
 
@@ -49,7 +48,7 @@ func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p model.Stor
 	return p, err
 }
 
-// Recover assigns the store to this site. It is idempotent.
+// Recover makes this fleet's database the owner of the artifact store. It is idempotent.
 func (k *Keeper) Recover(ctx context.Context, req model.StoreRecoveryRequest) (model.StoreRecovery, error) {
 	if !strings.EqualFold(strings.TrimSpace(req.Confirm), k.Self.Cluster.String()) {
 		return model.StoreRecovery{}, errUnconfirmed
@@ -61,7 +60,8 @@ func (k *Keeper) Recover(ctx context.Context, req model.StoreRecoveryRequest) (m
 	if err := Refusal(p.Store, model.StoreChoices{TakeStore: req.TakeStore}); err != nil {
 		return p, err
 	}
-	blobs, err := artifact.Open(ctx, k.URL, k.Self.Cluster, artifact.Options{}) // Without a Site, Open claims an empty store.
+	// Pass no Site option, so that Open takes ownership of an empty store.
+	blobs, err := artifact.Open(ctx, k.URL, k.Self.Cluster, artifact.Options{})
 	if err != nil {
 		return p, err
 	}
@@ -121,7 +121,8 @@ func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
 	reply(w, p, err)
 }
 
-// AllowRecoveryTime extends the response's write deadline, because the default leaves too little time after waiting for another site's answer in a bucket.
+// AllowRecoveryTime extends the response's write deadline, because the default leaves too little time after waiting for another copy of the cluster to answer
+// through a bucket.
 func AllowRecoveryTime(w http.ResponseWriter) {
 	// This fails only if the writer has no deadline, or if the client has gone.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(RecoveryTimeout))

@@ -1,6 +1,6 @@
-// Package storesite keeps two sites of one cluster, such as the live one and a restored dump, from sharing an artifact
-// store. The store's note "site" names the one database and generation that may delete in it, and running daemons
-// answer whoever asks through the store whether it is in use.
+// Package storesite keeps two sites of one cluster from sharing an artifact store. A site is a set of daemons with their database, such as the live fleet or
+// one that was restored from its dump. A small file in the store, the note "site", records the one database and generation that may delete blobs there. In
+// addition, running daemons answer when another site asks through the store whether it is in use.
 package storesite
 
 import (
@@ -22,7 +22,8 @@ const siteNote = "site"
 
 const (
 	databaseTimeout = 2 * time.Second
-	// aloneFor is how long to cache the result that no other site answered, so that garbage collection does not ask again for every batch.
+	// aloneFor is how long to cache the result that no other copy of the cluster uses the store, so that garbage collection does not ask again for every
+	// batch.
 	aloneFor = time.Minute
 )
 
@@ -40,7 +41,7 @@ type record struct {
 	Highest fsm.Generation `json:"highest_generation"`
 }
 
-// readNote decodes a note. A missing or damaged note names no site, and leaves the destination unchanged.
+// readNote decodes a note, which is a small metadata file in the artifact store. If the note is missing or damaged, it leaves the destination unchanged.
 func readNote[T record | question | answer](ctx context.Context, notes artifact.Notes, name string, into *T) error {
 	text, err := notes.ReadNote(ctx, name)
 	var note T
@@ -58,8 +59,8 @@ func writeNote[T record | question | answer](ctx context.Context, notes artifact
 	return notes.WriteNote(ctx, name, append(text, '\n'))
 }
 
-// CopyName copies the "site" note from a store to its copy, so that a recovery can take over the copy as it would the
-// original. A copy that already names a site is not changed.
+// CopyName copies the record of a store's owner to a copy of that store, so that a recovery can take over the copy as it would the original. It does not
+// change a copy that already has an owner.
 func CopyName(ctx context.Context, to, from artifact.Store) error {
 	source, unknownSource := artifact.NotesIn(from)
 	target, unknownTarget := artifact.NotesIn(to)
@@ -76,7 +77,8 @@ func CopyName(ctx context.Context, to, from artifact.Store) error {
 	return writeNote(ctx, target, siteNote, named)
 }
 
-// Keeper decides whether this daemon's site may claim the artifact store and delete in it. It implements artifact.Site.
+// Keeper decides whether this daemon's fleet, and not a restored copy of it, may take ownership of the artifact store and delete blobs in it. It implements
+// artifact.Site.
 type Keeper struct {
 	DB   *store.Store
 	Self cluster.Identity
@@ -85,13 +87,13 @@ type Keeper struct {
 
 	blobs artifact.Store
 	notes artifact.Notes
-	alone atomic.Pointer[time.Time] // the time of the last question to other sites, if none answered
+	alone atomic.Pointer[time.Time] // when this daemon last asked whether another copy of the cluster uses the store, if none answered
 
 	condition atomic.Pointer[Condition] // condition is the last probe of a bucket.
 	suspect   atomic.Bool               // suspect is set if that probe may be outdated.
 }
 
-// Open opens the store under this site's rules.
+// Open opens the artifact store, with this Keeper deciding whether it may be claimed and whether blobs may be deleted.
 func (k *Keeper) Open(ctx context.Context, opts artifact.Options) (s artifact.Store, err error) {
 	opts.Site, opts.Failed = k, func() { k.suspect.Store(true) }
 	if s, err = artifact.Open(ctx, k.URL, k.Self.Cluster, opts); err != nil {
@@ -102,7 +104,8 @@ func (k *Keeper) Open(ctx context.Context, opts artifact.Options) (s artifact.St
 	return s, err
 }
 
-// Releases before 0.3.0 did not set had_store, so claimSQL also looks for rows that refer to blobs.
+// claimSQL gives this database the right to take ownership of an empty artifact store, unless it has used a store before. Forgeyard releases before 0.3.0 did
+// not set had_store, so it also looks for rows that refer to blobs.
 const claimSQL = `
 UPDATE coordination.content_store SET claim_generation = (SELECT generation FROM coordination.cluster)
  WHERE NOT (had_store OR EXISTS (SELECT FROM forge.log_chunks) OR EXISTS (SELECT FROM forge.artifacts) OR EXISTS (SELECT FROM forge.releases)
@@ -123,7 +126,7 @@ func (k *Keeper) MayClaim(ctx context.Context) error {
 		Hinted("mount it, or correct cas.url; if it is lost for good, begin an empty one: forgeyard cluster recover store")
 }
 
-// row holds what the database records about its own site and its artifact store.
+// row holds what the database records about its own identity and its artifact store.
 type row struct {
 	model.StoreSite
 	hadStore, mayClaim bool
@@ -137,10 +140,11 @@ func (k *Keeper) readRow(ctx context.Context) (r row, err error) {
 	return r, err
 }
 
-// Owns returns ErrOtherSite unless the store is recorded as this site's. If the database has the right to claim the store,
-// it first records this site as the owner.
+// Owns returns ErrOtherSite unless the artifact store records this fleet's database as its owner. If the database has the right to take ownership, Owns first
+// writes that record.
 func (k *Keeper) Owns(ctx context.Context) error {
-	own, err := k.readRow(ctx) // Read the row before the note, because another daemon writes the note before it gives up the right to claim.
+	// Read the database row before the store's ownership note, because another daemon writes the note before it clears the row's right to take ownership.
+	own, err := k.readRow(ctx)
 	if err != nil {
 		return err
 	}
@@ -168,16 +172,16 @@ func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own model.Store
 	return k.remember(ctx, own)
 }
 
-// remember records that the store has been claimed, and gives up the database's right to claim one. Otherwise a dump of
-// this database would carry that right to another site.
+// remember records that the store has been claimed, and gives up the database's right to claim one. Otherwise a dump of this database would carry that right
+// to a restored copy of the fleet.
 func (k *Keeper) remember(ctx context.Context, own model.StoreSite) error {
 	_, err := k.DB.Exec(ctx, "UPDATE coordination.content_store SET had_store = true, "+
 		"claim_generation = CASE WHEN claim_generation > $1 THEN claim_generation ELSE 0 END", int64(own.Generation))
 	return err
 }
 
-// MayDelete implements artifact.Site. Besides checking the ownership note, it asks whether other sites use the store. The note alone
-// cannot distinguish clones of whole machines, or reveal a site that was down when this one took the store.
+// MayDelete implements artifact.Site. Besides checking the ownership note, it asks whether other copies of the cluster use the store. The note alone cannot
+// distinguish clones of whole machines, or reveal a copy that was down when this one took the store.
 func (k *Keeper) MayDelete(ctx context.Context) error {
 	if err := k.Owns(ctx); err != nil {
 		return err
@@ -201,7 +205,7 @@ func (k *Keeper) MayDelete(ctx context.Context) error {
 	return nil
 }
 
-// Processes returns the incarnation IDs of this site's daemons.
+// Processes returns the incarnation IDs of this fleet's daemons.
 func (k *Keeper) Processes() []fsm.IncarnationID {
 	all := []fsm.IncarnationID{k.Self.Incarnation}
 	for _, m := range k.View().Members {
@@ -210,16 +214,16 @@ func (k *Keeper) Processes() []fsm.IncarnationID {
 	return all
 }
 
-// Follow records this site as the store's owner at the start and after each recovery, until ctx ends. It also probes a bucket.
+// Follow records this fleet's database as the store's owner at the start and after each recovery, until ctx ends. It also probes a bucket.
 func (k *Keeper) Follow(ctx context.Context) {
 	if isBucket(k.URL) {
-		everySecond(ctx, func() { k.probeIfDue(ctx) }) // The probe calls Owns.
+		everySecond(ctx, func() { k.probeIfDue(ctx) }) // For a bucket, the periodic probe also calls Owns, so nothing else is needed.
 		return
 	}
 	settled := ^fsm.Generation(0) // An impossible value makes the first check run without waiting for a view.
 	everySecond(ctx, func() {
 		if generation := k.View().Generation; generation != settled {
-			if err := k.Owns(ctx); err == nil || errors.Is(err, ErrOtherSite) { // ErrOtherSite is reported as a finding.
+			if err := k.Owns(ctx); err == nil || errors.Is(err, ErrOtherSite) { // Do not retry after ErrOtherSite, which doctor reports as a finding.
 				settled = generation
 			}
 		}

@@ -1,4 +1,4 @@
-// This file tests two sites that share one artifact store, with real databases and both kinds of store.
+// This file tests two copies of a cluster that share one artifact store, with real databases and both kinds of store.
 
 package storesite
 
@@ -77,7 +77,7 @@ func (s *site) open() *site {
 	return s
 }
 
-// live answers other sites' questions, as a running fleet would, until stop is called.
+// live tells other copies of the cluster that the store is in use, as a running fleet would, until stop is called.
 func (s *site) live() (stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var running sync.WaitGroup

@@ -34,13 +34,12 @@ var (
 	errEmpty      = artifact.ErrUnavailable.Because("the artifact store has no marker: is it mounted?")
 )
 
-// Surveyor inspects the artifact store and the publishers, which a site shares with its earlier generations and its
-// copies.
+// Surveyor inspects the artifact store and the publishers, which a fleet shares with its earlier generations and with restored copies of itself.
 type Surveyor struct {
 	Cluster    fsm.ClusterID
 	URL        string // cas.url; "" when there is no store
 	Publishers pointers.Publishers
-	Processes  func() []fsm.IncarnationID // Processes lists this site's daemons. It is nil if none is running.
+	Processes  func() []fsm.IncarnationID // Processes lists this fleet's daemons. It is nil if none is running.
 }
 
 // nonClaimingSite is an artifact.Site for inspecting a store without claiming it.
@@ -112,7 +111,7 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 	case isBucket(s.URL):
 		patience = bucketPatience
 	case patience >= Patience && (found.System != db.SystemIdentifier || found.Database != db.Name):
-		patience *= 2 // Wait longer, because a second site is likely, and its daemons may be busy.
+		patience *= 2 // Wait longer, because another copy of the cluster is likely to be running, and its daemons may be busy.
 	}
 	own := s.Processes
 	if own == nil {

@@ -68,7 +68,7 @@ func remember(list []digest, d digest) []digest {
 
 // historyOf returns a visitor's history. It treats an IPv6 /64 network as one visitor, because a machine can choose any address in it.
 func (g *Guesses) historyOf(address netip.Addr, now time.Time) *history {
-	network, _ := address.Prefix(min(address.BitLen(), 64)) // The length fits the address.
+	network, _ := address.Prefix(min(address.BitLen(), 64)) // The error is ignored, because the prefix length never exceeds the address's.
 	h := g.visitors[network]
 	if h == nil {
 		g.makeRoom()

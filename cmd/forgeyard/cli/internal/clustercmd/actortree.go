@@ -29,7 +29,7 @@ func drawActorTree(p *shell.Painter, f actors.Forest) {
 		}
 	}
 	for _, i := range f.Actors {
-		if !listed[i.Parent] { // the root, or the top of what --path has selected
+		if !listed[i.Parent] { // An actor without a listed parent is the root, or the top of the subtree that --path selects.
 			draw(i, i.Path, "")
 		}
 	}

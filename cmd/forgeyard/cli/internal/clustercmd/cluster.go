@@ -250,8 +250,8 @@ func (a *app) membersCommand() *cobra.Command {
 	}
 }
 
-// drawMembers draws the table of members. The parameter told lists the reasons that are already shown elsewhere. In a narrow terminal the long
-// reason column is dropped first and printed on separate lines, so that the facts of an outage stay in the table.
+// drawMembers draws the table of members. The parameter named told lists the reasons that are already shown elsewhere. In a narrow terminal the long reason
+// column is dropped first and printed on separate lines, so that the facts of an outage stay in the table.
 func drawMembers(p *shell.Painter, rows []health.MemberRow, told []string) {
 	cols := []shell.Column{
 		{Head: "NAME"}, {Head: "STATE"}, {Head: "ROLE"}, {Head: "HEALTH"}, {Head: "LAG", Drop: 1}, {Head: "LAST CONTACT"},
@@ -269,7 +269,7 @@ func drawMembers(p *shell.Painter, rows []health.MemberRow, told []string) {
 		}
 		state := strings.ToLower(m.State.String())
 		if m.State == fsm.Active {
-			state = "member" // "active" would read as "alive"
+			state = "member" // Show "member", because users would read "active" as "alive".
 		}
 		row := shell.Cells(name, state, role)
 		row = append(row, memberHealthCell(p, m.Health))

@@ -155,7 +155,7 @@ func movedRows(c admin.Change) (rows [][]shell.Cell) {
 	return rows
 }
 
-// consequence is the plan in one sentence, for a prompt.
+// consequence describes the effect of a planned change in one sentence, for the confirmation prompt.
 func consequence(doing string, c admin.Change) string {
 	q := c.Verdict.After
 	text := fmt.Sprintf(doing+" moves %s and leaves %d of %d voters available; the quorum needs %d", c.Name,

@@ -34,7 +34,7 @@ func maintenanceStates() []maintenanceState {
 	}
 }
 
-// parseMaintenance accepts the word or the API's name, in any case.
+// parseMaintenance parses a maintenance state by its command-line name or its API name, ignoring case.
 func parseMaintenance(text string) (maintenanceState, error) {
 	same := func(s string) bool {
 		return strings.EqualFold(strings.ReplaceAll(s, "-", ""), strings.NewReplacer("-", "", "_", "").Replace(text))

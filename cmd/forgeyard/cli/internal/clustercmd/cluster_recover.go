@@ -1,4 +1,4 @@
-// This file implements forgeyard cluster recover, and its verb database.
+// This file implements forgeyard cluster recover and its subcommand `database`.
 
 package clustercmd
 

@@ -1,4 +1,5 @@
-// This file implements forgeyard migrate: the schema's versions, and the backfills and contract steps of an upgrade.
+// This file implements forgeyard migrate, which shows the database schema's versions, and runs an upgrade's data backfills and the steps that drop obsolete
+// parts of the schema.
 
 package clustercmd
 
@@ -21,7 +22,7 @@ import (
 const (
 	migrationPoll = 250 * time.Millisecond
 	migrationWait = time.Hour // the timeout for waiting for migrations, unless --timeout is given
-	// migrationRetry is how long after a request a reported error is attributed to the previous attempt.
+	// migrationRetry is a grace period after a request to migrate. An error that is reported within it is assumed to come from the previous attempt.
 	migrationRetry = 3 * time.Second
 )
 

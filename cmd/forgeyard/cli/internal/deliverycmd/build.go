@@ -228,7 +228,7 @@ func drawExplanation(p *shell.Painter, e model.Explanation) {
 	p.Labelled(append(facts, [2]string{"now", e.Hint}))
 }
 
-// explainBuild asks about the checkout, a build, or a repository's ref.
+// explainBuild fetches the explanation that `build why` prints, for the current Git checkout, a build, or a repository's ref.
 func (a *app) explainBuild(ctx context.Context, given []string, commit string) (e model.Explanation, err error) {
 	switch {
 	case len(given) == 0:

@@ -25,7 +25,7 @@ import (
 
 var errBuildFile = &access.Fault{Code: "FY-SRC-011", Message: "the build file is missing or invalid", Hint: "docs/builds.md describes the file"}
 
-// gitOutput returns what git prints in a folder; "" if it fails.
+// gitOutput runs git in a folder and returns its output, or "" if it fails.
 func gitOutput(ctx context.Context, dir string, args ...string) string {
 	cmd := exec.CommandContext(ctx, "git", args...)
 	cmd.Dir = dir
@@ -67,7 +67,7 @@ func (a *app) checkoutRepository(ctx context.Context) (string, error) {
 		"no remote of the working directory is a repository of the fleet")
 }
 
-// buildCheck is the document of `build check`.
+// buildCheck is the JSON output of `build check`.
 type buildCheck struct {
 	model.Meta
 	File     string              `json:"file"`

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
-// manifest matches a file of Kubernetes or Knative, which often has the same name.
+// manifest matches a Kubernetes or Knative manifest, which is often named service.yaml too.
 var manifest = regexp.MustCompile(`(?m)^apiVersion:`)
 
 // checkServiceFile reports the errors of service.yaml that apply to every environment, and prints its warnings. The file is optional.

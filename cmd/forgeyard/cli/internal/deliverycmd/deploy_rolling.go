@@ -40,7 +40,7 @@ func releaseFlag(c *cobra.Command, release *string) {
 	c.Flags().StringVar(release, "release", "", "take a release's file as the daemon image: PROJECT/VERSION[/FILE]")
 }
 
-// loadArtifact returns the bundle of a file or of a release. With upload, a file's image is stored first.
+// loadArtifact loads a deployment bundle from a file or from a release. If upload is true, a file's daemon image is uploaded first.
 func (a *app) loadArtifact(ctx context.Context, files []string, release string, upload bool) ([]byte, error) {
 	if (len(files) == 0) == (release == "") {
 		return nil, shell.Usagef("give the file that forgeyard deploy build wrote, or --release PROJECT/VERSION", "name one BUNDLE or one release")
@@ -156,7 +156,7 @@ func (a *app) deployResumeCommand() *cobra.Command {
 	return c
 }
 
-// rollingProgress prints each step, each pause and each reason to wait once.
+// rollingProgress prints the progress of a rolling deployment. It prints each step, pause and reason for waiting only once.
 type rollingProgress struct {
 	shown   int
 	paused  bool

@@ -28,7 +28,7 @@ func (a *app) releaseCommand() *cobra.Command {
 	return c
 }
 
-// channelName reads PROJECT/CHANNEL.
+// channelName parses an argument of the form PROJECT/CHANNEL.
 func channelName(given string) (project, name string, err error) {
 	if strings.Count(given, "/") == 2 {
 		given = strings.TrimPrefix(given, "channel/")
@@ -104,7 +104,7 @@ func (a *app) releaseShowCommand() *cobra.Command {
 		Example: "  forgeyard release show app 1.4.0\n  forgeyard release show 01JD8Z",
 		RunE: func(c *cobra.Command, given []string) error {
 			if parts := strings.Split(given[0], "/"); len(given) == 1 && len(parts) > 1 && parts[0] != "promotion" {
-				given = parts[len(parts)-2:] // app/1.4.0, or release/app/1.4.0 as -o name prints it
+				given = parts[len(parts)-2:] // Accept app/1.4.0, and also release/app/1.4.0, which is what -o name prints.
 			}
 			if len(given) == 1 {
 				var p model.Promotion

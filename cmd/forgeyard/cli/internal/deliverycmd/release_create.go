@@ -49,7 +49,8 @@ func (a *app) releaseCreateCommand() *cobra.Command {
 					return err
 				}
 			}
-			if in.Files, err = a.uploadReleaseFiles(c.Context(), append(paths, given[2:]...)); err != nil { // a shell expands --file dist/* into arguments
+			// Treat the remaining arguments as files too, because a shell expands --file dist/* into several arguments.
+			if in.Files, err = a.uploadReleaseFiles(c.Context(), append(paths, given[2:]...)); err != nil {
 				return err
 			}
 			if !c.Flags().Changed("timeout") {

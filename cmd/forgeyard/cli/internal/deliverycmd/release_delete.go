@@ -88,7 +88,7 @@ func (a *app) releasePruneCommand() *cobra.Command {
 	return c
 }
 
-// prune makes one request for each batch, so that --timeout does not limit the number of releases. It adds the results to sum.
+// prune deletes old releases in batches, with one request for each batch, so that --timeout does not limit their number. It adds the results to sum.
 func (a *app) prune(ctx context.Context, in model.PruneRequest, sum *model.Deletion) error {
 	for {
 		d, err := shell.Call2(ctx, a.App, (*client.Client).PruneReleasesAfter, in, sum.Next)

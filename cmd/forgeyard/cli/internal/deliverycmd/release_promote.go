@@ -40,7 +40,7 @@ func (f *promotionFlags) add(c *cobra.Command) *cobra.Command {
 	return f.addWait(c)
 }
 
-// sendPromotion posts a request whose answer is a promotion, waits if asked to, and prints it.
+// sendPromotion sends a POST request that returns a promotion, waits for the promotion if the flags say so, and prints it.
 func (a *app) sendPromotion(c *cobra.Command, f promotionFlags, send shell.Method[model.Promotion]) error {
 	p, err := shell.Call(c.Context(), a.App, send)
 	if err != nil {

@@ -26,7 +26,7 @@ func (a *app) repoCommand() *cobra.Command {
 	return c
 }
 
-// repositoryName checks a name, which may be written as -o name prints it.
+// repositoryName validates a repository's name. It also accepts the form that -o name prints.
 func repositoryName(given string) (string, error) {
 	name := strings.TrimSuffix(strings.TrimPrefix(given, "repository/"), ".git")
 	return name, model.CheckRepositoryName(name)

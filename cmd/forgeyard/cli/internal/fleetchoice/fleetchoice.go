@@ -40,7 +40,7 @@ type Fleet struct {
 	Dir       string   // the absolute path of its folder, if that is known
 	Cluster   string   // the cluster's id, if that is known
 	Endpoints []string // empty for a folder that cannot be read
-	// ByName says that the fleet is remembered by an address, which may be the console's public name instead of a machine's.
+	// ByName is true if the fleet is remembered by an address instead of a folder. That address may be the console's public name.
 	ByName bool
 }
 
@@ -81,7 +81,7 @@ func (f Fleet) hosts() (hosts []string) {
 	return hosts
 }
 
-// Sources lists the fleets that an invocation's sources name, at most one for each source.
+// Sources lists the fleets that a command's flags, variables and other sources select, at most one for each source.
 type Sources []Fleet
 
 // of returns the fleets of the given sources, in the given order.

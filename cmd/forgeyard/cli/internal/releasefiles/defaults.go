@@ -26,7 +26,7 @@ func withDefaults(text []byte, place []string, process service.Process) ([]byte,
 	for _, key := range place {
 		target = ownField(target, key)
 	}
-	if target.Kind != yaml.MappingNode && !isNull(target) { // The process is written as its command alone.
+	if target.Kind != yaml.MappingNode && !isNull(target) { // The file gives the process as a plain command instead of a mapping.
 		*target = yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: "run"}, new(*target)}}
 	}
 	fill(target, defaults.Content[0])
@@ -63,7 +63,7 @@ func ownField(mapping *yaml.Node, key string) *yaml.Node {
 		}
 	}
 	var merged map[string]yaml.Node
-	_ = mapping.Decode(&merged) // The file has been validated.
+	_ = mapping.Decode(&merged) // The error is ignored, because the file has already been validated.
 	value := copyNode(new(merged[key]))
 	mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: key}, value)
 	return value

@@ -49,7 +49,7 @@ func readLayout(dir string) ([]File, error) {
 	return l.files, err
 }
 
-// visit adds the blobs that an index or a manifest names.
+// visit adds the blobs that an image index or manifest refers to.
 func (l *layout) visit(f File) error {
 	var doc struct {
 		Manifests, Layers []v1.Descriptor
@@ -145,10 +145,10 @@ func (s *spool) add(d artifact.Digest, content io.ReaderAt) {
 
 func (s *spool) close() {
 	if s.archive != nil {
-		_ = s.archive.Close() // It was only read.
+		_ = s.archive.Close() // The error is ignored, because the archive was only read.
 	}
 	if s.file != nil {
-		_ = s.file.Close() // nothing in it is needed any more
+		_ = s.file.Close() // The error is ignored, because the temporary file is no longer needed.
 	}
 }
 
@@ -165,7 +165,7 @@ func (s *spool) write(produce func(io.Writer) error) (f model.File, err error) {
 	sum, out := sha256.New(), io.NewOffsetWriter(s.file, s.size)
 	err = produce(io.MultiWriter(out, sum))
 	f = model.File{Digest: artifact.Digest(sum.Sum(nil)), Mode: model.Regular}
-	f.Size, _ = out.Seek(0, io.SeekCurrent) // it only reads a counter
+	f.Size, _ = out.Seek(0, io.SeekCurrent) // The error is ignored, because this Seek only returns the current offset.
 	s.add(f.Digest, io.NewSectionReader(s.file, s.size, f.Size))
 	s.size += f.Size
 	return f, err

@@ -1,4 +1,4 @@
-// This file detects that ship would deploy an outdated image which only the service file names.
+// This file detects that `forgeyard ship` would deploy an outdated image, when the image comes from service.yaml and not from --image.
 
 package releasefiles
 
@@ -12,15 +12,16 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// ImpliedImage is an image that the service file names, but the command line does not.
+// ImpliedImage is an image that is specified in the service file, and not on the command line.
 type ImpliedImage struct {
-	Source  string    // the value of --image that names it
+	Source  string    // the value that --image would need in order to select this image
 	Pulled  bool      // whether the hosts pull it from a registry
 	id      string    // the image's id, in the form of model.DeployedImage
 	written time.Time // the modification time of the image's archive or layout, or else of the file that names the image; zero if unknown
 }
 
-// impliedImage returns nil if --image names the image, or if its ID is not known. source is where it was read from.
+// impliedImage describes the image that the service file specifies. It returns nil if --image was given, or if the image's ID is not known. source is where
+// the image was read from.
 func (s *Shipment) impliedImage(from Sources, source string) *ImpliedImage {
 	switch {
 	case from.Image != "" || from.Keep != nil:

@@ -16,7 +16,7 @@ import (
 	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
-// localImage is what `image inspect` says. Commands name the image by its ID, because its name may move meanwhile.
+// localImage holds the output of `image inspect`. Later commands refer to the image by its ID, because its tag may be moved to another image meanwhile.
 type localImage struct {
 	ID       string
 	RepoTags []string
@@ -130,7 +130,8 @@ func (s *spool) save(ctx context.Context, image localImage) ([]File, error) {
 		return nil, err
 	}
 	files, err := s.expand(archive)
-	_, _ = io.Copy(io.Discard, archive) // the padding, or what follows an error; Wait reports whether the program has failed
+	// Drain the rest of the output, which is padding or follows an error. Wait reports whether the program has failed.
+	_, _ = io.Copy(io.Discard, archive)
 	if failed := save.Wait(); failed != nil {
 		return nil, fmt.Errorf("%s save: %w: %s", image.program, failed, lastLine(stderr.String()))
 	}

@@ -106,7 +106,7 @@ func (s *Shipment) compress(ctx context.Context, f File) (model.Layer, error) {
 	return model.Layer{DiffID: f.Digest, Digest: packed.Digest, Size: packed.Size, MediaType: v1.MediaTypeImageLayerGzip}, err
 }
 
-// interruptible is a reader that ends with its context.
+// interruptible is a reader that fails once its context is canceled.
 type interruptible struct {
 	ctx  context.Context
 	from io.Reader

@@ -25,13 +25,13 @@ import (
 // contactTimeout is how long the runtime may take to connect to the local registry. Without it, an engine in another network namespace may try for minutes.
 const contactTimeout = 15 * time.Second
 
-// pushObstacle returns why a push is not worth trying, or nil.
+// pushObstacle returns the reason why pushing the image to the loopback registry is not worth trying, or nil.
 func (image localImage) pushObstacle() error {
 	engine := os.Getenv(map[Origin]string{Docker: "DOCKER_HOST", Podman: "CONTAINER_HOST"}[image.program])
 	switch {
 	case runtime.GOOS != "linux", engine != "" && !strings.HasPrefix(engine, "unix:"):
 		return errors.New("the engine runs on another machine")
-	case image.program == Docker && len(image.RepoTags) == 0: // removing the temporary tag would remove the image
+	case image.program == Docker && len(image.RepoTags) == 0: // The image has no tag of its own, so removing our temporary tag would delete it.
 		return errors.New("the image has no tag")
 	}
 	return nil

@@ -14,7 +14,7 @@ func scratchDir() string {
 	if os.Getenv("TMPDIR") != "" {
 		return os.TempDir()
 	}
-	cache, _ := os.UserCacheDir() // Statfs fails for the empty name.
+	cache, _ := os.UserCacheDir() // The error is ignored: the path is then empty, and Statfs rejects it.
 	for _, dir := range []string{"/var/tmp", os.TempDir(), cache, os.Getenv("HOME")} {
 		var system unix.Statfs_t
 		if unix.Statfs(dir, &system) == nil && system.Type != tmpfsMagic && unix.Access(dir, unix.W_OK) == nil {

@@ -32,7 +32,7 @@ import (
 // Origin says where an image is taken from. The zero value lets the image's name decide.
 type Origin string
 
-// The origins.
+// These are the values of Origin.
 const (
 	Registry Origin = "registry"
 	Podman   Origin = "podman"
@@ -42,7 +42,7 @@ const (
 // imageFolder is the folder in a release that contains the image, unless the service file names another one.
 const imageFolder = "image"
 
-// Sources lists the inputs of a shipment, as given on the command line.
+// Sources lists the inputs of `forgeyard ship`, as given on the command line.
 type Sources struct {
 	Service string // the path of the service file; if empty, the file name from the environment's settings, in the working directory
 	Image   string // the value of --image; if empty, the service file's image is used
@@ -60,13 +60,13 @@ type Sources struct {
 type Shipment struct {
 	To    *Uploader
 	Files []File // sorted by name
-	// Pulled is the name of an image that the hosts pull from a registry, or "".
+	// Pulled is the name of the image if the hosts pull it from a registry, and otherwise "".
 	Pulled string
 	// ImageFolder is the folder in the release that holds the image's OCI layout, or "" if no image was read.
 	ImageFolder string
 	// Notes tell the user what was added to the service's file.
 	Notes []string
-	// Implied is nil unless the image is named only by the service's file.
+	// Implied describes the image if it comes from the service file and not from --image. Otherwise it is nil.
 	Implied *ImpliedImage
 
 	exposed     []int
@@ -88,7 +88,8 @@ func (s *Shipment) Close() {
 	}
 }
 
-// Version is derived from the names, modes and bytes of the files. An image counts by its ID, so that its format does not matter.
+// Version returns a version derived from the names, modes and contents of the files. An image contributes only its ID, so its format does not affect the
+// version.
 func (s *Shipment) Version() string {
 	sum, files := sha256.New(), Entries(s.Files)
 	if s.imageID != nil {

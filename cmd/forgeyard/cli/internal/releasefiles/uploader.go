@@ -27,8 +27,8 @@ const (
 	largeAtOnce = 8
 )
 
-// A daemon that has no free slot for an upload answers with codeBusy. The upload is then repeated, until no file has
-// been stored for busyPatience.
+// A daemon that has no free slot for an upload answers with codeBusy. The upload is then repeated, unless no upload has succeeded for the duration
+// busyPatience.
 const (
 	codeBusy     = "FY-API-013"
 	busyPatience = time.Minute
@@ -110,7 +110,8 @@ func (u *Uploader) endStreams() {
 		w.CloseWithError(errors.New("the layer is incomplete"))
 	}
 	u.mu.Unlock()
-	_ = u.Meter.Awaiting(awaitedUpload, func() error { u.streaming.Wait(); return nil }) // Awaiting only passes on the function's nil result.
+	// The error is ignored, because Awaiting only returns the function's result, which is nil.
+	_ = u.Meter.Awaiting(awaitedUpload, func() error { u.streaming.Wait(); return nil })
 }
 
 // Upload sends the files that the fleet lacks, several at a time. After an error, another call sends the rest.

@@ -19,7 +19,7 @@ func Ago(ms int64) string {
 	return Span(ms) + " ago"
 }
 
-// Amount writes a count of which -1 means unknown.
+// Amount formats a count. The value -1 means that it is unknown.
 func Amount(n int64) string {
 	if n < 0 {
 		return "unknown"

@@ -70,7 +70,7 @@ func (a *app) eventsCommand() *cobra.Command {
 	f.BoolVarP(&follow, "follow", "f", false, "follow until Ctrl-C")
 	f.StringVar(&run, "run", "", "only of this run")
 	f.StringVar(&after, "after", "", "resume after the event with this id")
-	_ = c.RegisterFlagCompletionFunc("run", a.completeRun) // fails only for a flag that does not exist
+	_ = c.RegisterFlagCompletionFunc("run", a.completeRun) // The error is ignored, because this fails only for a flag that does not exist.
 	return c
 }
 

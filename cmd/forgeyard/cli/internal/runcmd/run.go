@@ -27,7 +27,7 @@ func (a *app) runCommand() *cobra.Command {
 	return c
 }
 
-// run reads a run by its whole id.
+// run fetches a run by its full ID.
 func (a *app) run(ctx context.Context, id string) (d runner.RunDocument, err error) {
 	return shell.Call1(ctx, a.App, (*client.Client).Run, id)
 }
@@ -103,7 +103,7 @@ func commandLine(c *cobra.Command) string {
 	return line
 }
 
-// shownState is a run's state for people: a run of which no job has started is waiting, not running.
+// shownState returns a run's state for display. A run is shown as waiting until one of its jobs has started.
 func shownState(r runner.Run) string {
 	if c := r.Counts; r.State == runner.RunRunning && c.Queued+c.Blocked == c.Total() {
 		return string(runner.JobQueued)

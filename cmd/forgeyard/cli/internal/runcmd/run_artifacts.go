@@ -106,7 +106,7 @@ func (a *app) artifactsOf(ctx context.Context, run string, named []string) (l ru
 	}
 	l.Artifacts = slices.DeleteFunc(l.Artifacts, func(x runner.Artifact) bool {
 		if len(named) == 1 {
-			return x.Job != named[0] && x.Job+"/"+x.Name != named[0] // run show prints JOB/NAME.
+			return x.Job != named[0] && x.Job+"/"+x.Name != named[0] // Also accept the form JOB/NAME, which `run show` prints.
 		}
 		return x.Job != named[0] || x.Name != named[1]
 	})
@@ -168,7 +168,8 @@ func (a *app) fetch(ctx context.Context, run string, l runner.ArtifactListDocume
 
 func (a *app) fetchOne(ctx context.Context, c *client.Client, run string, x runner.Artifact, to string, unpack bool) (err error) {
 	where := filepath.Dir(to)
-	if _, err := os.Stat(to); unpack && err == nil || to == stdoutName { // a directory that exists must stay empty, and its parent may be read-only
+	// Use the system's temporary directory here, because an existing target directory must stay empty and its parent may be read-only.
+	if _, err := os.Stat(to); unpack && err == nil || to == stdoutName {
 		where = ""
 	} else if err := os.MkdirAll(where, 0o755); err != nil {
 		return err

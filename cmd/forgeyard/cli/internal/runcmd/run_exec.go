@@ -1,4 +1,4 @@
-// This file implements forgeyard run exec: one command on some agent, as if it ran here.
+// This file implements forgeyard run exec, which runs one command on an agent, and shows its output and exit status as if it ran locally.
 
 package runcmd
 
@@ -109,7 +109,8 @@ func (a *app) submitUnlessPressed(
 	d, err = a.submit(submitting, c, spec, f)
 	giveUp()
 	wait.Wait()
-	if pressed && errors.Is(err, context.Canceled) { // Otherwise the submission finished at the same moment.
+	// Ctrl-C has aborted the submission only if its error is a cancellation. Otherwise the submission finished at the same moment.
+	if pressed && errors.Is(err, context.Canceled) {
 		err = shell.Verdict{Code: shell.ExitInterrupted} // submit has already said whether a run may exist.
 	}
 	return d, pressed, err
@@ -159,8 +160,8 @@ func (a *app) presses(ctx context.Context) (<-chan os.Signal, func()) {
 	return ch, func() { close(done); once.Wait() }
 }
 
-// onPress starts a goroutine that cancels the run at the first Ctrl-C, or immediately if early is set, and stops following it at the second.
-// After the context work is done, the returned function waits for the goroutine, and reports whether Ctrl-C was pressed.
+// onPress starts a goroutine that cancels the run at the first Ctrl-C, or immediately if early is set, and stops following it at the second. Once the context
+// named work is done, the returned function waits for the goroutine, and reports whether Ctrl-C was pressed.
 func (a *app) onPress(work context.Context, presses <-chan os.Signal, early bool, run string, leave context.CancelCauseFunc) func() bool {
 	var pressed bool
 	var wg sync.WaitGroup

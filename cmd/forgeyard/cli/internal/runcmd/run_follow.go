@@ -60,7 +60,7 @@ func (a *app) waitsFor(ctx context.Context, run string) string {
 	return ""
 }
 
-// wait follows a run without its logs and prints it at its end. Ctrl-C leaves the run running.
+// wait waits for a run to finish without showing its logs, and then prints it. Ctrl-C leaves the run running.
 func (a *app) wait(ctx context.Context, d runner.RunDocument) error {
 	tell, p := &progress{app: a}, shell.NewQuickPace()
 	for d.State == runner.RunRunning || d.State == "" {

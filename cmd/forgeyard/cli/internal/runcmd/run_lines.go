@@ -22,7 +22,7 @@ type LogLine struct {
 	Run        string `json:"run"`
 	Job        string `json:"job"`
 	Attempt    int    `json:"attempt"`
-	Text       string `json:"text"` // bad UTF-8 replaced
+	Text       string `json:"text"` // the line's text, with invalid UTF-8 replaced
 }
 
 // logPrinter puts the logs of several jobs on one output, line by line.

@@ -93,7 +93,7 @@ type attemptOf struct {
 	attempt int
 }
 
-// tailStarts finds where the last lines of each job's log begin. With attempt 0 the newest is meant.
+// tailStarts finds where the last lines of each job's log begin. Attempt 0 means each job's newest attempt.
 func (a *app) tailStarts(ctx context.Context, run string, jobs []runner.Job, attempt, lines int) (map[attemptOf]int64, error) {
 	c, err := a.Client(ctx)
 	if err != nil {
@@ -163,7 +163,7 @@ func (a *app) showLogs(ctx context.Context, run string, jobs []runner.Job, attem
 	return nil
 }
 
-// tailLogs shows the newest attempts and all that follow, until the jobs have ended.
+// tailLogs streams the log of each job's newest attempt, and of any later attempts, until the jobs have ended.
 func (a *app) tailLogs(ctx context.Context, d runner.RunDocument, jobs []runner.Job, starts map[attemptOf]int64) error {
 	c, err := a.Client(ctx)
 	if err != nil {

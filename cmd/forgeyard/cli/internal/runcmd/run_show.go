@@ -149,7 +149,7 @@ func tookText(l runner.Lease) string {
 	return shell.Span(time.Duration(*l.Duration).Milliseconds())
 }
 
-// command is what a job runs, on one line.
+// command formats a job's command on one line.
 func command(steps []runner.Step) string {
 	var all []string
 	for _, s := range steps {

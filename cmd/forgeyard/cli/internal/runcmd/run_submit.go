@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/runfile"
 )
 
-// runFlags describe a run, and the job of one that is given on the command line.
+// runFlags holds the flags that describe a run, and its job if that is given on the command line instead of in a file.
 type runFlags struct {
 	queue, source string
 	env           []string
@@ -161,7 +161,7 @@ func (a *app) submit(ctx context.Context, c *client.Client, spec runner.RunSpec,
 	return d, err
 }
 
-// spec reads what is to be submitted: a file, or the command after --.
+// spec builds the run's specification from a file, or from the command after --.
 func (a *app) spec(c *cobra.Command, f runFlags, given []string) (spec runner.RunSpec, err error) {
 	switch dash := c.ArgsLenAtDash(); {
 	case dash == 0:

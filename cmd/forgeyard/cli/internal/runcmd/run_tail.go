@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	maxTails = 32 // logs that are followed at a time
+	maxTails = 32 // the maximum number of logs that are streamed at once
 	// lostLog is how long to keep waiting for an attempt's log after the job's next attempt has started.
 	lostLog = 3 * time.Second
 )
 
-// copyLog writes one attempt's log to its end, or as far as it has come.
+// copyLog copies one attempt's log, either until it ends or only as far as it has been written.
 func (a *app) copyLog(ctx context.Context, c *client.Client, w io.Writer, l *client.Log) error {
 	err := c.CopyLog(ctx, w, l)
 	if err == nil && l.Short {
@@ -39,7 +39,7 @@ type follower struct {
 	strict  bool                // fail if a log cannot be read, instead of continuing without it
 	starts  map[attemptOf]int64 // the offset from which each attempt's log is shown, if it is not 0
 	printer *logPrinter
-	note    func(format string, args ...any) // for people, on standard error
+	note    func(format string, args ...any) // prints a message for the user on standard error
 	watch   func(ctx context.Context, d runner.RunDocument)
 
 	tails   map[string]*tail
@@ -126,7 +126,7 @@ func (f *follower) wanted(d runner.RunDocument) []runner.Job {
 	return slices.DeleteFunc(slices.Clone(d.Jobs), func(j runner.Job) bool { return j.Name != f.job })
 }
 
-// over reports whether every wanted job has ended and all its attempts were shown.
+// over reports whether every selected job has ended, and the logs of all its attempts have been shown.
 func (f *follower) over(d runner.RunDocument) bool {
 	wanted := f.wanted(d)
 	if (f.job == "" || len(wanted) == 0) && d.State == runner.RunRunning {
@@ -178,7 +178,7 @@ func (f *follower) advance(ctx context.Context, d runner.RunDocument) {
 	}
 }
 
-// begin shows the next attempt of a job. toEnd waits for the goroutine.
+// begin starts a goroutine that shows the log of a job's next attempt. The method toEnd waits for that goroutine.
 func (f *follower) begin(ctx context.Context, t *tail) {
 	t.attempt++
 	waiting, drain := context.WithCancel(ctx)
@@ -191,7 +191,7 @@ func (f *follower) begin(ctx context.Context, t *tail) {
 	}()
 }
 
-// show follows one attempt's log until the context waiting is done, and then reads the rest of what is stored.
+// show follows one attempt's log until the context named waiting is done, and then reads the rest of what is stored.
 func (f *follower) show(ctx, waiting context.Context, job string, attempt int) error {
 	if attempt > 1 {
 		f.note("%s: attempt %d", job, attempt)

@@ -23,7 +23,7 @@ import (
 // maxInput is the size of the largest file that is read. It is the daemon's default limit of a request.
 const maxInput = 1 << 20
 
-// storing has the flags that set, import and revert share.
+// storing holds the flags that `secret set`, `secret import` and `secret revert` share.
 type storing struct {
 	scope   model.Scope
 	restart bool
@@ -251,7 +251,7 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 	return err
 }
 
-// awaitPassword waits until the hosts enforce the new value, if one of the changed secrets is a site's password.
+// awaitPassword waits until the hosts enforce the new value, if one of the changed secrets is the password that protects a website.
 func (a *app) awaitPassword(ctx context.Context, change model.Change, absent uint) error {
 	for _, x := range change.Secrets {
 		if slices.Contains(x.UsedBy, model.UsedByAccess) {

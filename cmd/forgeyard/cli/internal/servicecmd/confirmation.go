@@ -28,8 +28,8 @@ func AbsentFlag(c *cobra.Command, allowed *uint) *cobra.Command {
 	return c
 }
 
-// awaitConfirmation polls an environment until the function pending returns no hosts, except for the allowed number of
-// disconnected ones. change describes what the hosts must confirm.
+// awaitConfirmation polls an environment until the function pending returns no hosts, except for the allowed number of disconnected ones. The parameter
+// change describes what the hosts must confirm.
 func (a *app) awaitConfirmation(
 	ctx context.Context, name, change string, allowed uint, pending func(model.Environment) []string,
 ) (e model.Environment, err error) {

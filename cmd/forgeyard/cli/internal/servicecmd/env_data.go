@@ -163,8 +163,8 @@ func (f *restoreFlags) add(c *cobra.Command) {
 	c.Flags().StringVar(&f.key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
 }
 
-// confirmingOldHome calls the function request. If the host that holds the data is disconnected, it asks the user to
-// confirm that this host is off, and repeats the request.
+// confirmingOldHome sends a request by calling the given function. If the host that holds the data is disconnected, it asks the user to confirm that this
+// host is off, and repeats the request.
 func confirmingOldHome[T any](ctx context.Context, a *app, yes bool, request func(off bool) (T, error)) (T, error) {
 	answer, err := request(false)
 	if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Problem.Code == model.ErrOldHome.Code {

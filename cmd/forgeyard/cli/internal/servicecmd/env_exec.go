@@ -49,7 +49,7 @@ func (a *app) envExecCommand() *cobra.Command {
 			}
 			command, err := shell.Call3(c.Context(), a.App, (*client.Client).Exec, "", name, in)
 			if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Status == http.StatusBadRequest && in.Term != "" {
-				in.Term = "" // a daemon before 0.5.0 does not know the field
+				in.Term = "" // Clear the terminal type, because a daemon before 0.5.0 does not know this field.
 				command, err = shell.Call3(c.Context(), a.App, (*client.Client).Exec, "", name, in)
 			}
 			if err != nil {
@@ -111,9 +111,9 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 		defer signal.Stop(resized)
 	}
 	if in.Input {
-		go s.sendInput(ctx, leave) // a read of standard input cannot be interrupted, so it ends with the process
+		go s.sendInput(ctx, leave) // This goroutine runs until the process exits, because a read of standard input cannot be interrupted.
 	}
-	go s.sendSignals(ctx, interrupts, resized, leave) // ends with ctx
+	go s.sendSignals(ctx, interrupts, resized, leave) // This goroutine exits when ctx is done.
 	brokenPipe := make(chan os.Signal, 1)             // Catch SIGPIPE, so that a write to a closed pipe returns an error instead of killing this process.
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
@@ -137,7 +137,7 @@ var errReaderGone = errors.New("the output pipe was closed")
 func (s session) stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	if _, err := s.api.CancelCommand(ctx, s.Environment, s.ID); err != nil { // a release before 0.5.0 cannot cancel
+	if _, err := s.api.CancelCommand(ctx, s.Environment, s.ID); err != nil { // This fails on a daemon before 0.5.0, which cannot cancel commands.
 		if err := s.send(ctx, model.CommandInput{Signal: "KILL", Serial: math.MaxInt32}); err != nil {
 			s.Note("the command may still be running; stop it with: forgeyard env tasks %s --cancel %s", s.Environment, s.ID)
 		}

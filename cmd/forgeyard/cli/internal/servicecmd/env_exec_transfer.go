@@ -82,7 +82,7 @@ type readAhead struct {
 func newReadAhead(in io.Reader) *readAhead {
 	r := &readAhead{}
 	r.changed = sync.NewCond(&r.mu)
-	go func() { // a read of standard input cannot be interrupted, so it ends with the process
+	go func() { // This goroutine may run until the process exits, because a read of standard input cannot be interrupted.
 		for piece := make([]byte, 4*model.MaxCommandData); r.err == nil; {
 			n, err := in.Read(piece)
 			r.mu.Lock()

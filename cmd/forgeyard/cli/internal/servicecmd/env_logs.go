@@ -119,7 +119,7 @@ func (p *logPrinter) line(l model.LogLine) error {
 
 // trouble says why a host's lines are missing or incomplete.
 func (p *logPrinter) trouble(h model.HostLog) {
-	_ = p.out.Flush() // the next line reports an error
+	_ = p.out.Flush() // The error is ignored, because printing the next line reports it.
 	if h.Error != "" {
 		p.Note("%s: no output: %s", h.Host, h.Error)
 	}
@@ -152,7 +152,7 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 	}
 	counts := map[string]int{}
 	err = client.MergeLogs(ctx, readers, p.trouble, func(l model.LogLine) error { counts[l.Host]++; return p.line(l) })
-	unflushed := p.out.Flush() // the lines before a failure are printed too
+	unflushed := p.out.Flush() // Flush even after a failure, so that the lines before it are printed.
 	if err != nil {
 		return err
 	}
@@ -268,14 +268,14 @@ func (p *logPrinter) follow(
 func followHost(ctx context.Context, r *client.LogReader, show func(model.HostLog) error) {
 	for trouble := r.Trouble(); ctx.Err() == nil; {
 		h, err := r.Next(ctx)
-		if err == nil { // otherwise the fleet is unreachable
+		if err == nil { // An error would mean that the whole fleet is unreachable, and not only this host.
 			if (h.Text != "" || h.Note != "" || h.Error != "" && h.Error != trouble) && show(h) != nil {
 				return
 			}
 			trouble = h.Error
 		}
 		if !h.More && len(h.Text) < 32<<10 {
-			_ = backoff.Sleep(ctx, followEvery) // the loop's condition sees the end
+			_ = backoff.Sleep(ctx, followEvery) // The error is ignored, because the loop's condition checks ctx.
 		}
 	}
 }

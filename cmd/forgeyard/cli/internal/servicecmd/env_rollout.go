@@ -32,7 +32,7 @@ const (
 
 const absentUsage = "the number of absent hosts that may be left out; they catch up when they return"
 
-// rolloutCommand returns a command that requests a rollout. The command's flags may set fields of the request in.
+// rolloutCommand returns a command that requests a rollout. The command's flags may set fields of the request that is passed in.
 func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.RolloutRequest) *cobra.Command {
 	var wait, watched, yes bool
 	var key string
@@ -212,7 +212,8 @@ func mayYetSwitch(r model.Rollout, live time.Duration) bool {
 			return false
 		case !h.Present:
 			return live < absentPatience
-		case h.Remains != "" && r.Action == model.Stop: // The host limits each process by its drain or its timeout.
+		// Keep waiting for a stop: the host kills each remaining process after its drain period or its timeout.
+		case h.Remains != "" && r.Action == model.Stop:
 			return true
 		case h.Problem != "" || h.Holds || h.Rejected != "":
 			return live < troublePatience
@@ -323,7 +324,7 @@ func (v *rolloutView) show(r model.Rollout) {
 		drawStepGrid(p, r)
 		if text := p.String(); text != v.said {
 			v.erase()
-			_, _ = io.WriteString(v.IO.Out, text) // the result's own write reports a broken terminal
+			_, _ = io.WriteString(v.IO.Out, text) // The error is ignored, because printing the final result reports a broken terminal.
 			v.said, v.drawn = text, strings.Count(text, "\n")
 		}
 	case headline+r.Reason != v.said:

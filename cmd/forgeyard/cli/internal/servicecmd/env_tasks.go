@@ -165,7 +165,7 @@ func commandResult(c model.Command) shell.Result {
 
 func (a *app) showCommandLog(ctx context.Context, name, which string) error {
 	id := strings.TrimPrefix(which, "command/")
-	if id == strings.ToLower(id) { // An ID contains capital letters, so this is a task's name.
+	if id == strings.ToLower(id) { // The argument is a task's name and not an ID, because IDs contain capital letters.
 		l, err := shell.Call3(ctx, a.App, (*client.Client).Commands, name, which, client.Page{Limit: 200})
 		if err != nil {
 			return err
@@ -200,7 +200,7 @@ func (a *app) runTask(ctx context.Context, name, task string, wait bool) error {
 func (a *app) cancelCommand(ctx context.Context, name, which string) error {
 	which = strings.TrimPrefix(which, "command/")
 	cancel := (*client.Client).CancelCommand
-	if which == strings.ToLower(which) { // An ID contains capital letters, so this is a task's name.
+	if which == strings.ToLower(which) { // The argument is a task's name and not an ID, because IDs contain capital letters.
 		cancel = (*client.Client).CancelTask
 	}
 	c, err := shell.Call2(ctx, a.App, cancel, name, which)

@@ -31,7 +31,7 @@ func (a *app) envVarCommand(readSecret SecretReader) *cobra.Command {
 	return c
 }
 
-// variableChanger has what set and unset share.
+// variableChanger holds the state that `env var set` and `env var unset` share.
 type variableChanger struct {
 	*app
 	in      model.VariableRequest
@@ -73,7 +73,7 @@ func (a *app) varSetCommand(readSecret SecretReader) *cobra.Command {
 	return c
 }
 
-// parseAssignments quotes no value in its errors, because an argument may be a secret by mistake.
+// parseAssignments parses NAME=VALUE arguments. Its errors never quote a value, because the user may have passed a secret by mistake.
 func parseAssignments(pairs []string) (map[string]string, error) {
 	values := map[string]string{}
 	for i, pair := range pairs {

@@ -135,7 +135,7 @@ type watcher struct {
 	*app
 	rollout model.Rollout
 	began   time.Time
-	passed  bool // whether the watch had passed at the last poll
+	passed  bool // whether the previous poll showed that the post-rollout watch period had passed
 }
 
 func (w *watcher) await(ctx context.Context) error {
@@ -248,7 +248,8 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 	return true, "", nil
 }
 
-// explainFailure waits for the rollback, whose receipt has the reason and the last lines. A first deployment has no rollback.
+// explainFailure waits for the automatic rollback, because its receipt has the reason for the failure and the last log lines. A first deployment has no
+// rollback.
 func (w *watcher) explainFailure(ctx context.Context) error {
 	var rollback model.Rollout
 	began := time.Now()

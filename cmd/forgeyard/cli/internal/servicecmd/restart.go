@@ -1,4 +1,4 @@
-// This file lets the commands of other groups restart an environment.
+// This file exports the restart of an environment for other command groups, such as `secret`.
 
 package servicecmd
 

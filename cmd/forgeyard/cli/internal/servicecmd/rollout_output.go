@@ -70,13 +70,14 @@ func (m *migrationLog) showPage(ctx context.Context, r model.Rollout, host strin
 			m.view.erase()
 			m.view.said = ""
 		}
-		_, _ = fmt.Fprintf(m.view.IO.Err, "%s | %s\n", shell.Clean(host), render.CleanLog(line.Text, false)) // This is only progress.
+		// The error is ignored, because these lines only show progress.
+		_, _ = fmt.Fprintf(m.view.IO.Err, "%s | %s\n", shell.Clean(host), render.CleanLog(line.Text, false))
 	}
 	m.cursors[host] = page.Next
 	return page.More
 }
 
-// notLive returns the error of a rollout that has ended in an unwanted state.
+// notLive returns the error for a rollout that has ended in a state other than the expected one.
 func notLive(r model.Rollout) error {
 	failure := errNotLive.Because("the rollout has ended as %s: %s", r.State, r.Reason)
 	if r.Receipt != nil && len(r.Receipt.Log) > 0 {

@@ -28,7 +28,7 @@ import (
 type shipper struct {
 	*app
 	environment      string
-	project, channel string // channel is the one that the environment follows, without its project, or ""
+	project, channel string // The field channel is the name of the channel that the environment follows, without the project, or "" if there is none.
 	givenVersion     string // the value of --version
 	version          string
 	commit           *release.Commit // nil if it is not known
@@ -38,7 +38,7 @@ type shipper struct {
 	domains          []string                     // the values of --domain
 	fromFile         *servicefile.EnvironmentFile // nil without --settings
 	applied          model.Settings               // the settings that result from applying the settings file to an existing environment
-	flags            *pflag.FlagSet               // for advice that repeats the command
+	flags            *pflag.FlagSet               // the command's flags, for hints that suggest a corrected command
 }
 
 func (a *app) shipCommand() *cobra.Command {
@@ -102,7 +102,8 @@ func (a *app) shipCommand() *cobra.Command {
 			if s.commit, err = commitOf(commit, a.IO.Getenv, func() string { return checkedOut(c.Context(), a.IO.Getenv) }); err != nil {
 				return err
 			}
-			s.environment, sources.Files = name, append(sources.Files, rest...) // a shell expands --file dist/* into arguments
+			// Treat the remaining arguments as files too, because a shell expands --file dist/* into several arguments.
+			s.environment, sources.Files = name, append(sources.Files, rest...)
 			if s.domains, err = readDomains(s.domains); err != nil {
 				return err
 			}

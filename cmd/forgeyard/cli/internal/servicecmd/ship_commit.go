@@ -42,7 +42,8 @@ func commitOf(flag string, getenv func(string) string, head func() string) (*rel
 		}
 		flag = built
 	}
-	c.Pipeline, _ = strconv.ParseInt(pipeline, 10, 64) // If there is no valid number, the order of pipelines is not checked.
+	// The error is ignored: without a valid number, ship does not check whether a newer pipeline has superseded this one.
+	c.Pipeline, _ = strconv.ParseInt(pipeline, 10, 64)
 	if flag != "" && flag != c.ID {
 		c.ID, c.Title, c.Author = flag, "", ""
 	}
@@ -104,7 +105,8 @@ func checkedOut(ctx context.Context, getenv func(string) string) string {
 	repository := strings.ToLower(cmp.Or(getenv("CI_PROJECT_PATH"), getenv("GITHUB_REPOSITORY")))
 	for _, dir := range []string{".", cmp.Or(workspace(getenv), ".")} {
 		git := func(args ...string) string {
-			out, _ := exec.CommandContext(ctx, "git", append([]string{"-C", dir}, args...)...).Output() // A failure prints nothing there.
+			// The error is ignored, because git prints nothing on standard output when it fails.
+			out, _ := exec.CommandContext(ctx, "git", append([]string{"-C", dir}, args...)...).Output()
 			return strings.TrimSpace(string(out))
 		}
 		head, origin := git("rev-parse", "--verify", "HEAD"), strings.ToLower(git("config", "remote.origin.url"))
@@ -141,7 +143,7 @@ func oneLine(text string) string {
 	return fmt.Sprintf("%.200s", strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, "?"), unicode.IsControl), " "))
 }
 
-// checkCommit refuses a commit that must not replace what the environment has.
+// checkCommit returns an error if this commit must not be deployed, because it was rolled back or a newer CI pipeline has superseded it.
 func checkCommit(c *release.Commit, environment string, plan release.ShipmentPlan) error {
 	if c == nil {
 		return nil

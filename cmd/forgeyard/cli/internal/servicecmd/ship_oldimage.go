@@ -1,4 +1,4 @@
-// This file keeps forgeyard ship from going back to an old image that the command line does not name.
+// This file stops `forgeyard ship` from accidentally deploying an older image that only the service file specifies.
 
 package servicecmd
 
@@ -14,7 +14,7 @@ import (
 
 var errOldImage = &access.Fault{Code: "FY-REL-017", Message: "the image of service.yaml is older than the live one"}
 
-// checkImplied refuses an image that is older than the live one, and names the commands that the user may have meant.
+// checkImplied refuses the service file's image if it is older than the live one. Its error suggests the commands that the user may have meant.
 func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []release.DeployedImage, from releasefiles.Sources) error {
 	if image == nil || s.noDeploy {
 		return nil
@@ -43,7 +43,7 @@ func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []rele
 		"  %s\n  to go back to the old image: %s", image.Source, live, s.environment, forward, back).Hinted("run one of the commands above")
 }
 
-// commandLine returns this command with the flags that decide what it ships.
+// commandLine rebuilds the current command line for a hint, with only the flags that decide what is shipped.
 func (s *shipper) commandLine(from releasefiles.Sources) string {
 	words := []string{"forgeyard ship", s.environment}
 	for _, name := range []string{"service", "settings", "from", "version", "commit", "absent"} {
@@ -60,7 +60,7 @@ func (s *shipper) commandLine(from releasefiles.Sources) string {
 // flagValue returns a flag's value as one word of a shell.
 func (s *shipper) flagValue(name string) string {
 	value := s.flags.Lookup(name).Value.String()
-	if value == "-" { // It means standard input.
+	if value == "-" { // "-" means standard input.
 		return value
 	}
 	return render.Path(value)

@@ -46,7 +46,7 @@ func ShipPermissions(ctx context.Context, a *shell.App, environment string) ([]s
 
 // checkPermissions returns an error that lists every permission that the caller lacks.
 func (s *shipper) checkPermissions(plan release.ShipmentPlan) error {
-	if plan.Permissions == nil { // a daemon before 0.7.0 does not list them
+	if plan.Permissions == nil { // A daemon before 0.7.0 does not report the caller's permissions.
 		return nil
 	}
 	var missing []string

@@ -64,8 +64,8 @@ func promotionStatus(p release.Promotion) string {
 	return status
 }
 
-// requestPromotion returns the version's promotion, and requests one unless it is in flight or published. It waits for
-// its turn behind another version's promotion.
+// requestPromotion returns the promotion of this version, and requests one unless it is already in progress or published. If another version is being
+// promoted, it waits for that first.
 func (s *shipper) requestPromotion(ctx context.Context) (p release.Promotion, err error) {
 	refusedBehind := "" // the ID of another promotion in progress that has caused this request to be refused
 	err = s.poll(ctx, s.environment, func() (bool, string, error) {

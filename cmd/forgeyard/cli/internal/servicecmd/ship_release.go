@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// readPlan asks the fleet what it already has of this shipment, and fails if the commit must not be deployed.
+// readPlan asks the fleet which of the release's files it already has. It fails if the commit must not be deployed.
 func (s *shipper) readPlan(ctx context.Context) (plan release.ShipmentPlan, err error) {
 	commit := ""
 	if s.commit != nil && !s.noDeploy {
@@ -36,7 +36,7 @@ func (s *shipper) readPlan(ctx context.Context) (plan release.ShipmentPlan, err 
 	return plan, checkCommit(s.commit, s.environment, plan)
 }
 
-// release returns the release of the sources, and creates it if it does not exist. It sets the version.
+// release returns the release for the given files, and creates it if it does not exist. It also sets the shipper's version.
 func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, settings model.Settings) (release.Release, error) {
 	plan, err := s.readPlan(ctx)
 	if err != nil {
@@ -51,7 +51,8 @@ func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, set
 		}
 	}
 	r, err := s.releaseWith(ctx, plan, sources, settings)
-	if refusedAs(err, release.ErrFiles) && len(plan.Files) > 0 { // the store has lost a file, or its release was deleted meanwhile
+	// The artifact store has lost a file that the fleet claimed to have, or the release with that file was deleted meanwhile.
+	if refusedAs(err, release.ErrFiles) && len(plan.Files) > 0 {
 		s.progress("uploading all files after: %v", err)
 		plan.Files, plan.Layers = nil, nil
 		return s.releaseWith(ctx, plan, sources, settings)
@@ -156,7 +157,7 @@ func (s *shipper) create(ctx context.Context, shipment *releasefiles.Shipment) (
 		size += f.Size
 	}
 	s.progress("release %s %s has %s; uploaded %s", s.project, s.version, shell.BytesText(size), shell.BytesText(shipment.To.Meter.Sent()))
-	err = s.persist(ctx, func() (err error) { // creating a release again with the same files succeeds
+	err = s.persist(ctx, func() (err error) { // Retrying is safe, because creating a release again with the same files succeeds.
 		ctx, cancel := context.WithTimeout(ctx, time.Minute+access.StoreTime(size)) // Allow extra time, because the daemon reads new layers to verify them.
 		defer cancel()
 		return shipment.To.Meter.Awaiting("the daemon to check the release's files in the artifact store", func() (err error) {

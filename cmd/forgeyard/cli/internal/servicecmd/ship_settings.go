@@ -104,7 +104,7 @@ func onAllHosts(environment string, hosts []model.Host) target {
 func changedFields(before, after model.Settings) (changed []string) {
 	fields := func(s model.Settings) (byName map[string]json.RawMessage) {
 		s.Hosts = slices.Sorted(slices.Values(s.Hosts))
-		text, _ := json.Marshal(s) // Settings always travel as JSON.
+		text, _ := json.Marshal(s) // The error is ignored, because settings can always be encoded as JSON.
 		_ = json.Unmarshal(text, &byName)
 		return byName
 	}

@@ -27,13 +27,13 @@ type App struct {
 	endpoints []string
 	Timeout   time.Duration
 	Shown     credentials
-	Transport http.RoundTripper // nil: the network
+	Transport http.RoundTripper // if nil, requests use the real network
 
 	// AvoidSocket makes root call the remembered fleet over the network, even if its daemon's admin socket is on this machine.
 	AvoidSocket bool
 
 	changes bool   // whether the command may change something
-	folder  string // see WorkOn
+	folder  string // the fleet folder that the command works on; set by WorkOn
 
 	calling sync.Mutex
 	api     *client.Client // created on first use

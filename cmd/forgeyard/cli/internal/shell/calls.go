@@ -21,7 +21,7 @@ type (
 	method3[A, B, C, T any] = func(*client.Client, context.Context, A, B, C) (T, error)
 )
 
-// Call runs requests within --timeout.
+// Call runs a function that makes API requests, with the deadline of --timeout.
 func (a *App) Call(ctx context.Context, do func(context.Context, *client.Client) error) error {
 	c, err := a.Client(ctx)
 	if err != nil {
@@ -65,7 +65,7 @@ func Upload[T any](ctx context.Context, a *App, m Method[T]) (doc T, err error) 
 	return m(c, ctx)
 }
 
-// First returns an optional argument.
+// First returns the first of the arguments, or "" if there are none.
 func First(given []string) string {
 	if len(given) == 0 {
 		return ""

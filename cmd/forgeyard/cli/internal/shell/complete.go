@@ -14,7 +14,8 @@ const CompletionTime = 300 * time.Millisecond
 
 // CompleteFlag offers fixed values of a flag.
 func CompleteFlag(c *cobra.Command, name string, values []string) {
-	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)) // fails only for a flag that does not exist
+	// The error is ignored, because this fails only for a flag that does not exist.
+	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 }
 
 // Suggest calls an API method for tab completion. It returns the zero value if no daemon answers quickly.

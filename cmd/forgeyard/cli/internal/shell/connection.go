@@ -106,7 +106,7 @@ func (a *App) endpointFile(folder, endpoint string) string {
 	return filepath.Join(dir, url.QueryEscape(strings.ToLower(strings.TrimRight(endpoint, "/"))))
 }
 
-// Overrides lists the environment variables that are set and would override parts of a remembered connection.
+// Overrides lists the environment variables that are set and would override the connection that `forgeyard connect` has saved.
 func (a *App) Overrides() (names []string) {
 	for _, name := range []string{"FORGEYARD_ENDPOINTS", "FORGEYARD_TOKEN", "FORGEYARD_TOKEN_FILE", "FORGEYARD_CA", "FORGEYARD_CERT", "FORGEYARD_CERT_KEY"} {
 		if a.IO.Getenv(name) != "" {

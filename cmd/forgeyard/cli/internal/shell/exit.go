@@ -39,7 +39,7 @@ const (
 	codeRun     = "FY-CLI-007"
 )
 
-// UsageError is a wrong command line.
+// UsageError is the error for an invalid command line.
 type UsageError struct {
 	message string
 	hint    string
@@ -66,7 +66,7 @@ type RunFailed struct{ Message string }
 
 func (e *RunFailed) Error() string { return e.Message }
 
-// Explain maps an error to its exit code and its problem.
+// Explain converts an error to its exit code and to the problem description that is printed.
 func Explain(err error) (int, access.Problem) {
 	var (
 		usage   *UsageError

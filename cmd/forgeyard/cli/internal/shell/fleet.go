@@ -132,7 +132,8 @@ func (a *App) sources() fleetchoice.Sources {
 
 // calledFleet returns the fleet whose API this invocation would call. Client may still refuse that choice as ambiguous.
 func (a *App) calledFleet() fleetchoice.Fleet {
-	choice, _ := fleetchoice.Choose(fleetchoice.Command{}, a.sources()) // A read is never refused.
+	// The error is ignored, because Choose refuses only commands that change something.
+	choice, _ := fleetchoice.Choose(fleetchoice.Command{}, a.sources())
 	return choice.Fleet
 }
 
@@ -178,7 +179,7 @@ func (a *App) ChooseFolder(flag string) (string, error) {
 	}
 	choice, err := fleetchoice.Choose(fleetchoice.Command{NeedsFolder: true, Changes: a.changes}, s)
 	if here, _ := filepath.Abs(DefaultFolder); choice.Dir == here {
-		choice.Dir = DefaultFolder // Messages show the shorter path.
+		choice.Dir = DefaultFolder // Use the relative path, which is shorter in messages.
 	}
 	return cmp.Or(userinput.Path(flag), choice.Dir, DefaultFolder), err
 }
@@ -199,7 +200,8 @@ func (a *App) withEndpoint(text string) string {
 	if len(a.endpoints) == 0 || !apiCommand.MatchString(text) || strings.Contains(text, "--endpoint") {
 		return text
 	}
-	next, _ := fleetchoice.Choose(fleetchoice.Command{}, a.shellSources()) // A read is never refused.
+	// The error is ignored, because Choose refuses only commands that change something.
+	next, _ := fleetchoice.Choose(fleetchoice.Command{}, a.shellSources())
 	if next.Source == "" || next.Same(a.calledFleet()) {
 		return text
 	}

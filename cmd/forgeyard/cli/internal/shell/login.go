@@ -63,7 +63,7 @@ func replacePrivate(file, text string) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name()) // gone after the rename
+	defer os.Remove(f.Name()) // After a successful rename there is nothing left to remove.
 	_, err = f.WriteString(text)
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err

@@ -24,7 +24,7 @@ type Pace struct {
 	Next     time.Duration // the pause before the next poll
 	Hold     time.Duration // how long a read may ask the daemon to delay its response
 	answered time.Time
-	began    time.Time // set only for a quick pace
+	began    time.Time // when polling began; set only if polling starts with short intervals
 }
 
 func NewPace() *Pace { return &Pace{Next: pollInterval, answered: time.Now()} }
@@ -44,9 +44,9 @@ func (p *Pace) pauseAfter(took time.Duration) time.Duration {
 	if p.Hold > 0 && took >= p.Hold {
 		return took - p.Hold
 	}
-	rest := 5 * took // reduces the load on a busy daemon
+	rest := 5 * took // Pause longer after a slow read, to reduce the load on a busy daemon.
 	if !p.began.IsZero() {
-		rest = min(rest, time.Since(p.began)/2) // But one slow read must not double the length of a short wait.
+		rest = min(rest, time.Since(p.began)/2) // Limit that pause, so that one slow read does not double the length of a short wait.
 	}
 	return max(p.interval(), rest)
 }

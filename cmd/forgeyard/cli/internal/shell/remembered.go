@@ -57,7 +57,7 @@ func (a *App) RememberedFleet() string {
 
 // remembered returns the saved choice of fleet, which is either a folder's path or the line that RememberConnection wrote.
 func (a *App) remembered() string {
-	text, _ := os.ReadFile(a.configPath("fleet")) // Most users have no such file.
+	text, _ := os.ReadFile(a.configPath("fleet")) // The error is ignored, because most users have no such file.
 	return strings.TrimSpace(string(userinput.Text(text)))
 }
 
@@ -84,7 +84,7 @@ func (a *App) credentialsToUse() (credentials, error) {
 	if called.Source != fleetchoice.Remembered {
 		return c, nil
 	}
-	if called.ByName { // The token is the saved login of that address.
+	if called.ByName { // A fleet that is remembered by its address uses the token that was saved for that address.
 		if c.ca+a.IO.Getenv("FORGEYARD_CA") == "" {
 			c.ca = a.storedAuthority(called.Endpoints[0])
 		}

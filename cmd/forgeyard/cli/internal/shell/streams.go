@@ -75,8 +75,8 @@ func (s IO) LookupEnv(name string) (string, bool) {
 	return "", false
 }
 
-// wantsColour decides by flag, then NO_COLOR, then CLICOLOR_FORCE, then whether
-// a capable terminal shows the output.
+// wantsColour reports whether to use colour. It checks the flag, NO_COLOR and CLICOLOR_FORCE in that order, and finally whether the output is a terminal that
+// supports colour.
 func (s IO) wantsColour(mode string) bool {
 	force := s.Getenv("CLICOLOR_FORCE")
 	switch {

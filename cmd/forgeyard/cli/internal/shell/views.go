@@ -85,7 +85,7 @@ func (r Result) With(s FleetStatus) Result {
 // CallBest calls a method at a daemon that has a quorum, if there is one. It also returns the status that the other daemons report.
 func CallBest[T any](ctx context.Context, a *App, m Method[T]) (doc T, s FleetStatus, err error) {
 	if len(a.EndpointNames()) > 1 {
-		s, _ = a.BestStatus(ctx) // the request itself reports what is wrong
+		s, _ = a.BestStatus(ctx) // The error is ignored, because the request that follows reports any problem.
 	}
 	doc, err = Call(ctx, a, m)
 	return doc, s, err

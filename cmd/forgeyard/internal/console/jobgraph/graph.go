@@ -67,7 +67,7 @@ func (n *node) height() int {
 	return boxHeight
 }
 
-// Draw draws all jobs or, if they are too many, the selected one with those that it needs and that need it.
+// Draw lays out the graph of all jobs. If there are too many, it includes only the selected job with its direct dependencies and dependents.
 func Draw(jobs []*runner.Job, selected *runner.Job) Graph {
 	if columns := arrange(group(jobs, selected)); columns != nil {
 		return place(columns)
@@ -130,7 +130,7 @@ func arrange(nodes []*node) (columns [][]*node) {
 		return nil
 	}
 	var settle func(n *node) int
-	settle = func(n *node) int { // a submitted run has no cycle
+	settle = func(n *node) int { // The recursion ends, because the jobs of a submitted run have no dependency cycle.
 		if n.column < 0 {
 			n.column = 0
 			for _, from := range n.from {
@@ -163,7 +163,7 @@ func arrange(nodes []*node) (columns [][]*node) {
 	return columns
 }
 
-// place orders each column by where its edges come from, which avoids most crossings.
+// place sorts the boxes of each column by the positions of their predecessors, which avoids most edge crossings.
 func place(columns [][]*node) (g Graph) {
 	source := func(n *node) (sum int) {
 		for _, from := range n.from {

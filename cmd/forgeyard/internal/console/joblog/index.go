@@ -38,7 +38,7 @@ type Outline struct {
 // Index follows one growing log. It is safe for concurrent use.
 type Index struct {
 	mu      sync.Mutex
-	outline Outline  // Lines counts finished lines only
+	outline Outline  // Its field Lines counts only the lines that have ended.
 	coming  []string // the steps that have not been announced yet
 	head    []byte   // the beginning of the unfinished line
 }

@@ -58,7 +58,7 @@ func TestEveryLineIsFoundByItsNumber(t *testing.T) {
 	text := strings.TrimSuffix(log.String(), "\n")
 	for _, chunk := range []int{1, 7, 64, 1 << 20} {
 		index := NewIndex(nil)
-		_, err := index.Update(chunked(text[:1001], chunk), 1001) // it grows in the middle of a line
+		_, err := index.Update(chunked(text[:1001], chunk), 1001) // Index only a first part of the log, which ends in the middle of a line.
 		require.NoError(t, err)
 		o, err := index.Update(chunked(text, chunk), int64(len(text)))
 		require.NoError(t, err)

@@ -14,7 +14,7 @@ import (
 type Line struct {
 	Number int
 	Spans  []Span
-	Cut    bool // it is too long, and its end is left out
+	Cut    bool // whether the line was truncated because it is too long
 }
 
 // Text is the line without its colours.

@@ -22,7 +22,8 @@ type inProcess struct{ api http.Handler }
 
 // NewClient returns a client that buffers each response. Use Copy for large ones.
 func NewClient(api http.Handler) *client.Client {
-	c, _ := client.NewWithTransport([]string{"http://localhost"}, inProcess{api}) // fails only without an endpoint
+	// The error is ignored, because this fails only if no endpoint is given.
+	c, _ := client.NewWithTransport([]string{"http://localhost"}, inProcess{api})
 	return c
 }
 

@@ -20,7 +20,7 @@ import (
 // Script is a file in the folder scripts, whose first line explains its arguments.
 type Script string
 
-// The scripts.
+// These are the available scripts.
 const (
 	Command   Script = "command"
 	Fetch     Script = "fetch"
@@ -66,14 +66,15 @@ type Machines interface {
 
 // State describes what is installed and running on a machine.
 type State struct {
-	Image    string        // the SHA-256 of its binary; "" if nothing is installed
-	Owner    string        // identifies the fleet and host that installed it; see setup.HostFiles.Owner; empty if one of the first releases did
+	Image string // the SHA-256 of the machine's forgeyard binary; "" if nothing is installed
+	// identifies the fleet and host name as which the machine was installed (see setup.HostFiles.Owner); empty if an early Forgeyard release installed it
+	Owner    string
 	Platform string        // such as linux/amd64
-	Member   bool          // its daemon has joined, and has its data
-	LostLog  bool          // its daemon has run, and its Raft log has been deleted since
+	Member   bool          // whether the machine's daemon has joined the cluster and has its Raft data
+	LostLog  bool          // whether the machine's daemon has run before, but its Raft log has since been deleted
 	Standby  bool          // its daemon was switched off after the final backup of a planned move to another server
 	Node     string        // the id in its daemon's certificate
-	Version  setup.Version // Version is the folder version that was last applied.
+	Version  setup.Version // Version is the version of the fleet's folder that was last applied to the machine.
 
 	Feature       fsm.FeatureVersion // the latest feature version of its binary, or 0 if the binary does not say
 	CommandIsCopy bool               // whether /usr/local/bin/forgeyard is a file, and not the link that follows upgrades
@@ -88,7 +89,7 @@ type State struct {
 
 	Lacks     []string // Lacks lists the missing programs that the fleet's backup needs.
 	TakenUIDs []int
-	Addresses []netip.Addr // Addresses are those of its interfaces. A machine without the program ip reports none.
+	Addresses []netip.Addr // Addresses lists the IP addresses of the machine's interfaces. A machine without the program ip reports none.
 }
 
 // Process is the process of a unit.
@@ -113,7 +114,7 @@ func NodeOf(certificate []byte) string {
 	if err != nil {
 		return ""
 	}
-	subject, _ := pki.SubjectOf(cert) // After an error, the subject has no id.
+	subject, _ := pki.SubjectOf(cert) // The error is ignored, because an invalid subject has no node ID.
 	return subject.ID
 }
 
@@ -133,7 +134,7 @@ func parseState(out []byte) State {
 		case "folder":
 			s.Version = setup.ParseVersion(rest)
 		case "node":
-			certificate, _ := base64.StdEncoding.DecodeString(value) // NodeOf rejects damaged data.
+			certificate, _ := base64.StdEncoding.DecodeString(value) // The error is ignored, because NodeOf rejects damaged data.
 			s.Node = NodeOf(certificate)
 		case "generation":
 			// Accept only 53 bits, because a larger generation would leave no room for a recovery to increase it.
@@ -141,10 +142,11 @@ func parseState(out []byte) State {
 				s.Generation = max(s.Generation, fsm.Generation(seen))
 			}
 		case "authorities":
-			bundle, _ := base64.StdEncoding.DecodeString(value) // The bundle is used only for a note.
+			// The error is ignored, because the CA bundle is used only for a note to the operator.
+			bundle, _ := base64.StdEncoding.DecodeString(value)
 			s.Authorities = append(s.Authorities, bundle)
 		case "feature":
-			feature, _ := strconv.ParseUint(value, 10, 16) // 0 means unknown.
+			feature, _ := strconv.ParseUint(value, 10, 16) // The error is ignored, because 0 means that the feature version is unknown.
 			s.Feature = fsm.FeatureVersion(feature)
 		case "command-is-copy":
 			s.CommandIsCopy = true
@@ -159,7 +161,8 @@ func parseState(out []byte) State {
 		case "recorded":
 			s.Recorded[path] = value
 		case "text":
-			text, _ := base64.StdEncoding.DecodeString(strings.TrimSuffix(value, "-")) // The text is used only to explain a change.
+			// The error is ignored, because the file's text is used only to show what would change.
+			text, _ := base64.StdEncoding.DecodeString(strings.TrimSuffix(value, "-"))
 			s.Texts[path] = string(text)
 		case "running", "outdated", "other-image":
 			p := s.Units[setup.Unit(value)]

@@ -145,8 +145,8 @@ func (f Facts) freeUID() int {
 	return uid
 }
 
-// Move is Apply for a folder in which some machines have new addresses. Their keepers restart if their private addresses change.
-// It leaves out other machines that do not answer, because the fleet may be unable to remove them until it has moved.
+// Move is like Apply, for a folder in which some machines have new addresses. Their keepers restart if their private addresses change. It leaves out other
+// machines that do not answer, because the fleet may be unable to remove them until it has moved.
 func Move(f Facts, moved []string, overwrite bool) Plan {
 	var present []Machine
 	for _, m := range f.Machines {
@@ -191,7 +191,7 @@ type UpgradeRequest struct {
 	Supports, Active fsm.FeatureVersion
 }
 
-// FeatureOf returns the latest feature version that a build may support. Builds have stated theirs since feature version 8.
+// FeatureOf returns the latest feature version that a Forgeyard binary may support. Only binaries with feature version 8 or later report it themselves.
 func FeatureOf(build model.Version) fsm.FeatureVersion {
 	if build.LatestFeature > 0 {
 		return build.LatestFeature

@@ -14,16 +14,16 @@ import (
 // Action is what happens to a file.
 type Action string
 
-// The actions.
+// These are the values of Action.
 const (
 	Add      Action = "add"
 	Update   Action = "update"
 	Delete   Action = "delete"
-	Keep     Action = "keep"     // it was edited on the machine, and the folder has no change for it
-	Conflict Action = "conflict" // it was edited on the machine, and in the folder too
+	Keep     Action = "keep"     // The file was edited on the machine, and has not changed in the fleet's folder.
+	Conflict Action = "conflict" // The file was changed both on the machine and in the fleet's folder.
 )
 
-// Change is a file that differs.
+// Change describes a file that differs between a machine and the fleet's folder.
 type Change struct {
 	Path   string   `json:"path"`
 	Action Action   `json:"action"`
@@ -56,7 +56,8 @@ func (h HostPlan) Current() bool {
 	return !h.writes() && len(h.Restart)+len(h.Renew) == 0 && h.Problem == ""
 }
 
-// compare returns a plan without steps. With overwrite, the folder's files replace files that were edited on a machine.
+// compare returns the differences between the machines and the fleet's folder, as a plan without steps. If overwrite is true, the folder's files replace
+// files that were edited on a machine.
 func compare(f Facts, overwrite bool) Plan {
 	p := Plan{Hosts: []HostPlan{}, Problems: []string{}, Notes: f.Notes, Remarks: slices.Clone(f.Notes), Image: liveImage(f.Daemons)}
 	p.LeftOut = f.LeftOut

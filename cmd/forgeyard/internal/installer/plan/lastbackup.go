@@ -1,4 +1,4 @@
-// This file has the decisions of a planned move on the old server's side.
+// This file plans what happens on the old server when a fleet moves to a new one.
 
 package plan
 
@@ -11,15 +11,15 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// MoveReason is the reason of each maintenance that a last backup begins.
+// MoveReason is the reason that is recorded for each maintenance which `fleet backup --last` begins.
 const MoveReason = "forgeyard fleet backup --last"
 
-// isClosedBy reports whether an environment is still in the maintenance that a last backup has begun.
+// isClosedBy reports whether an environment is still in the maintenance mode that `fleet backup --last` turned on.
 func isClosedBy(last setup.LastBackup, e service.Environment) bool {
 	return e.Maintenance != nil && e.Maintenance.Reason == MoveReason && slices.Contains(last.Closed, e.Name)
 }
 
-// Departure says what a last backup does.
+// Departure describes what `fleet backup --last`, the final backup before a move to another server, will do.
 type Departure struct {
 	Record setup.LastBackup
 	Sites  []string // Sites lists the domains whose visitors get the maintenance page.
@@ -27,8 +27,8 @@ type Departure struct {
 	BackUp []string // BackUp lists the environments with a backup, including those that were stopped long ago.
 }
 
-// Depart plans a last backup. earlier is the record of an interrupted one. volumes lists the environments of which each
-// host has files.
+// Depart plans the final backup before a move. The parameter earlier is the record of an interrupted attempt. The parameter volumes lists, for each host, the
+// environments that have files on it.
 func Depart(environments []service.Environment, volumes map[string][]string, earlier setup.LastBackup) (d Departure, _ error) {
 	for _, e := range usedFirst(environments) {
 		if e.Latest != nil && !e.Latest.State.Final() && e.Latest.Action != service.Stop {
@@ -73,8 +73,8 @@ func (d *Departure) addData(e service.Environment, ran bool, volumes map[string]
 	}
 }
 
-// CheckOneHistory fails if the new server would have to ask which snapshot to take, at a time when the sites are closed.
-// fleetFork describes other histories of the fleet's own snapshots.
+// CheckOneHistory returns an error if a backup repository has diverging histories of snapshots. The new server would then have to ask which snapshot to
+// restore, while the websites are down. fleetFork describes other histories of the fleet's own snapshots.
 func CheckOneHistory(environments []service.Environment, fleetFork string) error {
 	var accept []string
 	if fleetFork != "" {
@@ -104,7 +104,7 @@ func CheckStillStopped(environments []service.Environment, stops map[string]stri
 	return nil
 }
 
-// Resume plans the return of the environments that a last backup has stopped, on the volumes that they have.
+// Resume plans how to restart the environments that `fleet backup --last` has stopped, with their existing volumes.
 func Resume(environments []service.Environment, last setup.LastBackup) (r Recovery) {
 	for _, e := range usedFirst(environments) {
 		if !slices.Contains(last.Stopped, e.Name) {
@@ -122,7 +122,7 @@ func Resume(environments []service.Environment, last setup.LastBackup) (r Recove
 	return r
 }
 
-// SwitchDaemons takes a step on every daemon, and refuses a name that does not lead to this folder's machine. A majority is
+// SwitchDaemons plans to switch every daemon on or off. It refuses a host name that no longer leads to the machine that this folder installed. A majority is
 // enough to switch the daemons on, so that the loss of one machine does not keep the sites closed.
 func SwitchDaemons(f Facts, kind Kind) (p Plan) {
 	var elsewhere []string
@@ -149,18 +149,18 @@ func SwitchDaemons(f Facts, kind Kind) (p Plan) {
 // RetirementFacts describe the machine on which forgeyard fleet remove --here runs.
 type RetirementFacts struct {
 	Host       string
-	Only       bool // Only is set if it is the fleet's only machine.
+	Only       bool // Only is set if this is the fleet's only machine.
 	DaemonRuns bool
 
-	Moved        bool   // Moved is set if its folder has taken a last backup.
+	Moved        bool   // Moved is set if `fleet backup --last` has been run from this machine's fleet folder.
 	Successor    string // Successor describes the fleet that has restored that backup, if there is one.
 	NoRepository error  // NoRepository says why the successor is unknown.
 
-	NameLeadsAway bool // NameLeadsAway is set if the DNS has only other machines' addresses for its name.
+	NameLeadsAway bool // NameLeadsAway is set if this machine's DNS name resolves only to other machines.
 }
 
-// Retire returns the evidence that a machine has been replaced, or refuses it. The old and the new server have the same name
-// and nearly the same folder, so the command may well be typed on the wrong one.
+// Retire returns the evidence that a machine has been replaced by a new server, or an error if it must not be uninstalled. The old and the new server have
+// the same name and nearly the same folder, so the command may well be typed on the wrong one.
 func Retire(f RetirementFacts) (evidence string, _ error) {
 	switch {
 	case f.Moved && f.DaemonRuns:

@@ -14,7 +14,7 @@ import (
 
 // Hosts is what a restore has found on the hosts of services, by their names in the fleet.
 type Hosts struct {
-	Volumes    map[string][]string // the environments of which each host that has answered had files before the restore
+	Volumes    map[string][]string // for each host that has answered, the environments that had files on it before the restore
 	VolumesNow map[string][]string // VolumesNow is like Volumes, but also has the files that were written since.
 	Successors map[string]string   // Successors maps each replaced host to its successor, or to "" if it has left.
 	Empty      []string            // Empty lists the hosts on which nothing was installed.
@@ -31,26 +31,26 @@ func (h Hosts) hasFiles(host, environment string) bool {
 // RevivalAction is one step that brings an environment back.
 type RevivalAction int
 
-// The actions, in the order in which an environment takes them.
+// These are the actions, in the order in which they are applied to an environment.
 const (
 	RestoreVolumes RevivalAction = iota // RestoreVolumes also starts the service.
-	EmptyVolumes                        // EmptyVolumes accepts that the home has no files.
+	EmptyVolumes                        // EmptyVolumes lets the environment start with empty volumes on its home host.
 	Start                               // Start returns to the revision that ran before the stop.
 	Migrate                             // Migrate deploys the last version again, so that its migration prepares an empty database.
 	Retry                               // Retry restarts a service that could not start while the environments that it uses were down.
-	Open                                // Open ends the maintenance.
+	Open                                // Open ends the environment's maintenance mode.
 )
 
-// Revival brings one environment back. Without actions, the environment starts by itself.
+// Revival is the plan for starting one environment again after a restore. If it has no actions, the environment starts by itself.
 type Revival struct {
 	Turn
 	Actions  []RevivalAction
-	Host     string // Host is the home of RestoreVolumes and EmptyVolumes, or "" if the operator must choose one.
+	Host     string // Host is the host that will hold the data after RestoreVolumes or EmptyVolumes, or "" if the operator must choose one.
 	NewHome  bool   // NewHome is set if Host differs from the present home.
 	Obstacle string // Obstacle is set if only the operator can decide how to continue.
 }
 
-// Commands returns the commands with which an operator takes the actions.
+// Commands returns the command lines with which an operator can perform the actions by hand.
 func (r Revival) Commands() (commands []string) {
 	for _, action := range r.Actions {
 		commands = append(commands, r.command(action))
@@ -78,14 +78,14 @@ func (r Revival) command(action RevivalAction) string {
 	return "forgeyard env maintenance off " + r.Environment
 }
 
-// Recovery lists what brings the environments back, in order.
+// Recovery lists the plans for starting the environments again after a restore, in order.
 type Recovery struct {
 	Revivals []Revival
 	Emptied  []string // Emptied has a note for each environment that starts without its data.
 	Notes    []string
 }
 
-// Commands returns the commands of all revivals.
+// Commands returns the command lines that start all the environments again.
 func (r Recovery) Commands() []string {
 	commands := []string{}
 	for _, revival := range r.Revivals {
@@ -94,8 +94,8 @@ func (r Recovery) Commands() []string {
 	return commands
 }
 
-// Recover plans the return of every environment that is meant to run, except those that are done. last is what a last backup
-// has stopped. No action overwrites files that a host has.
+// Recover plans how to start every environment that is meant to run, except those that are already done. The parameter last records what `fleet backup
+// --last` has stopped. No action overwrites files that a host has.
 func Recover(environments []service.Environment, hosts Hosts, last setup.LastBackup, done []string) (r Recovery) {
 	var earlier []service.Environment
 	for _, e := range usedFirst(environments) {
@@ -110,7 +110,7 @@ func Recover(environments []service.Environment, hosts Hosts, last setup.LastBac
 func (r *Recovery) add(e service.Environment, earlier []service.Environment, hosts Hosts, last setup.LastBackup) {
 	revival, note := hosts.reviveHome(e)
 	if IsStopped(e) && !slices.Contains(last.Stopped, e.Name) {
-		if slices.Contains(revival.Actions, RestoreVolumes) { // A restore would start it, with its workers.
+		if slices.Contains(revival.Actions, RestoreVolumes) { // Restoring the volumes would also start this environment, with its workers.
 			r.Notes = append(r.Notes, fmt.Sprintf("%s was stopped, so its data stays in its backup; to restore and start it: %s", e.Name, revival.Commands()[0]))
 		}
 		return
@@ -129,7 +129,8 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 	isDown := e.HealthState() != service.Healthy
 	switch {
 	case revival.Obstacle != "", slices.Contains(revival.Actions, RestoreVolumes):
-	case isDown && !e.Changed && !slices.Contains(last.Changed, e.Name) && hosts.allEmptied(used): // A deployment would also apply settings that have changed.
+	// Deploy again only if the settings are unchanged, because a deployment would also apply the changed settings.
+	case isDown && !e.Changed && !slices.Contains(last.Changed, e.Name) && hosts.allEmptied(used):
 		revival.Actions = append(revival.Actions, Migrate)
 	case IsStopped(e):
 		revival.Actions = append(revival.Actions, Start)
@@ -145,7 +146,7 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 	r.Revivals = append(r.Revivals, revival)
 }
 
-// turnOf makes an environment wait for the revivals of those that it uses.
+// turnOf returns an environment's place in the start order, which is after the environments that it uses.
 func (r Recovery) turnOf(e service.Environment) Turn {
 	turn := Turn{Environment: e.Name}
 	for _, other := range r.Revivals {
@@ -156,10 +157,10 @@ func (r Recovery) turnOf(e service.Environment) Turn {
 	return turn
 }
 
-// IsStopped reports whether an environment's last decision was a stop.
+// IsStopped reports whether an environment is stopped on purpose, because the last rollout that took effect was a stop.
 func IsStopped(e service.Environment) bool { return e.Live != nil && e.Live.Action == service.Stop }
 
-// reviveHome returns the action that gives a lost home its volumes, if there is one.
+// reviveHome returns the action, if any, that recreates an environment's volumes after the host that held them was lost.
 func (h Hosts) reviveHome(e service.Environment) (r Revival, note string) {
 	r.Environment = e.Name
 	if e.Data == nil || e.Data.Home == "" {
@@ -187,7 +188,7 @@ func (h Hosts) reviveHome(e service.Environment) (r Revival, note string) {
 	case h.hasFiles(successor, e.Name):
 		r.Obstacle = fmt.Sprintf("%s has files of %s; if they are the newest, run: forgeyard env home %[2]s %[1]s; otherwise: %[3]s --to %[1]s",
 			successor, e.Name, restore)
-	case r.Host != "" && !answers: // It may have received writes since the restore began.
+	case r.Host != "" && !answers: // The host does not answer, and its volumes may have received writes since the restore began.
 		r.Obstacle = fmt.Sprintf("%s does not say whether it has files of %s; see: forgeyard env status %[2]s", r.Host, e.Name)
 	case e.Settings.Backup == nil:
 		r.Actions = []RevivalAction{EmptyVolumes}
@@ -197,7 +198,7 @@ func (h Hosts) reviveHome(e service.Environment) (r Revival, note string) {
 	return r, note
 }
 
-// emptiedNote describes the volumes that an environment has lost for good, or returns "".
+// emptiedNote describes the volumes that an environment has lost permanently, or returns "".
 func (h Hosts) emptiedNote(e service.Environment, r Revival) string {
 	switch {
 	case slices.Contains(r.Actions, EmptyVolumes):
@@ -220,7 +221,7 @@ func (h Hosts) emptiedNote(e service.Environment, r Revival) string {
 	return ""
 }
 
-// allEmptied reports whether some of the environments have a home, and all of those have lost their data for good.
+// allEmptied reports whether at least one environment keeps data on a host, and all such environments have lost their data permanently.
 func (h Hosts) allEmptied(environments []service.Environment) (emptied bool) {
 	for _, e := range environments {
 		if e.Data == nil || e.Data.Home == "" {

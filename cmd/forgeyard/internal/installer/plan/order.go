@@ -10,10 +10,10 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Turn places an environment in an order. Turns that do not wait for each other may run at the same time.
+// Turn is an environment's position in a start or stop order. Turns that do not depend on each other may run concurrently.
 type Turn struct {
 	Environment string
-	After       []string // After lists the environments to wait for. Each has an earlier turn, so no cycle can block.
+	After       []string // After lists the environments to wait for. All of them come earlier in the order, so there can be no deadlock.
 }
 
 // usedFirst puts each environment after those that it uses, such as its database.
@@ -51,8 +51,8 @@ func uses(e service.Environment, used string) bool {
 	return slices.Contains(slices.Collect(maps.Values(e.Settings.Uses)), used)
 }
 
-// StopOrder stops each environment after its users. An internal one also waits for all others, because an application may
-// reach a database by its address, without uses.
+// StopOrder returns an order in which each environment stops after the environments that use it. One that serves no visitors also waits for all others,
+// because an application may reach a database by its address without declaring it under `uses`.
 func StopOrder(environments []service.Environment) (turns []Turn) {
 	ordered := usedFirst(environments)
 	slices.Reverse(ordered)

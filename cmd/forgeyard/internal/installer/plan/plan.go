@@ -72,7 +72,7 @@ type Machine struct {
 
 	State        machine.State
 	Unreachable  string // the error that prevented reading State, if any
-	ForeignKeys  bool   // its keys of stored secrets did not come from this folder
+	ForeignKeys  bool   // whether the machine's keys for stored secrets came from somewhere other than this folder
 	Standing     Standing
 	CannotBackUp string // CannotBackUp is the daemon's own report of why it cannot take a backup.
 	OtherBackup  bool   // its daemon backs up another copy of the folder, with changes that this copy lacks
@@ -105,7 +105,7 @@ func (m Machine) reached() bool { return m.Unreachable == "" }
 
 func (m Machine) isEmpty() bool { return m.reached() && m.State.Image == "" }
 
-// isOurs reports whether this folder has installed the machine under this name.
+// isOurs reports whether the machine was installed from this fleet folder, under its current host name.
 func (m Machine) isOurs() bool {
 	if m.State.Owner == "" {
 		return m.reached() && len(m.Released) > 0
@@ -121,7 +121,7 @@ func (m Machine) wanted(path string) string {
 	return ""
 }
 
-// Kind names a step. Every step can be repeated.
+// Kind is the kind of a plan's step. Every step is idempotent.
 type Kind string
 
 // The steps that change the folder.
@@ -142,7 +142,7 @@ const (
 	Install             Kind = "install"
 	InstallCertificates Kind = "install-certificates"
 	InstallKeys         Kind = "install-keys"
-	Restart             Kind = "restart"      // Restart waits until the fleet can spare the process.
+	Restart             Kind = "restart"      // Restart restarts a process, once the fleet can do without it.
 	SwitchImage         Kind = "switch-image" // SwitchImage restarts with the new binary, and rolls back on failure.
 	ReplaceKeeper       Kind = "replace-keeper"
 	RestartKeeper       Kind = "restart-keeper"
@@ -197,7 +197,7 @@ func (s Step) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 type Plan struct {
 	Hosts    []HostPlan `json:"hosts"`
 	Problems []string   `json:"problems"`        // Problems lists the problems of the fleet and of every host.
-	Renew    []Renewal  `json:"renew,omitempty"` // the folder's admin certificate, if it is due
+	Renew    []Renewal  `json:"renew,omitempty"` // the folder's admin certificate, if it is due for renewal
 	Notes    []string   `json:"notes,omitempty"`
 
 	Steps   []Step    `json:"steps,omitempty"`
@@ -224,7 +224,7 @@ func (p *Plan) add(kind Kind, host string, r setup.Role) {
 	p.Steps = append(p.Steps, Step{Kind: kind, Host: host, Role: r})
 }
 
-// refuse records the first reason against the plan. It does nothing for nil.
+// refuse records err as the reason why the plan must not run, unless it already has one. It does nothing for nil.
 func (p *Plan) refuse(err error) {
 	if err == nil || p.Refusal != nil {
 		return

@@ -15,7 +15,7 @@ type Removal struct {
 	Serves  []string // the environments that run on it
 }
 
-// Remove takes a machine out of the fleet and uninstalls it. The facts f describe the remaining daemons.
+// Remove takes a machine out of the fleet and uninstalls it. The parameter f describes the remaining daemons.
 func Remove(f Facts, removal Removal) (p Plan) {
 	m, lost := removal.Machine, removal.Lost
 	switch {

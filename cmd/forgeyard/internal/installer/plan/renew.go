@@ -37,7 +37,7 @@ func (h *HostPlan) planRenewals() {
 			if path.Base(c.Path) != "api.crt" {
 				edited = append(edited, Renewal{c.Path, c.Expires, c})
 			}
-		// This excludes a retired certificate, because then the machine, and not the folder, has missed a CA rotation.
+		// This case excludes a certificate of a retired CA, because then it is the machine, and not the folder, that has missed a CA rotation.
 		case otherAuthority && c.Due && !c.Retired:
 			h.Notes = append(h.Notes, skippedRenewal)
 			return

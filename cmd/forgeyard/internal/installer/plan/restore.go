@@ -28,7 +28,7 @@ const (
 	Succeed        Kind = "succeed"
 	AllowChanges   Kind = "allow-changes" // ends the maintenance mode that the final backup of a planned move began
 	ResumeBackups  Kind = "resume-backups"
-	Revive         Kind = "revive" // Revive brings the environments back, if the operator has asked for that.
+	Revive         Kind = "revive" // Revive restores and starts the environments, if the operator has asked for that.
 	ListLosses     Kind = "list-losses"
 )
 
@@ -133,7 +133,7 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 	default:
 		r.Machines[m.Host] = "has survived, and connects again"
 	}
-	if isSuccessor { // A replacement machine's certificates are already new.
+	if isSuccessor { // Skip a replacement machine, whose certificates are already new.
 		delete(r.Retire, m.Host)
 	}
 	for _, note := range m.backupNotes() {
@@ -142,7 +142,8 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 	return nil
 }
 
-// RestoreSteps lists what is left to do in a phase. others are the machines without a daemon, in the order of fleet.yaml.
+// RestoreSteps lists the steps that remain once a restore has reached the given phase. The parameter others lists the machines without a daemon, in the order
+// of fleet.yaml.
 func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string) (steps []Step) {
 	if phase < setup.DaemonsRun {
 		steps = append(steps, Step{Kind: ReadStore})
@@ -155,7 +156,7 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 	add := func(kind Kind, host string) { steps = append(steps, Step{Kind: kind, Host: host, OnFailure: Continue}) }
 	add(AllowChanges, "")
 	add(RevokeLost, "")
-	for _, host := range slices.Backward(others) { // the hosts of services come first
+	for _, host := range slices.Backward(others) { // Go backwards, so that the hosts of services come first.
 		add(Connect, host)
 	}
 	for _, host := range slices.Sorted(maps.Keys(replaced)) {

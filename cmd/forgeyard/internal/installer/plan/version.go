@@ -23,12 +23,13 @@ const (
 	nodeCertificatePath = "/var/lib/forgeyard/identity/node.crt"
 )
 
-// observed returns each machine once, the daemons first. Every command inspects the daemons, so they have a record of every change.
+// observed returns each inspected machine once, the daemons first. The daemons' machines have a record of every change to the folder, because every command
+// inspects them.
 func (f Facts) observed() []Machine {
 	return slices.Concat(f.Daemons, slices.DeleteFunc(slices.Clone(f.Machines), func(m Machine) bool { return m.Has(setup.Daemon) }))
 }
 
-// Outdated returns a refusal if the fleet has seen a change that the folder lacks.
+// Outdated returns an error if this copy of the fleet's folder lacks a change that was applied to the machines from another copy.
 func (f Facts) Outdated() error {
 	for _, m := range f.observed() {
 		if m.isOurs() && !f.Versions.Include(m.State.Version) {
@@ -58,7 +59,7 @@ func (f Facts) refuseOlderProgram() error {
 	return nil
 }
 
-// NextRound returns a round number above that of every observed folder version, so that a version in that round supersedes them all.
+// NextRound returns a round number (see setup.Version) above that of every folder version on the machines. A version with that round supersedes all of them.
 func (f Facts) NextRound() int {
 	round := f.Versions.Current().Round
 	for _, m := range f.observed() {
@@ -67,8 +68,8 @@ func (f Facts) NextRound() int {
 	return round + 1
 }
 
-// keepIdentities refuses a folder from before a restore or a replacement. A daemon cannot start under another node's identity,
-// so nothing overrides this.
+// keepIdentities refuses a copy of the fleet's folder that has a daemon's old node identity, from before a restore or a replacement of its machine. A daemon
+// cannot start under another node's identity, so nothing overrides this.
 func (f Facts) keepIdentities() error {
 	for _, m := range f.Daemons {
 		i := slices.IndexFunc(m.Files, func(file File) bool { return file.Path == nodeCertificatePath })

@@ -27,7 +27,8 @@ const (
 // request reports the sender's progress to a peer. The peer replies with the progress that it last recorded for the sender.
 type request struct {
 	Start store.NodeProgress `cbor:"1,keyasint"`
-	Now   store.NodeProgress `cbor:"2,keyasint"` // Now is zero in a request that only asks.
+	// Now is the sender's current progress. It is zero if the sender only wants to read the peer's record.
+	Now store.NodeProgress `cbor:"2,keyasint"`
 }
 
 func (w *Witness) handle(_ context.Context, from transport.Peer, body []byte) (any, error) {
@@ -56,8 +57,8 @@ func (w *Witness) exchange(ctx context.Context, peer fsm.NodeID, now store.NodeP
 	return err
 }
 
-// progress returns what to report to the witnesses. It is zero until the cluster has committed this process as the
-// node's, so that a refused copy leaves no trace which would stop the original.
+// progress returns what to report to the witnesses. It is zero until the cluster has accepted this process as the node's current one. Otherwise a refused
+// clone of the node would leave a record that stops the original.
 func (w *Witness) progress() store.NodeProgress {
 	v, self := w.node.View(), w.node.Self()
 	if m, _ := v.Member(self.Node); m.Incarnation != self.Incarnation || m.Role == fsm.Observer || !w.count() {

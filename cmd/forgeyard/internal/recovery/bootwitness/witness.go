@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// duplicatePatience is how long a process waits for an earlier one with its identity to end.
+// duplicatePatience is how long a process waits for an earlier process with the same node identity to exit.
 const duplicatePatience = 10 * time.Second
 
 var (
@@ -54,10 +54,10 @@ type Witness struct {
 
 	stopped  atomic.Bool
 	read     chan struct{} // closed after the first attempt to read PostgreSQL
-	compared sync.Map      // compared holds the fsm.NodeID of each peer that was asked.
+	compared sync.Map      // compared holds the fsm.NodeID of each peer that was already asked for its record of this node.
 
 	file    sync.Mutex // held while the boot count is written to disk, so no other work may wait for this mutex
-	counted bool       // this start is counted on disk
+	counted bool       // whether the boot count on disk includes this start
 
 	mu                        sync.Mutex
 	peers                     map[fsm.NodeID]store.NodeProgress
@@ -100,7 +100,7 @@ func behind(start, earlier store.NodeProgress) bool {
 // judge stops the daemon if a witness's record shows that the data directory is an old copy.
 func (w *Witness) judge(witness string, known store.NodeProgress) {
 	switch {
-	case w.start.Founded == 0: // The leader decides about a member that starts without any state.
+	case w.start.Founded == 0: // A member that starts without any Raft state is not judged here. The leader decides whether it may return.
 	case known.Founded > w.start.Founded:
 		w.stop(errRefounded.Because("the quorum was recovered in generation %d, and this node is from before that", known.Founded))
 	case behind(w.start, known):
@@ -111,7 +111,7 @@ func (w *Witness) judge(witness string, known store.NodeProgress) {
 		}
 		w.file.Lock()
 		defer w.file.Unlock()
-		// Save the verdict. Otherwise a later start that reaches no witness would vote.
+		// Record on disk that the directory is an old copy. Otherwise a later start that reaches no witness would vote.
 		w.cfg.Stop(errors.Join(outdated(evidence), w.cfg.Files.SetBoots(raftnode.Boots{Count: w.boots.Count, Outdated: evidence})))
 	}
 }

@@ -26,7 +26,7 @@ const (
 	saveEvery = 900 * time.Millisecond
 )
 
-// Witness is this node's copy of what PostgreSQL has acknowledged.
+// Witness is this node's record of the latest commit that PostgreSQL has acknowledged.
 type Witness struct {
 	*store.Witness
 	host atomic.Pointer[module.Host] // nil until the module is made
@@ -43,7 +43,7 @@ func Open(dataDir string, self fsm.NodeID, log *slog.Logger) *Witness {
 	return w
 }
 
-// askPeers learns what the other members know. One that does not answer in time is left out.
+// askPeers fetches the other members' records of acknowledged commits. It skips a member that does not answer in time.
 func (w *Witness) askPeers(ctx context.Context) {
 	host := w.host.Load()
 	if host == nil || host.Endpoint == nil {
@@ -65,7 +65,7 @@ func (w *Witness) askPeers(ctx context.Context) {
 	wg.Wait()
 }
 
-// Learn merges another node's copy, as JSON.
+// Learn merges another node's record of acknowledged commits, which is given as JSON.
 func (w *Witness) Learn(text []byte) {
 	var known store.Witnessed
 	if json.Unmarshal(text, &known) == nil {

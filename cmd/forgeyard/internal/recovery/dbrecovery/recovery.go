@@ -67,7 +67,8 @@ func (r Recovery) plan(ctx context.Context, patience time.Duration) (model.Datab
 	if err != nil {
 		return model.DatabaseRecovery{}, err
 	}
-	v := r.Backend.View() // Read the view after the database. Otherwise a fence raised in between would seem to be ahead of it.
+	// Read the Raft view after the database. Otherwise, if a role got a new epoch between the two reads, the database would wrongly seem to be ahead of Raft.
+	v := r.Backend.View()
 	p := model.DatabaseRecovery{
 		APIVersion: "forgeyard.dev/v1", Kind: "DatabaseRecovery", ClusterID: v.ClusterID, Database: db, Reason: cmp.Or(r.Reason, db.Problem),
 		From: v.Generation, To: max(v.Generation, db.Generation, db.HighestFence.Generation) + 1,

@@ -27,7 +27,7 @@ var protocol = fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
 
 // Peer is a known cluster member, or a configured seed address.
 type Peer struct {
-	Name     string              `json:"name,omitempty"` // empty for a seed
+	Name     string              `json:"name,omitempty"` // empty for a seed address
 	Address  string              `json:"address"`
 	Presence membership.Presence `json:"presence"`
 }
@@ -61,7 +61,7 @@ func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) 
 	if err := db.QueryRow(ctx, "SELECT coalesce(max(epoch), 0) FROM coordination.audit").Scan(&highest); err != nil {
 		return 0, err
 	}
-	if !s.cfg.Postgres.Owner.IsZero() { // the last daemon may have been of an older build
+	if !s.cfg.Postgres.Owner.IsZero() { // Run the migrations, because the last daemon may have been an older Forgeyard release.
 		if err := db.Migrate(ctx); err != nil {
 			return 0, err
 		}

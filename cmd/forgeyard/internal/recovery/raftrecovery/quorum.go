@@ -51,7 +51,7 @@ type Plan struct {
 	Store      model.StoreSurvey `json:"store"`
 	From       fsm.Generation    `json:"from_generation"`
 	To         fsm.Generation    `json:"to_generation"`
-	Epoch      fsm.Epoch         `json:"epoch"` // every new epoch is above it
+	Epoch      fsm.Epoch         `json:"epoch"` // Every epoch after the recovery is higher than this one.
 	Notes      []string          `json:"notes"`
 	Files      []string          `json:"files"`               // Files lists the files to set aside.
 	SetAside   string            `json:"set_aside,omitempty"` // SetAside is the directory to which the files were moved.
@@ -130,7 +130,7 @@ func (p *Plan) note(applies bool, text string) {
 	}
 }
 
-// readSource fills in the old state. It returns what the node's own store holds, which may be nothing.
+// readSource fills in the state from which to recover. It returns the content of the node's own Raft store, which may be empty.
 func (s *Stopped) readSource(from Source, p *Plan) (own fsm.View, err error) {
 	state, at, unreadable := s.files.Read()
 	if unreadable == nil {

@@ -9,7 +9,7 @@ import (
 
 const actionReset = "node.reset"
 
-// Reset is what a reset sets aside, or has set aside.
+// Reset lists the files that `node reset` will move, or has moved, out of the data directory.
 type Reset struct {
 	APIVersion string   `json:"apiVersion"`
 	Kind       string   `json:"kind"`
@@ -26,7 +26,7 @@ func (s *Stopped) PlanReset() Reset {
 	}
 }
 
-// Reset sets the node's state aside. confirm must be the node's name.
+// Reset moves the node's state files into a backup directory. confirm must be the node's name.
 func (s *Stopped) Reset(ctx context.Context, confirm string) (r Reset, err error) {
 	r = s.PlanReset()
 	if confirm != r.Node {

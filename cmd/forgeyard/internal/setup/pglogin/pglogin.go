@@ -43,7 +43,8 @@ func MoveFiles(dsn string, move func(option, path string) (string, error)) (move
 func ScramVerifier(password string) string {
 	const rounds = 4096
 	salt := []byte(rand.Text()[:16])
-	salted, _ := pbkdf2.Key(sha256.New, password, salt, rounds, sha256.Size) // It cannot fail with these sizes.
+	// The error is ignored, because the key derivation cannot fail with these sizes.
+	salted, _ := pbkdf2.Key(sha256.New, password, salt, rounds, sha256.Size)
 	key := func(name string) []byte {
 		h := hmac.New(sha256.New, salted)
 		h.Write([]byte(name))
