@@ -212,7 +212,8 @@ func TestLeaseIsNotStartedAgainAfterItsJournalEntryIsLost(t *testing.T) {
 	again := newGate()
 	again.let()
 	p.agent("a", dir, again, "d1")
-	p.awaitLeaseState(p.lease("a", nil), "done") // The daemon would have offered the forgotten lease by now.
+	// Once a later lease has finished, the daemon would have offered the forgotten lease too, if it were going to.
+	p.awaitLeaseState(p.lease("a", nil), "done")
 	require.Zero(t, again.starts(forgotten))
 	require.Equal(t, "active", one[string](p, `SELECT state FROM forge.leases WHERE id = $1::text::uuid`, forgotten), "it runs out")
 }
@@ -234,7 +235,7 @@ func TestAgentRefusesAnOfferWithAStaleEpoch(t *testing.T) {
 	p.exec(`ALTER TABLE forge.dispatch DISABLE TRIGGER USER`)
 	p.exec(`UPDATE forge.dispatch SET epoch = 8 WHERE lease_id = $1::text::uuid`, stale) // Simulate a replaced scheduler.
 	p.agent("a", dir, ex, "d1")
-	p.awaitLeaseState(p.lease("a", nil), "done") // The daemon has offered the stale lease by now.
+	p.awaitLeaseState(p.lease("a", nil), "done") // Once a later lease has finished, the daemon must have offered the stale lease too.
 	require.Zero(t, ex.starts(stale))
 	require.Equal(t, "open", one[string](p, `SELECT state FROM forge.dispatch WHERE lease_id = $1::text::uuid`, stale))
 	require.False(t, one[bool](p, `SELECT accepted_at IS NOT NULL FROM forge.leases WHERE id = $1::text::uuid`, stale), "a refusal is no failed start")

@@ -100,7 +100,7 @@ func (p *plane) waits() {
 func neighbour(of string) string {
 	worker := func(agent string) uint32 {
 		h := fnv.New32a()
-		_, _ = h.Write([]byte(agent)) // never fails
+		_, _ = h.Write([]byte(agent)) // Writing to a hash never fails.
 		return h.Sum32() % 2
 	}
 	other := "a"

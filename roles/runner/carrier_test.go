@@ -184,19 +184,19 @@ func carry(t *testing.T, dir string, w *memoryStore, ex runner.Executor, change 
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	var serving sync.WaitGroup
-	transfers := runner.NewSessions(runner.SessionsConfig{Transfers: w, Timing: quick}) // It serves only transfers.
+	transfers := runner.NewSessions(runner.SessionsConfig{Transfers: w, Timing: quick}) // This Sessions value serves only transfer streams.
 	serve := func(f runner.Frames) {
 		serving.Go(func() {
 			defer f.Close()
 			defer context.AfterFunc(ctx, f.Close)()
-			_ = transfers.ServeStream(ctx, "a", f) // the agent sees the stream end
+			_ = transfers.ServeStream(ctx, "a", f) // The error is ignored, because the agent notices that the stream has ended.
 		})
 	}
 	t.Cleanup(func() { cancel(); serving.Wait() })
 	s := scripted{t: t, links: make(chan runner.Link, 1), serve: serve, change: change}
 	l, stop := s.run(dir, ex, runner.Welcome{TTL: quick.LeaseTTL, Every: 50 * time.Millisecond})
 	p := &pumped{Link: l, in: make(chan runner.Message, 1<<14)}
-	serving.Go(p.pump) // It returns when the agent closes the link.
+	serving.Go(p.pump) // The goroutine returns when the agent closes the connection.
 	t.Cleanup(stop)
 	return &carried{T: t, Link: p, memoryStore: w, scripted: s, dir: dir, stop: stop}
 }
@@ -220,7 +220,7 @@ func (p *pumped) pump() {
 			for _, l := range m.Beat.Leases {
 				pulse.Alive = append(pulse.Alive, l.Lease)
 			}
-			_ = p.Send(context.Background(), runner.Message{Pulse: pulse}) // Receive reports a broken link.
+			_ = p.Send(context.Background(), runner.Message{Pulse: pulse}) // The error is ignored, because Receive reports a broken connection.
 		}
 		p.in <- m
 	}

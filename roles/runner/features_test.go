@@ -154,9 +154,10 @@ func TestExitStatusesFollowShellConventions(t *testing.T) {
 		143: {Run: "kill $$"},
 		127: {Argv: []string{"no-such-program"}},
 		126: {Steps: script("644", "bin/tool")},
-		7:   {Steps: script("755", "tool"), Env: map[string]string{"PATH": "bin:/usr/bin:/bin"}}, // no #!, and a relative PATH
-		1:   {Run: "false\ntrue"},
-		0:   {Run: `set -u; test "$USER $LOGNAME" = "$(id -un) $(id -un)"; "$SHELL" -c true; cd /; test -d "$HOME" -a -d "$TMPDIR"`},
+		// a script without a #! line, found through a relative PATH entry
+		7: {Steps: script("755", "tool"), Env: map[string]string{"PATH": "bin:/usr/bin:/bin"}},
+		1: {Run: "false\ntrue"},
+		0: {Run: `set -u; test "$USER $LOGNAME" = "$(id -un) $(id -un)"; "$SHELL" -c true; cd /; test -d "$HOME" -a -d "$TMPDIR"`},
 	} {
 		_, j, log := d.finish(job)
 		require.Equal(t, &want, j.Leases[0].ExitCode, "%s %s", j.Reason, log)
@@ -171,7 +172,7 @@ func TestEveryChildProcessGetsTheGracePeriod(t *testing.T) {
 	tool := `trap 'sleep 0.3; touch $1; exit' TERM; sh -c 'echo $$ >> pids; exec sleep 300' & wait`
 	require.NoError(t, os.WriteFile(filepath.Join(tk.Dir, "tool"), []byte(tool), 0o600))
 	p := processes()
-	p.Grace = 2 * soon // the task ends when its last process does
+	p.Grace = 2 * soon // A long grace period does not delay the test, because the task ends as soon as its last process exits.
 	end, exits := started(t, p, tk)
 	pids(t, tk.Dir, detached+1)
 	end(nil)

@@ -12,8 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// Two daemons take the same submission at the same moment. The database decides
-// which is the first; the other answers with the same run.
+// Two daemons receive the same submission at the same moment. The database decides which is the first; the other answers with the same run.
 func TestConcurrentDuplicateSubmissionsCreateOneRun(t *testing.T) {
 	t.Parallel()
 	t.Run("one key on two daemons", func(t *testing.T) {

@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 			panic(err)
 		}
 		os.Exit(0)
-	case len(os.Args) == 3 && os.Args[1] == execute: // this process plays an agent
+	case len(os.Args) == 3 && os.Args[1] == execute: // this process acts as an agent
 		playAgent(os.Args[2])
 		os.Exit(0)
 	}

@@ -46,7 +46,7 @@ func spooled(t *testing.T, dir string) (bytes int64) {
 	require.NoError(t, err)
 	for _, e := range logs {
 		info, err := e.Info()
-		if os.IsNotExist(err) { // the agent has just removed it
+		if os.IsNotExist(err) { // The agent has just removed the file.
 			continue
 		}
 		require.NoError(t, err)

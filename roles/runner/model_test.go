@@ -143,7 +143,7 @@ func (b *bench) finish(lease string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	close(b.running[lease])
-	b.running[lease] = make(chan struct{}) // It stays open until Run has returned.
+	b.running[lease] = make(chan struct{}) // The channel stays open until Run has returned.
 }
 
 // offered is the test model's state of one offered lease.
@@ -183,7 +183,7 @@ func (s *session) begin(t *rapid.T) {
 	s.stop = func() {
 		cancel()
 		if err := <-ended; err != nil {
-			panic(err) // Nothing else uses the directory.
+			panic(err) // This cannot happen, because nothing else uses the directory.
 		}
 	}
 	synctest.Wait()
@@ -304,7 +304,7 @@ func sessionMachine(t *rapid.T, done map[string]int) {
 		"the link breaks":          func(*rapid.T) { s.peer.cut(); clear(s.waiting) },
 		"a link comes": func(*rapid.T) {
 			s.peer.locked(func() { s.peer.up = true })
-			<-time.After(6 * time.Second) // beyond the longest back-off
+			<-time.After(6 * time.Second) // Wait longer than the longest backoff.
 		},
 		"the database gives it to nobody any more": func(t *rapid.T) {
 			running(t, func(lease string) {

@@ -88,7 +88,7 @@ func TestStepInheritsOnlyTheStandardFileDescriptors(t *testing.T) {
 	require.NoError(t, err)
 	defer r.Close()
 	defer w.Close()
-	stray, err := syscall.Dup(int(w.Fd())) // without close-on-exec, as inherited
+	stray, err := syscall.Dup(int(w.Fd())) // The duplicate has no close-on-exec flag, like a descriptor that the agent has inherited.
 	require.NoError(t, err)
 	defer func() { require.NoError(t, syscall.Close(stray)) }()
 	var out bytes.Buffer
@@ -183,7 +183,7 @@ func TestTaskCanHandleSIGTERM(t *testing.T) {
 	pids(t, tk.Dir, 1)
 	cancel()
 	require.Equal(t, 5, *(<-exits).Code)
-	require.Contains(t, out.String(), "bye\n") // the shell may also say that its sleep was terminated
+	require.Contains(t, out.String(), "bye\n") // Use Contains, because the shell may also print that its sleep was terminated.
 }
 
 // uniqueLease returns a lease ID that no other task on this machine has, because orphaned processes are found and

@@ -31,7 +31,7 @@ func TestRestartedAgentWaitsForOldJobsToExit(t *testing.T) {
 	guard, err := os.OpenFile(filepath.Join(dir, "work.lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	require.NoError(t, err)
 	defer guard.Close()
-	require.NoError(t, syscall.Flock(int(guard.Fd()), syscall.LOCK_SH)) // a supervisor of the old process
+	require.NoError(t, syscall.Flock(int(guard.Fd()), syscall.LOCK_SH)) // Hold the lock as a supervisor of the old agent process would.
 
 	s := scripted{t: t, links: make(chan runner.Link, 1)}
 	a, err := runner.NewAgent(runner.AgentConfig{Endpoints: []string{"127.0.0.1:1"}, Dialer: s, Dir: dir, Slots: 1, Executor: newGate(), Timing: quick})
@@ -61,7 +61,7 @@ func TestRestartedAgentKillsOrphans(t *testing.T) {
 		job := exec.CommandContext(t.Context(), "sleep", "300")
 		job.Env = runner.Environment(runner.Task{Lease: lease})
 		require.NoError(t, job.Start())
-		t.Cleanup(func() { _ = job.Wait() }) // Wait only reports that the job was killed.
+		t.Cleanup(func() { _ = job.Wait() }) // The error is ignored, because it only says that the job was killed.
 		return job.Process.Pid
 	}
 	dir := t.TempDir()

@@ -158,7 +158,7 @@ func TestAgentEnforcesAndPersistsItsEpochWatermark(t *testing.T) {
 	require.Equal(t, runner.Reread, verdict(l, "l4", 1, 5))
 	require.Equal(t, runner.Accepted, verdict(l, "l1", 1, 6), "a repeated order is accepted again and starts nothing")
 
-	// A running lease of an older generation is dropped, one of this generation is not.
+	// The agent must drop a running lease of an older generation, and keep one of the current generation.
 	say(t, l, runner.Message{Start: &runner.Start{Lease: "l1", Granted: true}})
 	say(t, l, runner.Message{Start: &runner.Start{Lease: "l1", Granted: true}})
 	require.Eventually(t, func() bool { return ex.starts("l1") == 1 }, soon, time.Millisecond)
@@ -230,7 +230,7 @@ func TestLostLeaseIsDropped(t *testing.T) {
 	require.Equal(t, "l1", hear(t, l, release).Lease)
 	say(t, l, runner.Message{Completed: &runner.Completed{Lease: "l1"}})
 	require.NoError(t, l.Close())
-	l = s.accept(runner.Welcome{}) // This confirms no lease.
+	l = s.accept(runner.Welcome{}) // The daemon's Welcome message confirms none of the agent's leases.
 	require.Equal(t, "l2", hear(t, l, release).Lease)
 }
 

@@ -65,7 +65,7 @@ func TestBadInputOrOutputFailsTheAttemptWithAReason(t *testing.T) {
 			o.Source = w.keep(t, map[string]string{"x": ""})
 			o.Inputs = []runner.Input{{Job: "a", Name: "b", Digest: w.keep(t, map[string]string{"x/y": ""})}}
 		}, runner.Errored, "x is a directory in one archive but not in another"},
-		{func(o *runner.Offer) { // each fits on the agent's disk, and is stored in a few kB
+		{func(o *runner.Offer) { // Each input alone fits on the agent's disk, and takes only a few kB when compressed.
 			o.Source = w.keep(t, map[string]string{"x": strings.Repeat("\x00", 40<<20)})
 			o.Inputs = []runner.Input{{Job: "a", Name: "b", Digest: w.keep(t, map[string]string{"y": strings.Repeat("\x00", 40<<20)})}}
 		}, runner.Errored, "the output b of a cannot be unpacked: FY-TAR-006"},
@@ -105,8 +105,7 @@ func TestAttemptWaitsForAnUnavailableStore(t *testing.T) {
 	require.Equal(t, "content\n", string(done.Tail))
 }
 
-// Output arrives while the job runs. No line is lost or duplicated when streams break before or after an
-// The log arrives without gaps or duplicates, even if its streams break before or after an acknowledgement.
+// The log arrives while the job runs, without gaps or duplicates, even if its streams break before or after an acknowledgement.
 func TestLogIsStreamedWithoutLossOrDuplicates(t *testing.T) {
 	t.Parallel()
 	w := newMemoryStore()
@@ -208,7 +207,7 @@ func TestTruncatedLogGetsANotice(t *testing.T) {
 			c.ends()
 			say(t, c.Link, runner.Message{Completed: &runner.Completed{Lease: "closed", Accepted: true}})
 			c.begin(shell("open", "printf "+output))
-			for c.ends().Lease != "open" { // the first result may have been repeated
+			for c.ends().Lease != "open" { // Skip any repetitions of the first lease's result.
 			}
 			c.begin(shell("released", "printf "+output+"; exec sleep 300"))
 			require.Eventually(t, func() bool {
@@ -221,7 +220,7 @@ func TestTruncatedLogGetsANotice(t *testing.T) {
 				require.NoError(t, os.Truncate(filepath.Join(dir, "logs", lease+".log"), onDisk))
 				w.locked(func() { w.logs[lease] = []byte(output[:tc.stored]) })
 			}
-			carry(t, dir, w, processes()).stop() // This process cannot reach the store, so it leaves the log to the next.
+			carry(t, dir, w, processes()).stop() // This agent process cannot reach the store, so it leaves the log for the next process to upload.
 			w.setDown(false)
 			carry(t, dir, w, processes())
 			want := output[:max(onDisk, tc.stored)]

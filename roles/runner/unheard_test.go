@@ -31,7 +31,7 @@ func (u *replyLosingDatabase) Batch(ctx context.Context, fill func(*pgx.Batch)) 
 	err := u.Database.Batch(ctx, func(b *pgx.Batch) {
 		fill(b)
 		for _, q := range b.QueuedQueries {
-			_, _ = fmt.Fprintln(kind, q.SQL) // never fails
+			_, _ = fmt.Fprintln(kind, q.SQL) // Writing to a hash never fails.
 		}
 	})
 	if err != nil {

@@ -50,7 +50,7 @@ func TestDisconnectIsRecordedAfterADatabaseOutage(t *testing.T) {
 	back.stop()
 	require.Eventually(t, func() bool { return db.missed.Load() >= 3 }, soon, time.Millisecond, "both ends were missed, and one was tried again")
 	require.True(t, linked("gone"))
-	hello, err := p.net.Dialer("gone").Dial(t.Context(), "d1") // it is refused, and the agent never comes back
+	hello, err := p.net.Dialer("gone").Dial(t.Context(), "d1") // The daemon refuses this Hello, and the agent never reconnects.
 	require.NoError(t, err)
 	require.NoError(t, hello.Send(t.Context(), runner.Message{Hello: &runner.Hello{Protocol: runner.ProtocolVersion, Session: "next", Slots: 1}}))
 	_, err = hello.Receive(t.Context())

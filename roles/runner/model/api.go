@@ -37,7 +37,7 @@ type AgentInfo struct {
 	DrainRequestedAt *time.Time   `json:"drain_requested_at,omitempty"`
 	QuarantinedAt    *time.Time   `json:"quarantined_at,omitempty"`
 	QuarantineReason string       `json:"quarantine_reason,omitempty"`
-	Leases           []AgentLease `json:"leases,omitempty"` // active ones; only GET /v1/agents/{id} fills it
+	Leases           []AgentLease `json:"leases,omitempty"` // the agent's active leases; filled in only by GET /v1/agents/{id}
 }
 
 // AgentLease is a lease that an agent holds.

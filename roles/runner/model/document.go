@@ -80,10 +80,10 @@ type Run struct {
 	ID          string    `json:"id"` // ULID
 	Name        string    `json:"name"`
 	Queue       string    `json:"queue"`
-	Source      string    `json:"source,omitempty"` // digest
+	Source      string    `json:"source,omitempty"` // the digest of the run's source archive
 	State       RunState  `json:"state"`
 	SubmittedBy string    `json:"submitted_by,omitempty"`
-	SubmittedAt time.Time `json:"submitted_at"`          // database time
+	SubmittedAt time.Time `json:"submitted_at"`          // by the database's clock
 	AdmittedBy  string    `json:"admitted_by,omitempty"` // the revision of the policy modules that admitted the run
 	Counts      Counts    `json:"counts"`
 	Jobs        []Job     `json:"jobs,omitempty"` // in submission order; only GET /v1/runs/{id} fills it
@@ -100,7 +100,7 @@ type Job struct {
 	Steps        []Step     `json:"steps"`
 	Labels       []string   `json:"labels,omitempty"`
 	Pool         string     `json:"pool,omitempty"`    // the pool of agents that may run it
-	Secrets      []string   `json:"secrets,omitempty"` // names only
+	Secrets      []string   `json:"secrets,omitempty"` // the names of the job's secrets, without their values
 	Needs        []string   `json:"needs,omitempty"`   // includes the jobs of JobSpec.After
 	Outputs      []Output   `json:"outputs,omitempty"`
 	Priority     int        `json:"priority"`
@@ -120,7 +120,7 @@ type Job struct {
 	AllowFailure bool     `json:"allow_failure,omitempty"`
 	Cache        []string `json:"cache,omitempty"`
 	Image        string   `json:"image,omitempty"`
-	Services     []string `json:"services,omitempty"`    // names only
+	Services     []string `json:"services,omitempty"`    // the names of the job's service containers
 	ReusedFrom   string   `json:"reused_from,omitempty"` // the earlier run whose result, log and outputs this job reuses
 }
 
@@ -156,7 +156,7 @@ type Lease struct {
 	ExitCode   *int           `json:"exit_code,omitempty"` // as a shell reports it; absent when the agent killed the program
 	Duration   *Duration      `json:"duration,omitempty"`  // as the agent measured it
 	Reason     string         `json:"reason,omitempty"`
-	LogBytes   int64          `json:"log_bytes"`                     // stored so far
+	LogBytes   int64          `json:"log_bytes"`                     // the bytes of the log that are stored so far
 	LogFinal   bool           `json:"log_final"`                     // the log is complete
 	Cancelled  *time.Time     `json:"cancel_requested_at,omitempty"` // when its cancellation was requested
 	Artifacts  []Artifact     `json:"artifacts,omitempty"`           // the attempt's stored outputs
@@ -189,7 +189,7 @@ const (
 	Errored   Outcome = "error"     // could not be started
 )
 
-// JobState is the state that a completion with this outcome moves its job to.
+// JobState returns the state that a job gets when an attempt ends with this outcome.
 func (o Outcome) JobState() JobState {
 	switch o {
 	case Succeeded:

@@ -21,7 +21,7 @@ const (
 	FeatureSecrets = "forgeyard:secrets" // the agent has a directory of secrets
 
 	FeatureCaches     = "forgeyard:caches"
-	FeatureCacheTimes = "forgeyard:cache-times" // caches never make a changed file look up to date; no job requires it
+	FeatureCacheTimes = "forgeyard:cache-times" // the agent's caches never make a changed file look up to date; no job requires this label
 	FeatureContainers = "forgeyard:containers"  // the agent has Podman or Docker
 	FeatureServices   = "forgeyard:services"    // the agent can start a job's services
 	FeatureDocker     = "forgeyard:docker"      // jobs can reach a Docker engine that runs as root; no job requires it
@@ -90,7 +90,7 @@ func (j JobSpec) Stored() (env map[string]string, labels []string) {
 		labels = append(labels, FeatureContainers)
 	}
 	if len(j.Services) > 0 {
-		text, _ := json.Marshal(j.Services) // Strings and numbers cannot fail to encode.
+		text, _ := json.Marshal(j.Services) // The error is ignored, because strings and numbers can always be encoded.
 		env[servicesVariable], labels = string(text), append(labels, FeatureServices)
 	}
 	if len(j.Cache) > 0 {
@@ -115,7 +115,7 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 		case imageVariable:
 			x.Image = value
 		case servicesVariable:
-			_ = json.Unmarshal([]byte(value), &x.Services) // The value is valid, because only Stored writes it.
+			_ = json.Unmarshal([]byte(value), &x.Services) // The error is ignored, because only the method Stored writes this value.
 		case cachesVariable:
 			x.Caches = strings.Split(value, "\n")
 		case cacheScopeVariable:

@@ -76,7 +76,7 @@ func (j JobSpec) validateAfter(at map[string]int) error {
 func cycle(jobs []JobSpec, at map[string]int) []int {
 	const (
 		fresh = iota
-		open  // The job is on the path that is being walked.
+		open  // The job is on the current path of the depth-first search.
 		done
 	)
 	mark := make([]uint8, len(jobs))

@@ -75,27 +75,29 @@ type RunSpec struct {
 type Step struct {
 	Name string   `json:"name,omitempty" cbor:"1,keyasint,omitempty"` // shown in the log
 	Argv []string `json:"argv" cbor:"2,keyasint"`                     // the program and its arguments
-	Run  string   `json:"run,omitempty" cbor:"-"`                     // instead of Argv: a script, stored as the Argv that ShellArgv gives
+	// a shell script to run instead of Argv; it is stored as the Argv that ShellArgv returns
+	Run string `json:"run,omitempty" cbor:"-"`
 }
 
 // JobSpec describes a job, whose steps run in one working directory on one agent.
 type JobSpec struct {
 	Name    string            `json:"name"`              // unique within the run
-	Argv    []string          `json:"argv,omitempty"`    // short for one step without a name
-	Run     string            `json:"run,omitempty"`     // short for one step that is a script
+	Argv    []string          `json:"argv,omitempty"`    // shorthand for a single unnamed step with these arguments
+	Run     string            `json:"run,omitempty"`     // shorthand for a single step that runs this script
 	Steps   []Step            `json:"steps,omitempty"`   // 1 to MaxSteps, in order; the first that fails ends the attempt
 	Env     map[string]string `json:"env,omitempty"`     // added to the agent's small base environment
 	Secrets []string          `json:"secrets,omitempty"` // the names of the secrets that the job gets as environment variables
-	Labels  []string          `json:"labels,omitempty"`  // the agent must carry all of them
+	Labels  []string          `json:"labels,omitempty"`  // the labels that an agent must have to run the job
 	// jobs of this run that must succeed first; their outputs are unpacked into the working directory
-	Needs        []string `json:"needs,omitempty"`
-	Outputs      []Output `json:"outputs,omitempty"`       // the files in the working directory that are stored when the job ends
-	Priority     int      `json:"priority,omitempty"`      // -100 to 100, higher first
-	Timeout      Duration `json:"timeout,omitempty"`       // 0 means DefaultTimeout
-	AttemptLimit int      `json:"attempt_limit,omitempty"` // includes lost leases; 1 to MaxAttemptLimit, or 0 for the default
+	Needs    []string `json:"needs,omitempty"`
+	Outputs  []Output `json:"outputs,omitempty"`  // the files in the working directory that are stored when the job ends
+	Priority int      `json:"priority,omitempty"` // -100 to 100, higher first
+	Timeout  Duration `json:"timeout,omitempty"`  // 0 means DefaultTimeout
+	// the maximum number of attempts, including those whose lease was lost; 1 to MaxAttemptLimit, or 0 for the default
+	AttemptLimit int      `json:"attempt_limit,omitempty"`
 	Retries      int      `json:"retries,omitempty"`       // how often a failed attempt is repeated, 0 to MaxRetries
 	After        []string `json:"after,omitempty"`         // jobs that must succeed first, as with Needs, but whose outputs this job does not get
-	When         When     `json:"when,omitempty"`          // the result of its dependencies for which the job runs; "" means OnSuccess
+	When         When     `json:"when,omitempty"`          // which result of its dependencies lets the job run; "" means OnSuccess
 	AllowFailure bool     `json:"allow_failure,omitempty"` // its failure fails neither the run nor the jobs that wait for it
 	Cache        []string `json:"cache,omitempty"`         // directories that the agent keeps between jobs; "~/" is HOME
 	Image        string   `json:"image,omitempty"`         // the steps run in a container of this image

@@ -7,7 +7,7 @@ import "slices"
 const (
 	// FeatureStoredSecrets is the label of an agent that can ask its daemon for a job's secrets.
 	FeatureStoredSecrets = "forgeyard:stored-secrets"
-	// TrustedLabel is on the agents that an operator trusts, and on the jobs that only those may run.
+	// TrustedLabel is the label of the agents that an operator trusts, and of the jobs that only those agents may run.
 	TrustedLabel = "@trusted"
 	// SecretRightLabel marks the jobs of builds that may use secrets. Every agent has this label, and a trusted agent runs only jobs that have it.
 	SecretRightLabel = "@secret-right"

@@ -90,7 +90,7 @@ func (d dialer) open(addr string) (runner.Frames, error) {
 	a, b := wiretest.FramePipe()
 	to.serving.Go(func() {
 		defer context.AfterFunc(to.ctx, b.Close)()      // Close the stream when the daemon stops.
-		_ = to.sessions.ServeStream(to.ctx, d.agent, b) // the agent sees the stream end
+		_ = to.sessions.ServeStream(to.ctx, d.agent, b) // The error is ignored, because the agent notices that the stream has ended.
 	})
 	return a, nil
 }

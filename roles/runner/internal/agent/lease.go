@@ -24,11 +24,11 @@ const (
 
 // lease is the agent's state of one lease. The mutex of leaseTable guards its fields.
 type lease struct {
-	attempt.Job // only Offer is set unless this process has started the lease
+	attempt.Job // Only the field Offer is set, unless this process has started the lease.
 
 	phase    phase
-	answered time.Time               // when the acceptance was first sent: the lease ends no earlier than TTL after it
-	report   wire.Message            // Complete or Release
+	answered time.Time               // when the agent first sent its acceptance; the lease expires no earlier than one TTL after that
+	report   wire.Message            // the Complete or Release message for the daemon
 	reported bool                    // the report was sent at least once
 	silent   bool                    // the attempt has ended without output, so no log is being shipped
 	synced   atomic.Bool             // set once the start is synced to disk; only then do heartbeats extend the lease, so that it expires if the disk hangs

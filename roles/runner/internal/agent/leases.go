@@ -69,7 +69,7 @@ func (t *leaseTable) Answer(o wire.Offer) (wire.Message, error) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if newGeneration { // a restored database may not know the leases of earlier generations
+	if newGeneration { // Drop the leases of earlier generations, because a database that was restored from a backup may not know them.
 		for _, l := range t.held {
 			if l.Offer.Generation < o.Generation {
 				t.drop(l)
@@ -80,7 +80,8 @@ func (t *leaseTable) Answer(o wire.Offer) (wire.Message, error) {
 	case l != nil && l.phase == phaseEnded:
 		return l.report, nil
 	case l != nil && l.dropped:
-		return answer(o.Lease, wire.Busy), nil // The lease is busy until all its processes have exited.
+		// The agent has lost this lease and is killing its job. Refuse the offer as busy until all its processes have exited.
+		return answer(o.Lease, wire.Busy), nil
 	case l != nil:
 		return answer(o.Lease, wire.Accepted), nil
 	case t.journal.HasStarted(o.Lease):
@@ -112,7 +113,7 @@ func (t *leaseTable) Start(s wire.Start, ttl time.Duration) error {
 	defer t.mu.Unlock()
 	l := t.held[s.Lease]
 	if l == nil || l.phase != phaseAccepted {
-		return nil // a repeated Start
+		return nil // Ignore a repeated Start message.
 	}
 	if !s.Granted {
 		delete(t.held, s.Lease)
@@ -279,7 +280,7 @@ func (t *leaseTable) hasReports() bool {
 	return t.occupied() < len(t.held)
 }
 
-// close refuses new leases from now on. idle is closed when no attempt runs.
+// close refuses new leases from now on. The channel idle is closed once no attempt is running.
 func (t *leaseTable) close() (idle <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

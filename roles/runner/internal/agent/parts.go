@@ -32,13 +32,13 @@ type parts struct {
 	leases *leaseTable
 }
 
-// newParts creates the parts without starting them. Logs are shipped until serving is done, and fail is called if the
-// journal cannot be written.
+// newParts creates the parts without starting them. Logs are shipped until the context named serving is done, and the function fail is called if the journal
+// cannot be written.
 func newParts(serving context.Context, cfg AgentConfig, session string, j *journal.Journal, fail func(error)) *parts {
 	runtimes := &layers.Runtimes{}
 	reclaim := workspace.Reclaimer(runtimes.Reclaim)
 	if cfg.Containers != nil && !cfg.Containers.UsesRootDocker() {
-		reclaim = cfg.Containers.Reclaim // It uses the runtime options that the operator configured.
+		reclaim = cfg.Containers.Reclaim // Use the executor's Reclaim, because it has the runtime options that the operator configured.
 	}
 	toDaemon := link.New(link.Config{
 		Endpoints: cfg.Endpoints, Resolve: cfg.Resolve, Dialer: cfg.Dialer, Timing: cfg.Timing, Logger: cfg.Logger,

@@ -32,7 +32,7 @@ import (
 // Runner holds the dependencies that an agent's attempts share.
 type Runner struct {
 	Executor        executor.Executor
-	Containers      *executor.Containers // nil if the agent runs none
+	Containers      *executor.Containers // nil if the agent runs no containers
 	DefaultImage    string
 	SecretsDir      string
 	TransferTimeout time.Duration
@@ -212,7 +212,8 @@ func (a *attempt) runSteps(ctx context.Context) result {
 		Dir: a.dirs.Path(workspace.Job), Root: a.dirs.Root, Home: a.dirs.Path(workspace.Home), Temp: a.dirs.Temp,
 		Guard: a.Workspaces.Guard(), Life: a.Life,
 	}
-	if a.Containers == nil && (task.Image != "" || len(services) > 0) { // The agent's labels wrongly advertised containers.
+	// The job needs containers but the agent has no runtime, so its labels were wrong.
+	if a.Containers == nil && (task.Image != "" || len(services) > 0) {
 		return result{}.with(ctx, errors.New("this agent runs no containers: start it with --container-runtime"))
 	}
 	run := a.Executor
@@ -249,7 +250,7 @@ func (a *attempt) storeOutputs(ctx context.Context, steps result) result {
 		}
 	}
 	if !steps.succeeded() {
-		return steps // the step's failure is the result, whatever became of the outputs
+		return steps // Report the step's failure, regardless of whether the outputs could be stored.
 	}
 	return steps.with(ctx, first)
 }

@@ -25,7 +25,7 @@ func (s *Store) Open(ctx context.Context, key, stage string, renew bool, fill fu
 	var f *os.File
 	var bytes int64
 	if _, found := s.Take(key, 0, dir); found && !renew {
-		f, bytes, _ = openRegular(filepath.Join(dir, fileName)) // After an error the file is fetched again.
+		f, bytes, _ = openRegular(filepath.Join(dir, fileName)) // The error is ignored, because the file is then fetched again.
 	}
 	if f == nil {
 		dir = filepath.Join(stage, "new")

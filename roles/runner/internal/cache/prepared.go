@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	treePrefix = "tree" // It cannot collide with other keys, which are hexadecimal.
+	treePrefix = "tree" // This prefix cannot collide with other keys, which are hexadecimal.
 	// treeShare limits prepared trees: the disk's free space must be at least this many times their total size.
 	treeShare = 10
 )
@@ -21,8 +21,8 @@ func treeKey(base artifact.Digest) string { return treePrefix + base.Hex()[:32-l
 
 func (e *entry) isTree() bool { return strings.HasPrefix(e.Key, treePrefix) }
 
-// MakeRoomForTree reports whether one more prepared tree fits without evicting a cache or taking much of the disk from jobs. To
-// make room, it moves the oldest trees of other bases into trash, since no job may ever need those again.
+// MakeRoomForTree reports whether one more prepared tree fits without evicting a cache or taking much of the disk from jobs. To make room, it moves the
+// oldest trees of other base archives into trash, since no job may ever need those again.
 func (s *Store) MakeRoomForTree(base artifact.Digest, bytes int64, trash string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,7 +76,7 @@ func (s *Store) PutTree(base artifact.Digest, seal *prepared.Seal, dir, trash st
 	return nil
 }
 
-// TakeTree moves a prepared tree of the given base out of the store to dest, and returns its seal. It returns nil if there is no such tree.
+// TakeTree moves a prepared tree of the given base out of the store to dest, and returns its checksum (seal). It returns nil if there is no such tree.
 func (s *Store) TakeTree(base artifact.Digest, dest string) *prepared.Seal {
 	taken, found := s.Take(treeKey(base), 0, dest)
 	if !found {

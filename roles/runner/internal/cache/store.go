@@ -110,7 +110,7 @@ func (s *Store) Load(trash string) error {
 		}
 		if dir, isMemory := strings.CutSuffix(filepath.Join(s.dir, d.Name()), memorySuffix); isMemory {
 			if _, err := os.Stat(dir); err != nil {
-				_ = os.Remove(dir + memorySuffix) // A leftover file is never read.
+				_ = os.Remove(dir + memorySuffix) // The error is ignored, because a leftover file is never read.
 			}
 		}
 	}
@@ -146,7 +146,8 @@ func (s *Store) Take(key string, slot int, dest string) (_ Found, found bool) {
 	}
 	memory := readMemory(s.path(e) + memorySuffix)
 	s.forget(e)
-	return Found{e.bytes, memory, e.seal}, os.Rename(s.path(e), dest) == nil // an operator may have removed it
+	// The rename can fail, because an operator may have removed the directory.
+	return Found{e.bytes, memory, e.seal}, os.Rename(s.path(e), dest) == nil
 }
 
 // Read finds a cache directory with the given key and passes its path to f. The function f must not modify the directory.
@@ -243,6 +244,6 @@ func (s *Store) discard(e *entry, trash string) error {
 }
 
 func (s *Store) forget(e *entry) {
-	_ = os.Remove(s.path(e) + memorySuffix) // Not every entry has such a file.
+	_ = os.Remove(s.path(e) + memorySuffix) // The error is ignored, because not every entry has this file.
 	s.entries = slices.DeleteFunc(s.entries, func(other *entry) bool { return other == e })
 }

@@ -176,10 +176,10 @@ func (in *Inputs) present(ctx context.Context, restored []Memory) (time.Time, er
 			return ended, err
 		case info.ModTime().After(ended):
 			return info.ModTime(), nil
-		case pause > clockTick || ended.Sub(info.ModTime()) > clockTick: // the clock was set back
+		case pause > clockTick || ended.Sub(info.ModTime()) > clockTick: // Do not wait that long. The clock must have been set back.
 			return ended.Add(clockTick), nil
 		}
-		_ = backoff.Sleep(ctx, pause) // The next iteration checks ctx.
+		_ = backoff.Sleep(ctx, pause) // The error is ignored, because the next iteration checks ctx.
 	}
 }
 

@@ -49,7 +49,7 @@ func Size(dir string) (bytes int64, err error) {
 		}
 		size := max(1, min(info.Size(), maxEntrySize))
 		if st, ok := info.Sys().(*syscall.Stat_t); ok {
-			size = max(size, st.Blocks*512) // space can be allocated beyond a file's end
+			size = max(size, st.Blocks*512) // Count the allocated blocks, because space can be allocated beyond a file's end.
 		}
 		if bytes += (size + BlockSize - 1) / BlockSize * BlockSize; bytes > maxEntrySize<<10 {
 			return fs.SkipAll
@@ -122,6 +122,6 @@ func copyFile(from, to string) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(dst, src) // shares blocks where the file system can
+	_, err = io.Copy(dst, src) // io.Copy lets the two files share disk blocks if the file system supports that.
 	return errors.Join(err, dst.Close())
 }

@@ -96,7 +96,7 @@ func (c *Containers) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	step, began := stepOf(progress, len(t.Steps))
 	switch {
 	case x.Err != nil:
-		x.Code = nil // The exit status is that of the runtime's client, not of a step.
+		x.Code = nil // Drop the exit status, because it is that of the container runtime's client, and not of a step.
 	case began:
 		x.Step = t.Steps[step].Name
 	case x.Code != nil && *x.Code != 0:

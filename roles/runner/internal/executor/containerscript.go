@@ -52,7 +52,8 @@ func scriptOf(t Task) (s script) {
 	b.WriteString(`fy_export() { export LANG="${LANG:-C.UTF-8}"; `)
 	for _, name := range slices.Sorted(maps.Keys(variables)) {
 		if variable := name + "=" + variables[name]; model.ValidSecretName(name) {
-			fmt.Fprintf(&b, "command export %s; ", quote(variable)) // bash has read-only names, such as UID
+			// Use `command export`, so that a read-only name in bash, such as UID, does not abort the script.
+			fmt.Fprintf(&b, "command export %s; ", quote(variable))
 		} else if !strings.ContainsAny(name, "=*") {
 			s.unexported = append(s.unexported, variable)
 		}

@@ -27,7 +27,7 @@ type Task struct {
 	Life             *Lifeline // may be nil
 	Image            string    // the image in which Containers runs the steps
 
-	network      string // the name of its containers' network; empty: the runtime's default
+	network      string // the name of the network of the task's containers; if empty, the runtime's default network is used
 	firstService string // the service container whose network namespace the task's other containers join
 }
 

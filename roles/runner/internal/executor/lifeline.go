@@ -1,4 +1,4 @@
-// The lifeline carries an attempt's progress to its heartbeats, and its lease deadline to the executor.
+// This file defines Lifeline, which passes an attempt's progress to the agent's heartbeats, and its lease deadline to the executor.
 
 package executor
 

@@ -55,10 +55,10 @@ func (p *Prestarted) Run(ctx context.Context, t Task, output io.Writer) Exit {
 func (p *Prestarted) take() (*supervised, error) {
 	for s := p.pop(); s != nil; s = p.pop() {
 		select {
-		case <-s.ended: // a job of the same user may have killed it
+		case <-s.ended: // The idle supervisor has exited. A job that runs as the same user may have killed it.
 			s.discard()
 		default:
-			_ = s.cmd.Process.Signal(syscall.SIGCONT) // A job may also have suspended it.
+			_ = s.cmd.Process.Signal(syscall.SIGCONT) // Resume the supervisor, in case a job has suspended it.
 			return s, nil
 		}
 	}

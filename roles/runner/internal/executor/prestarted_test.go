@@ -91,7 +91,8 @@ func TestModifiedSupervisorIsNotReused(t *testing.T) {
 		changed, _ := runScript(t, p, change)
 		next, got := runScript(t, p, inherited)
 		require.Equal(t, want, got, change)
-		if !strings.HasSuffix(change, "-p $PPID") && !strings.HasPrefix(change, "chrt") { // with privileges it resets its own priority after a fork
+		// A privileged supervisor resets its own priority after a fork, so a changed priority need not cause a replacement.
+		if !strings.HasSuffix(change, "-p $PPID") && !strings.HasPrefix(change, "chrt") {
 			require.NotEqual(t, changed, next, change)
 		}
 	}
@@ -109,7 +110,7 @@ func TestModifiedSupervisorIsNotReused(t *testing.T) {
 	require.Equal(t, "refused\nrefused\nrefused\n", got, "orders and reports cannot be forged")
 }
 
-// The last idle supervisor declines a task, and the next task still finds one.
+// If the only idle supervisor refuses a task because it was modified, the next task must still find an idle supervisor.
 func TestTaskGetsANewSupervisorIfTheIdleOneWasModified(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	defer p.Close()

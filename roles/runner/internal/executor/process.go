@@ -52,15 +52,15 @@ type supervised struct {
 	reports  *os.File
 	decoder  *json.Decoder // decodes the supervisor's reports
 	orders   *orders
-	writer   sync.WaitGroup // tracks the goroutine that writes orders
-	ready    bool           // its last task has ended, and it waits for another
-	declined bool           // it declined its task without running anything
+	writer   sync.WaitGroup // tracks the goroutine that sends commands to the supervisor
+	ready    bool           // whether the supervisor has finished its last task and waits for another
+	declined bool           // whether the supervisor refused its task without running anything
 	ended    chan struct{}  // closed once err is set
 	err      error
 }
 
-// socketPair returns the agent's end and the supervisor's. Unlike a pipe, a socket cannot be opened
-// through /proc, so a job can forge neither orders nor reports.
+// socketPair returns the agent's end and the supervisor's. Unlike a pipe, a socket cannot be opened through /proc, so a job can forge neither the agent's
+// commands nor the supervisor's reports.
 func socketPair() (ours, theirs *os.File, err error) {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
@@ -70,7 +70,7 @@ func socketPair() (ours, theirs *os.File, err error) {
 	}
 	syscall.CloseOnExec(fds[0])
 	syscall.CloseOnExec(fds[1])
-	_ = syscall.SetNonblock(fds[0], true) // cannot fail on a new socket; Close then interrupts a read or write
+	_ = syscall.SetNonblock(fds[0], true) // Make the socket non-blocking, so that Close interrupts a read or write. This cannot fail on a new socket.
 	return os.NewFile(uintptr(fds[0]), "supervisor"), os.NewFile(uintptr(fds[1]), "agent"), nil
 }
 
@@ -80,7 +80,7 @@ func (p Process) start() (_ *supervised, err error) {
 		return nil, errors.New("start: no supervisor command")
 	}
 	var ours, theirs []*os.File
-	defer func() { closeAll(theirs...) }() // the supervisor has its own copies
+	defer func() { closeAll(theirs...) }() // Close the supervisor's ends of the connections here, because its process has its own copies.
 	for _, pair := range []func() (*os.File, *os.File, error){os.Pipe, socketPair, socketPair, socketPair} {
 		a, b, err := pair()
 		if err != nil {
@@ -93,7 +93,7 @@ func (p Process) start() (_ *supervised, err error) {
 	cmd.Dir = "/" // The supervisor changes to the task's directory itself.
 	cmd.Env = supervisor.Environment()
 	cmd.Stdout, cmd.Stderr = theirs[0], os.Stderr
-	cmd.ExtraFiles = theirs[1:] // ordersFD, reportsFD, outputsFD
+	cmd.ExtraFiles = theirs[1:] // These become the supervisor's descriptors ordersFD, reportsFD and outputsFD.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		closeAll(ours...)
@@ -121,7 +121,7 @@ func closeAll(files ...*os.File) {
 func (s *supervised) discard() {
 	s.orders.close()
 	closeAll(s.outputs)
-	_ = s.cmd.Process.Signal(syscall.SIGCONT) // a job may have stopped it
+	_ = s.cmd.Process.Signal(syscall.SIGCONT) // Resume the supervisor, in case a job has suspended it.
 	<-s.ended
 	s.writer.Wait()
 	closeAll(s.output, s.reports)
@@ -164,7 +164,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, work superviso
 	defer t.Life.watch(nil, nil)
 
 	var parts sync.WaitGroup
-	parts.Go(func() { _, _ = io.Copy(output, s.output) }) // It returns when the pipe has no writers, or is closed below.
+	parts.Go(func() { _, _ = io.Copy(output, s.output) }) // The copy ends when the pipe has no writers, or when it is closed below.
 	var end *supervisor.End
 	stays, over := make(chan struct{}), make(chan struct{})
 	parts.Go(func() {
@@ -242,7 +242,7 @@ func (s *supervised) stopOn(ctx context.Context, over <-chan struct{}, grace tim
 		grace = 0 // Kill at once, because the job's next attempt may start as soon as the lease expires.
 	}
 	s.orders.add(supervisor.Order{Stop: &grace})
-	_ = s.cmd.Process.Signal(syscall.SIGCONT) // its job may have stopped it
+	_ = s.cmd.Process.Signal(syscall.SIGCONT) // Resume the supervisor, in case its job has suspended it.
 	t := time.NewTimer(grace + KillTimeout)
 	defer t.Stop()
 	select {
@@ -278,7 +278,7 @@ func (o *orders) change(f func()) {
 	}
 }
 
-// begin queues a new task, and discards the orders of the previous task that were not sent yet.
+// begin queues a new task, and discards the previous task's commands that were not sent yet.
 func (o *orders) begin(t *supervisor.Task) {
 	o.change(func() { o.queue, o.deadline, o.asking = []supervisor.Order{{Begin: t}}, 0, false })
 }

@@ -129,7 +129,7 @@ func (c *Containers) startService(ctx context.Context, t Task, s *service, all m
 	// A cancelled job's steps have a grace period, in which they may still need the service.
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	s.stop, s.ended = stop, make(chan struct{})
-	go func() { // endService waits for it
+	go func() { // endService waits for this goroutine.
 		defer close(s.ended)
 		defer unfollow()
 		s.exit = supervised.wait(running, p, Task{Lease: t.Lease, Dir: dir, Guard: t.Guard, Life: life}, work, s.log, func() {})
@@ -164,7 +164,7 @@ func (s *service) ending() string {
 	return "killed"
 }
 
-// awaitListener waits until the steps can reach the service. sharesNetwork says that they can reach its loopback.
+// awaitListener waits until the job's steps can connect to the service. The parameter sharesNetwork is true if they can reach the service's loopback address.
 func (s *service) awaitListener(ctx context.Context, sharesNetwork bool, output io.Writer) error {
 	timedOut := fmt.Errorf("the service %s does not listen on port %d after %s", s.name, s.Port, listenTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, listenTimeout, timedOut)
@@ -198,7 +198,7 @@ func (c *Containers) endService(s *service, output io.Writer) {
 	select {
 	case <-s.ended:
 		note = ", which has ended by itself (" + s.ending() + ")"
-		// The container could not be removed automatically while others used its network.
+		// Remove the container now. The runtime could not remove it automatically while other containers used its network.
 		if err := c.runtime.Remove(s.container); err != nil {
 			note += "; " + err.Error()
 		}

@@ -30,7 +30,7 @@ type assemblies struct {
 	workers tasks.Children
 	mu      sync.Mutex
 	running map[string]bool
-	lost    map[string]artifact.Digest // the blob that is missing or damaged; kept until an offer has taken it
+	lost    map[string]artifact.Digest // for each failed assembly, the blob that is missing or damaged; kept until it has been put into an offer
 }
 
 // assembled reports whether the complete source for an offer is ready, and otherwise starts assembling it. If a blob is

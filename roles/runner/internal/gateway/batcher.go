@@ -41,7 +41,7 @@ func newBatcher() *batcher {
 // put blocks until the worker has room. Senders are served in order, so no agent starves the others.
 func (d *batcher) put(ctx context.Context, s inbound) error {
 	h := fnv.New32a()
-	_, _ = h.Write([]byte(s.from.agent)) // never fails
+	_, _ = h.Write([]byte(s.from.agent)) // Writing to a hash never fails.
 	select {
 	case d.in[h.Sum32()%batchWorkers] <- s:
 		return nil
@@ -79,7 +79,7 @@ func (s *Sessions) work(ctx context.Context, in <-chan inbound) {
 func (s *Sessions) handle(ctx context.Context, batch []inbound) {
 	batch = slices.DeleteFunc(batch, func(m inbound) bool {
 		if m.message.Answer != nil && m.from.ctx.Err() != nil {
-			return true // no Start could reach the agent any more
+			return true // Drop the message, because the agent has disconnected and no Start could reach it.
 		}
 		err := malformed(m.message)
 		if err != nil {

@@ -1,4 +1,4 @@
-// This file answers an agent that suspects its own daemon of having failed.
+// This file answers an agent that asks this daemon whether the daemon to which the agent is connected has failed.
 
 package gateway
 

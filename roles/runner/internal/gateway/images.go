@@ -92,7 +92,7 @@ func (t *Transfers) claimBlob(ctx context.Context, agent string, f wire.Fetch, s
 	}
 	switch {
 	case errors.Is(err, ErrTransferDenied), errors.Is(err, artifact.ErrMissing), errors.Is(err, artifact.ErrCorrupt), errors.Is(err, syscall.EIO):
-		return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Absent: true}}) // The job will upload the blob.
+		return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Absent: true}}) // Reply that the blob is not stored, so that the job uploads it.
 	case err != nil:
 		return err
 	}
@@ -123,7 +123,7 @@ func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s
 	if err := t.allowed(ctx, pushesSQL, o.Lease, agent); err != nil {
 		return err
 	}
-	o.Name = "" // With a name, this could resume an output's upload, which goes to another area.
+	o.Name = "" // Clear the name. With a name, this could resume the upload of a job's output, which goes to another area of the store.
 	b, err := t.receive(ctx, t.cfg.Images, d, o, s)
 	if err == nil {
 		t.verified.add(b)

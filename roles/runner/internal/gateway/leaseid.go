@@ -25,6 +25,7 @@ func validLease(id string) bool {
 
 // parseLease converts an id that validLease has accepted.
 func parseLease(text string) (id leaseID) {
-	_, _ = hex.Decode(id[:], []byte(text[:8]+text[9:13]+text[14:18]+text[19:23]+text[24:])) // validLease has checked the digits.
+	// The error is ignored, because validLease has checked the digits.
+	_, _ = hex.Decode(id[:], []byte(text[:8]+text[9:13]+text[14:18]+text[19:23]+text[24:]))
 	return id
 }

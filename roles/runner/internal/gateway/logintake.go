@@ -49,7 +49,8 @@ func (t *Transfers) log(ctx context.Context, agent string, l wire.Log, s wire.Tr
 	}
 	pace := newPacer()
 	for {
-		f, err := s.Receive(ctx) // a quiet job's stream may stay open as long as its link
+		// Wait without a timeout, because the stream of a job that prints nothing may stay open as long as the agent's connection.
+		f, err := s.Receive(ctx)
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil

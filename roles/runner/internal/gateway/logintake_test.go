@@ -18,7 +18,7 @@ import (
 func TestFloodOfLogChunksIsThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, began := newPacer(), time.Now()
-		for range 1000 { // a backlog
+		for range 1000 { // Simulate an agent that sends a backlog of log data.
 			require.NoError(t, p.wait(t.Context(), wire.MaxData))
 		}
 		require.NoError(t, p.wait(t.Context(), 1), "its last bytes")

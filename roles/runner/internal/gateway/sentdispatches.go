@@ -9,14 +9,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// dispatchColumns holds dispatches as SQL array parameters.
+// dispatchColumns holds job offers (dispatches) as SQL array parameters.
 type dispatchColumns struct {
 	leases              []leaseID
 	generations, epochs []int64
 }
 
-// sentDispatches are the unanswered dispatches of one link. A new link starts empty, so all open
-// dispatches are sent again. The zero value is ready.
+// sentDispatches records the job offers (dispatches) that were sent on one agent connection and not answered yet. A new connection starts with none, so all
+// open offers are sent again. The zero value is ready.
 type sentDispatches struct {
 	mu      sync.Mutex
 	byLease map[string]sentDispatch
@@ -37,14 +37,15 @@ func (s *sentDispatches) add(o *wire.Offer, at time.Time) {
 	s.byLease[o.Lease] = sentDispatch{parseLease(o.Lease), int64(o.Generation), int64(o.Epoch), at}
 }
 
-// answered forgets a dispatch. If it is still open, it is sent again.
+// answered forgets a job offer that the agent has answered. If the database still lists the offer as open, it is sent again.
 func (s *sentDispatches) answered(lease string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.byLease, lease)
 }
 
-// unanswered appends the dispatches that were sent after since to the columns in into. It forgets older ones, so they are sent again.
+// unanswered appends the job offers that were sent after the time since to the SQL parameters in the argument into. It forgets older offers, so that they are
+// sent again.
 func (s *sentDispatches) unanswered(since time.Time, into *dispatchColumns) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,4 +1,4 @@
-// This file manages the links of the agents that are connected to this daemon.
+// This file manages the connections of the agents that are connected to this daemon.
 
 package gateway
 
@@ -46,7 +46,7 @@ type Sessions struct {
 	log     *slog.Logger
 	wake    chan struct{}
 	batcher *batcher
-	entry   atomic.Pointer[actors.Entry] // Run's entry in the actor tree; the links are its workers
+	entry   atomic.Pointer[actors.Entry] // Run's entry in the actor tree; the agents' connections appear as its workers
 	metrics *sessionMetrics
 	locks   agentLocks // serializes each agent's registrations, so that the map live and the database agree on its newest connection
 
@@ -72,7 +72,7 @@ func NewSessions(cfg SessionsConfig) *Sessions {
 	}
 }
 
-// Wake signals that dispatches for this daemon's agents may be waiting. It never blocks.
+// Wake signals that job offers for this daemon's agents may be waiting. It never blocks.
 func (s *Sessions) Wake() {
 	select {
 	case s.wake <- struct{}{}:
@@ -111,7 +111,7 @@ func (s *Sessions) Run(ctx context.Context) error {
 	return actors.Together(ctx, parts...)
 }
 
-// dispatch delivers dispatches until ctx is done.
+// dispatch delivers job offers to the connected agents until ctx is done.
 func (s *Sessions) dispatch(ctx context.Context) error {
 	tick := time.NewTicker(s.cfg.Timing.Poll)
 	defer tick.Stop()
@@ -142,7 +142,7 @@ func (s *Sessions) dispatch(ctx context.Context) error {
 	}
 }
 
-// disconnectAll closes every link. The agents try the next daemon.
+// disconnectAll closes every agent connection. The agents try the next daemon.
 func (s *Sessions) disconnectAll(why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -227,7 +227,8 @@ func (s *Sessions) Serve(ctx context.Context, agent string, link wire.Link) erro
 		return fmt.Errorf("agent %s: hello: %w", agent, err)
 	}
 	if err := admissible(agent, m.Hello); err != nil {
-		_ = link.Send(helloCtx, wire.Message{Goodbye: &wire.Goodbye{Reason: err.Error()}}) // the link closes either way
+		// The error is ignored, because the connection is closed either way.
+		_ = link.Send(helloCtx, wire.Message{Goodbye: &wire.Goodbye{Reason: err.Error()}})
 		return fmt.Errorf("agent %s: %w", agent, err)
 	}
 	id, err := ulid.New(ulid.Now(), rand.Reader)
@@ -267,8 +268,7 @@ func admissible(agent string, h *wire.Hello) error {
 	return model.ValidateLabels(h.Labels)
 }
 
-// register makes the link the agent's current one, in the database and here,
-// and closes an older one.
+// register records this connection as the agent's current one, both in the database and in memory, and closes any older one.
 func (s *Sessions) register(ctx context.Context, l *session, h wire.Hello) (wire.Welcome, error) {
 	leave, err := s.locks.lock(ctx, l.agent)
 	if err != nil {
@@ -290,8 +290,8 @@ func (s *Sessions) register(ctx context.Context, l *session, h wire.Hello) (wire
 	return welcome, nil
 }
 
-// unregister records that the link has closed, unless a newer one replaced it. If that fails, the method deliver retries
-// it, because work would otherwise be leased to an unreachable agent.
+// unregister records that an agent's connection has closed, unless a newer one replaced it. If that fails, the method deliver retries it, because work would
+// otherwise be leased to an unreachable agent.
 func (s *Sessions) unregister(ctx context.Context, l *session) {
 	s.mu.Lock()
 	if s.live[l.agent] == l {
@@ -314,8 +314,8 @@ func (s *Sessions) unregister(ctx context.Context, l *session) {
 	s.recorded(map[string][]string{l.agent: {l.id}})
 }
 
-// maxEnded limits the unrecorded disconnects kept for one agent. The first is the link that was
-// current when the outage began. The others are the latest hellos whose commit outcome is unknown.
+// maxEnded limits the unrecorded disconnects kept for one agent. The first belongs to the connection that was current when the database outage began. The
+// others belong to the latest registrations that may or may not have been committed.
 const maxEnded = 8
 
 // recorded removes disconnects from the retry list after they were written to the database.

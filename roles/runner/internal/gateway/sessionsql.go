@@ -29,9 +29,8 @@ UPDATE forge.dispatch d SET state = 'open'
  WHERE l.agent_id = $1 AND l.state = 'active' AND l.session = $2 AND l.id <> ALL ($3::text[]::uuid[])
    AND l.reason = '' AND d.lease_id = l.id AND d.state = 'delivered'`
 
-// An acceptance from the previous link may still hold the lease's row. Registration waits for it, so
-// the statements below see its effect. A later acceptance waits for the registration and then finds
-// its link replaced.
+// awaitAcceptedSQL makes an agent's registration wait for any transaction that is still accepting a lease from its previous connection, so that the
+// statements below see its effect. A later acceptance waits for the registration, and then finds that its connection has been replaced.
 const awaitAcceptedSQL = `
 SELECT FROM forge.leases WHERE agent_id = $1 AND state = 'active' ORDER BY id FOR NO KEY UPDATE`
 
@@ -51,8 +50,9 @@ func (s *Sessions) record(ctx context.Context, l *session, h wire.Hello) (wire.W
 		b.Queue(awaitAcceptedSQL, l.agent)
 		b.Queue(reopenSQL, l.agent, h.Session, known)
 		b.Queue(keepSQL, l.agent, known).Query(collect(&w.Keep))
-		b.Queue(registerSQL, l.agent, h.Session, l.id, s.cfg.Node, h.Slots, labels, h.Build). // The lock order puts agents after dispatches.
-													QueryRow(func(row pgx.Row) error { return row.Scan(&w.Drain) })
+		// Update the agent's row last, because the global lock order puts agents after dispatches.
+		b.Queue(registerSQL, l.agent, h.Session, l.id, s.cfg.Node, h.Slots, labels, h.Build).
+			QueryRow(func(row pgx.Row) error { return row.Scan(&w.Drain) })
 	})
 	return w, err
 }

@@ -30,9 +30,9 @@ type transaction struct {
 	batch   []inbound
 	stale   map[*session]map[string]bool // stalled leases, which are not extended
 	alive   map[claim]bool               // leases that a heartbeat of the agent has extended
-	granted map[claim]bool               // leases that may start, keyed by link so that only one process of an agent gets each
+	granted map[claim]bool               // leases that may start, keyed by connection so that only one process of an agent gets each
 	settled map[claim]bool               // whether each completion or release was accepted
-	linked  map[string]bool              // agents whose heartbeat came over their current link
+	linked  map[string]bool              // agents whose heartbeat came over their current connection
 	freed   bool                         // a slot became free
 	ended   map[model.Outcome]int        // the number of attempts that this transaction completed
 
@@ -194,8 +194,7 @@ func (w *transaction) queueReleases(b *pgx.Batch) {
 	})
 }
 
-// queueAgents records when each agent was last seen. A heartbeat on a link that is not current reveals
-// that the agent has a newer link.
+// queueAgents records when each agent was last seen. It also detects a heartbeat that came over an old connection, which the agent has since replaced.
 func (w *transaction) queueAgents(b *pgx.Batch) {
 	type heard struct{ beat, accepted, closing bool }
 	of := map[*session]heard{}
@@ -223,7 +222,7 @@ func (w *transaction) queueAgents(b *pgx.Batch) {
 	b.Queue(lastSeenSQL, agents, links, beats, accepted, closing).Query(collectSet(w.linked))
 }
 
-// reply sends the answers after the commit. It returns the sessions whose link has been replaced.
+// reply sends the answers after the commit. It returns the sessions whose connection has been replaced.
 func (w *transaction) reply() (replaced []*session) {
 	for _, s := range w.batch {
 		if s.message.Answer != nil {

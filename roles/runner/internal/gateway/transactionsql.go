@@ -87,7 +87,7 @@ WITH m AS MATERIALIZED (
     FROM m WHERE l.id = m.id AND l.state IS NOT DISTINCT FROM 'active')
 SELECT agent, id::text, was <> 'done' FROM m`
 
-// lastSeenSQL records when agents were last seen, and returns those whose heartbeat came over their current link.
+// lastSeenSQL records when agents were last seen, and returns those whose heartbeat came over their current connection.
 const lastSeenSQL = `
 WITH m AS MATERIALIZED (
   SELECT * FROM unnest($1::text[], $2::text[], $3::boolean[], $4::boolean[], $5::boolean[]) AS m(id, link, beat, accepted, closing)), held AS (

@@ -204,7 +204,7 @@ func refusalOf(err error) *wire.Refused {
 	case errors.As(err, &pe):
 		return &wire.Refused{Reason: store.Text(pe.Error(), wire.MaxReason)}
 	case errors.Is(err, ErrTransferBusy), errors.Is(err, artifact.ErrGap):
-		_ = errors.As(err, &fault) // Both errors are of type *access.Fault.
+		_ = errors.As(err, &fault) // errors.As always succeeds here, because both errors are of type *access.Fault.
 		return &wire.Refused{Code: fault.Code, Reason: store.Text(fault.Message, wire.MaxReason), Retry: true}
 	case errors.As(err, &fault):
 		return &wire.Refused{Code: fault.Code, Reason: store.Text(fault.Message, wire.MaxReason)}

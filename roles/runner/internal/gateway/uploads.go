@@ -91,7 +91,7 @@ func (us *uploads) start(key uploadKey, put putFunc) *upload {
 			u.blob, err = put(ctx, r)
 			return err
 		})
-		u.abort() // releases a stream that is still writing
+		u.abort() // Abort the upload, to unblock a stream that is still writing to it.
 		us.mu.Lock()
 		defer us.mu.Unlock()
 		delete(us.open, key)
@@ -124,7 +124,7 @@ func (u *upload) feed(ctx context.Context, s wire.TransferStream) (artifact.Blob
 		u.expiry.Reset(resumeTimeout)
 		return artifact.Blob{}, err
 	}
-	_ = u.pipe.Close() // it always returns nil
+	_ = u.pipe.Close() // Closing a pipe never fails.
 	defer context.AfterFunc(ctx, u.abort)()
 	<-u.done
 	if p, panicked := u.err.(*tasks.Panic); panicked {

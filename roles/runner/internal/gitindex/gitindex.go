@@ -69,7 +69,7 @@ func fill(root *os.Root, name string, entry []byte) {
 	if err != nil || info.IsDir() {
 		return
 	}
-	var st unix.Stat_t // it has the same fields on every system
+	var st unix.Stat_t // Use unix.Stat_t, because it has the same fields on every system.
 	if id, err := blobID(root, name, info); err != nil || !bytes.Equal(id, entry[idAt:idAt+sha1.Size]) || unix.Lstat(root.Name()+"/"+name, &st) != nil {
 		return
 	}

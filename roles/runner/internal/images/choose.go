@@ -71,7 +71,7 @@ func (out declared) isProgramOf(p push) bool { return strings.EqualFold(p.progra
 func candidates(pushes []push, all []declared, i int) []push {
 	tagged := filter(pushes, func(p push) bool { return p.Tag == all[i].tag })
 	hasOwnTag := len(tagged) > 0
-	if !hasOwnTag && i == 0 { // a client that is given only the repository uses this tag
+	if !hasOwnTag && i == 0 { // A client that is given only the repository pushes with its default tag, which counts for the first output.
 		tagged = filter(pushes, func(p push) bool { return p.Tag == "latest" })
 	}
 	if len(tagged) > 0 && tagged[len(tagged)-1].program == "" {
@@ -81,7 +81,8 @@ func candidates(pushes []push, all []declared, i int) []push {
 		pushes = tagged
 	}
 	for _, out := range all {
-		if slices.ContainsFunc(pushes, out.isProgramOf) && (!hasOwnTag || out == all[i]) { // the outputs are named like the programs
+		// The outputs are named after the Go programs that the build tool ko has pushed, so match them by name.
+		if slices.ContainsFunc(pushes, out.isProgramOf) && (!hasOwnTag || out == all[i]) {
 			return filter(pushes, all[i].isProgramOf)
 		}
 	}

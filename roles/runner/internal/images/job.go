@@ -96,7 +96,7 @@ func (j *Job) name(output, tag string) {
 	}
 }
 
-// fetchIndex returns the image that an output of another job names.
+// fetchIndex fetches the index of a container image that another job has produced as an output.
 func fetchIndex(ctx context.Context, fleet Fleet, in wire.Input, file string) (v1.Descriptor, error) {
 	d, err := artifact.ParseDigest(in.Digest)
 	if err != nil {
@@ -168,12 +168,12 @@ func (j *Job) Pack(ctx context.Context, out model.Output, file string, log io.Wr
 		blobs = append(blobs, d.String())
 	}
 	index := v1.Index{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: v1.MediaTypeImageIndex, Manifests: []v1.Descriptor{image}}
-	text, _ := json.Marshal(index) // Strings and numbers cannot fail to encode.
+	text, _ := json.Marshal(index) // The error is ignored, because strings and numbers can always be encoded.
 	output := wire.Store{Name: out.Name, Path: out.Path, Size: int64(len(text)), Digest: artifact.DigestOf(text).String(), Blobs: &blobs}
 	return output, os.WriteFile(file, text, 0o600)
 }
 
-// Close abandons the layers that are not stored yet, and has older images removed from the machine's stores.
+// Close abandons the layers that are not stored yet, and requests the removal of older images from the container runtimes on this machine.
 func (j *Job) Close() {
 	j.session.Close()
 	select {

@@ -27,7 +27,7 @@ type Fetch func(ctx context.Context, name string, d artifact.Digest, file string
 const (
 	archiveFile = workspace.Stage + "/archive"
 	freshTree   = workspace.Stage + "/tree"
-	changedTree = workspace.Stage + "/changed" // the changes, before they join a prepared tree
+	changedTree = workspace.Stage + "/changed" // where the changed files are unpacked, before they are applied to a base that was unpacked in advance
 )
 
 // unpacking is the state for unpacking one downloaded archive, from archiveFile into the directory freshTree.
@@ -144,7 +144,7 @@ func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes
 		fetched = true
 		return u.fetch(ctx, "its source", changes.Base, path)
 	})
-	u.discard(stage) // Remove the stage now, or the caches that were evicted into it would count as the job's disk usage.
+	u.discard(stage) // Remove the staging directory now, or the caches that were evicted into it would count as the job's disk usage.
 	if err != nil {
 		if ctx.Err() != nil && !transfer.IsTemporary(err) {
 			err = &transfer.TemporaryError{Err: err} // The failure is temporary, because the time was spent waiting for another job's download.

@@ -26,7 +26,7 @@ func inputsOf(o wire.Offer) []inputArchive {
 		all = append(all, inputArchive{"its source", o.Source, true})
 	}
 	for _, in := range o.Inputs {
-		if !in.Image { // The job pulls images itself.
+		if !in.Image { // Skip container images, because the job pulls them itself.
 			all = append(all, inputArchive{fmt.Sprintf("the output %s of %s", in.Name, in.Job), in.Digest, false})
 		}
 	}
@@ -45,7 +45,7 @@ func (u *Unpacker) Fill(ctx context.Context, w *workspace.Workspace, o wire.Offe
 		if err != nil {
 			return fmt.Errorf("%s cannot be fetched: %w", in.name, err)
 		}
-		limits := artifact.Limits{Bytes: max(1, min(left, transfer.MaxBytes))} // 0 would be the default
+		limits := artifact.Limits{Bytes: max(1, min(left, transfer.MaxBytes))} // Use at least 1 byte, because 0 would select the default limit.
 		size, err := unpacking{Unpacker: u, lease: o.Lease, w: w, fetch: fetch, limits: limits}.add(ctx, in)
 		if err != nil {
 			return fmt.Errorf("%s cannot be unpacked: %w", in.name, err)

@@ -22,7 +22,7 @@ type preparations struct {
 	mu        sync.Mutex
 	wanted    []wantedTree // the newest is last
 	jobs      int
-	interrupt context.CancelFunc // cancels the latest preparation
+	interrupt context.CancelFunc // cancels the unpacking that was started last
 }
 
 func (p *preparations) pause() (resume func()) {

@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// Keep returns the caches to the store, if the parameter whole is true, which means that they are consistent. Saving a layer store is too slow to
-// delay the result for it. The caller must therefore call keepLayers, unless it is nil, before it removes the workspace.
+// Keep saves a job's caches in the agent's cache store. It does so only if the parameter whole is true, which means that they are consistent. Saving a layer
+// store is too slow to delay the result for it. The caller must therefore call keepLayers, unless it is nil, before it removes the workspace.
 func (m *Manager) Keep(all Held, w *workspace.Workspace, whole bool, log io.Writer) (keepLayers func()) {
 	var memory cache.Memory
 	if whole && all.held != nil && all.inputs != nil {

@@ -45,8 +45,8 @@ const (
 // EntryKind says what an Entry records.
 type EntryKind string
 
-// The kinds of entry. Dispatch: an offer was accepted. Start: about to execute (synced first). Finish:
-// execution ended. Close: a daemon acknowledged or refused the result, so it is not needed again.
+// These are the kinds of entry. Dispatch records that an offer was accepted. Start is synced just before the job is executed. Finish records that the
+// execution has ended. Close records that a daemon has acknowledged or refused the result, so that it is no longer needed.
 const (
 	EntryDispatch EntryKind = "dispatch"
 	EntryStart    EntryKind = "start"
@@ -104,7 +104,7 @@ type Journal struct {
 
 	written uint64    // entries that this process has appended
 	durable uint64    // how many of them are synced
-	syncing bool      // a sync is in progress, without mu
+	syncing bool      // whether a sync is in progress; mu is not held during a sync
 	synced  sync.Cond // signalled when a sync finishes
 }
 
@@ -136,7 +136,7 @@ func Open(dir string, limit int) (*Journal, error) {
 		return nil, fmt.Errorf("agent directory %s is in use by another agent process: %w", dir, err)
 	}
 	hasChecksum, err := j.readHigh()
-	if err == nil { // Reading the starts truncates a partly written last line, so do it only if the directory has passed the other checks.
+	if err == nil { // Reading the journal file truncates a partly written last line, so do it only if the directory has passed the other checks.
 		err = j.readStarts()
 	}
 	if err != nil {

@@ -70,7 +70,7 @@ func (j *Journal) syncWritten() {
 	j.mu.Lock()
 	j.syncing = false
 	switch {
-	case j.durable >= upTo: // a compaction has closed the file, after it made a durable copy
+	case j.durable >= upTo: // Ignore an error here: a compaction has closed the file, but only after it made a durable copy of the entries.
 	case err == nil:
 		j.durable = upTo
 	case j.broken == nil:

@@ -88,8 +88,8 @@ func (rs *Runtimes) Size(dir string) (bytes int64, err error) {
 // Retention is the policy for which job images are kept. Their tags have the form SERIES-LEASE, where a series is the
 // builds of one image, and leases sort by time.
 type Retention struct {
-	Repository string // "" if no job has used images yet
-	Space      int64  // bytes
+	Repository string // the repository name of the jobs' images; "" if no job has used images yet
+	Space      int64  // the maximum total size of the kept images, in bytes
 	Running    func(lease string) bool
 }
 
@@ -108,7 +108,7 @@ func (rs *Runtimes) TidyShared(ctx context.Context, keep Retention, log *slog.Lo
 		if program == "podman" && os.Getuid() != 0 {
 			continue
 		}
-		level := slog.LevelDebug // an unreachable runtime is unused, so do not warn
+		level := slog.LevelDebug // Log at debug level, because an unreachable container runtime is simply not in use.
 		err := rs.use(ctx, program, func(ctx context.Context, r *container.Runtime) error {
 			level = slog.LevelWarn
 			return keep.apply(ctx, r)

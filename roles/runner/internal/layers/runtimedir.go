@@ -38,7 +38,7 @@ func (prefix RuntimeDirs) Add(env map[string]string) (dir string, err error) {
 
 // List returns the existing runtime directories. It omits those of other users, because anybody can create such a name in /tmp.
 func (prefix RuntimeDirs) List() []string {
-	dirs, _ := filepath.Glob(string(prefix) + "*") // the pattern is valid
+	dirs, _ := filepath.Glob(string(prefix) + "*") // The error is ignored, because Glob fails only for a malformed pattern.
 	return slices.DeleteFunc(dirs, func(dir string) bool {
 		info, err := os.Lstat(dir)
 		return err != nil || !info.IsDir() || int(info.Sys().(*syscall.Stat_t).Uid) != os.Getuid()

@@ -15,21 +15,21 @@ type Config struct {
 	Endpoints []string
 	Resolve   redial.Resolver // nil means the system's resolver
 	Dialer    wire.Dialer
-	Hello     wire.Hello // the link adds Protocol and Known
+	Hello     wire.Hello // the agent's first message; the link fills in its fields Protocol and Known
 	Timing    wire.Timing
 	Logger    *slog.Logger
 }
 
 // Leases is the agent's record of its leases. An error from a method closes the connection.
 type Leases interface {
-	// Known lists the leases in any phase.
+	// Known lists the IDs of all leases that the agent tracks, in any phase.
 	Known() []string
 	// Heartbeat returns the next heartbeat, without its number.
 	Heartbeat() wire.Beat
 	// Reports returns the messages that were never sent. If repeat is true, it returns every message that the daemon has not answered yet.
 	Reports(repeat bool) []wire.Message
 
-	// Answer answers an offer. It never starts anything.
+	// Answer returns the agent's reply to a job offer. It never starts the job.
 	Answer(wire.Offer) (wire.Message, error)
 	// Start starts an accepted lease, which lasts for ttl from its acceptance.
 	Start(s wire.Start, ttl time.Duration) error
@@ -37,7 +37,7 @@ type Leases interface {
 	Settle(wire.Completed) error
 	// Cancel stops a lease's job at a client's request.
 	Cancel(lease string)
-	// Extend moves the time at which the jobs of running leases are killed.
+	// Extend postpones the deadline at which the jobs of running leases are killed.
 	Extend(leases []string, deadline time.Time)
 	// Drop stops the jobs of leases that the agent no longer owns.
 	Drop(leases []string)

@@ -54,7 +54,7 @@ func (s *session) serve(ctx context.Context) error {
 		reader.Go(func() { cancel(watch.run(ctx, conn)) })
 	}
 	defer reader.Wait()
-	defer s.uplink.Close() // unblocks the reader
+	defer s.uplink.Close() // Closing the connection unblocks the goroutine that reads from it.
 	defer cancel(nil)
 
 	heartbeat := time.NewTicker(s.welcome.Every)
@@ -78,11 +78,11 @@ func (s *session) serve(ctx context.Context) error {
 			err = s.send(ctx)
 		}
 	}
-	cancel(err) // an earlier cause stays
+	cancel(err) // This has no effect if the context was already cancelled with another cause.
 	return context.Cause(ctx)
 }
 
-// send sends the answers that wait, and then messages. Only serve calls it.
+// send sends the queued replies to job offers, and then the given messages. Only serve calls it.
 func (s *session) send(ctx context.Context, messages ...wire.Message) error {
 	return wire.SendAll(ctx, s.uplink, append(s.answers.Take(), messages...), s.cfg.Timing.Request)
 }

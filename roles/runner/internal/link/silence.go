@@ -1,7 +1,7 @@
 // This file disconnects from a daemon that has died silently, before the connection times out.
 //
-// Silence alone is weak evidence: the agent or the daemon may only be busy. So the agent asks other
-// daemons, and moves as soon as one of them has lost that daemon as its leader.
+// Silence alone is weak evidence: the agent or the daemon may only be busy. So the agent asks other daemons, and reconnects as soon as one of them reports
+// that the silent daemon was its Raft leader and is unreachable.
 
 package link
 

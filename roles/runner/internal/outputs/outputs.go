@@ -38,7 +38,7 @@ func Pack(ctx context.Context, dir string, out model.Output, file string, log io
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	hash := sha256.New()
-	// Hashing and writing take about as long as compressing, so they run beside it.
+	// Hashing and writing take about as long as compressing, so they run concurrently with it.
 	packed, packer := io.Pipe()
 	var size int64
 	written := tasks.Async(func() (err error) {
@@ -78,7 +78,7 @@ func warn(log io.Writer, out model.Output, what string, paths []string) {
 
 // locate returns the files that an output selects. If its path exists, that is the only one. Otherwise the path is used as a glob pattern.
 func locate(ctx context.Context, dir string, out model.Output) ([]string, error) {
-	root, err := os.OpenRoot(dir) // follows no link out of the working directory
+	root, err := os.OpenRoot(dir) // Use os.Root, which follows no symlink out of the working directory.
 	if err != nil {
 		return nil, &JobError{fmt.Sprintf("the working directory is gone: %v", err)}
 	}

@@ -38,7 +38,7 @@ func Unpack(ctx context.Context, base io.Reader, digest artifact.Digest, dir str
 	return s, err
 }
 
-// decompress checks the base's digest, and notes its folders.
+// decompress decompresses a base archive, verifies its digest, and records which folders it lists.
 func (s *Seal) decompress(base io.Reader, plain io.Writer) error {
 	hash, buffered := sha256.New(), bufio.NewWriterSize(plain, chunk)
 	z, err := sourcebase.Decompress(io.TeeReader(base, hash))
@@ -73,8 +73,8 @@ const clockTick = 10 * time.Millisecond
 // ErrChanged means that a prepared tree no longer matches its checksum.
 var ErrChanged = errors.New("the prepared tree has been changed")
 
-// Claim verifies the tree in dir, deletes the files that h removes, and sets the times of the others. It describes the
-// remaining contents. After an error the tree must be discarded.
+// Claim verifies the tree in dir, deletes the files that the header h lists as removed, and sets the times of the others. It describes the remaining
+// contents. After an error the tree must be discarded.
 func (s *Seal) Claim(ctx context.Context, dir string, h sourcebase.Header) (artifact.Contents, error) {
 	w := &walk{folders: s.folders, removed: make(map[string]bool, len(h.Removed)), present: time.Now().Add(-clockTick), modified: h.Time}
 	for _, name := range h.Removed {

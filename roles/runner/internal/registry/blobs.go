@@ -26,7 +26,8 @@ const (
 
 // Store gives one job access to the fleet's blobs.
 type Store interface {
-	// Claim reports whether the job may use an already stored blob without uploading it. If so, the blob is protected from deletion while the job runs.
+	// Claim reports whether a blob is already stored and the job may use it without uploading it. If so, the blob is protected from deletion while the job
+	// runs.
 	Claim(ctx context.Context, d digest.Digest) (size int64, present bool, err error)
 	// Put stores a file whose digest has been verified.
 	Put(ctx context.Context, d digest.Digest, size int64, file string) error
@@ -34,7 +35,7 @@ type Store interface {
 	Get(ctx context.Context, d digest.Digest, w io.Writer) error
 }
 
-// blob is a blob that the job has pushed or claimed.
+// blob is a blob that the job has pushed, or that was already stored and the job may use.
 type blob struct {
 	size int64
 	file string        // the file with a pushed blob's bytes; it exists until the channel done is closed
@@ -54,7 +55,7 @@ type blobSet struct {
 
 	mu             sync.Mutex
 	known          map[digest.Digest]*blob
-	backlog        int64 // bytes
+	backlog        int64 // the bytes on disk that wait to be uploaded
 	brokenDownload error
 }
 
@@ -118,7 +119,7 @@ func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file str
 	s.mu.Lock()
 	if earlier := s.known[d]; earlier != nil && earlier.err == nil {
 		s.mu.Unlock()
-		_ = os.Remove(file) // A leftover file is removed with the job's directories.
+		_ = os.Remove(file) // The error is ignored, because a leftover file is removed with the job's directories.
 		return nil
 	}
 	b := &blob{size: size, file: file, done: make(chan struct{})}
@@ -134,7 +135,7 @@ func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file str
 		b.err = err
 		s.backlog -= size
 		s.mu.Unlock()
-		_ = os.Remove(file) // as above
+		_ = os.Remove(file) // The error is ignored, because a leftover file is removed with the job's directories.
 	})
 	if wait {
 		ctx, cancel := s.limitWait(ctx)
@@ -179,7 +180,7 @@ func (s *blobSet) copyTo(ctx context.Context, d digest.Digest, w io.Writer) erro
 		return err
 	}
 	err := s.store.Get(ctx, d, w)
-	if err != nil && ctx.Err() == nil { // the stored copy may be damaged, so the fleet must be asked again
+	if err != nil && ctx.Err() == nil { // The stored copy may be damaged, so forget the blob. Its next use then asks the daemons again.
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if now := s.known[d]; now != nil && now.file == b.file {

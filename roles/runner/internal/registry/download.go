@@ -31,7 +31,7 @@ func startDownload(ctx context.Context, dir string, size int64, fetch func(conte
 	if err != nil {
 		return nil, err
 	}
-	_ = os.Remove(file.Name()) // A leftover file is removed with the job's directories.
+	_ = os.Remove(file.Name()) // The error is ignored, because a leftover file is removed with the job's directories.
 	ctx, cancel := context.WithCancel(ctx)
 	d := &download{file: file, size: size, cancel: cancel, done: make(chan struct{}), grew: make(chan struct{}, 1)}
 	go func() {
@@ -80,7 +80,7 @@ func (d *download) failure() error {
 func (d *download) close() {
 	d.cancel()
 	<-d.done
-	_ = d.file.Close() // the file has no name, so nothing can be lost
+	_ = d.file.Close() // The error is ignored, because the file is already unlinked and no data can be lost.
 }
 
 // flushingWriter sends the header at once, because a client's timeout covers the wait for the header.
@@ -88,5 +88,5 @@ type flushingWriter struct{ http.ResponseWriter }
 
 func (w flushingWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
-	_ = http.NewResponseController(w.ResponseWriter).Flush() // the next write fails too
+	_ = http.NewResponseController(w.ResponseWriter).Flush() // The error is ignored, because the next write fails too.
 }

@@ -49,7 +49,7 @@ func (s *Session) withCredential(earlier []byte) []byte {
 		logins = map[string]json.RawMessage{}
 	}
 	logins[s.Address] = fmt.Appendf(nil, `{"auth": %q}`, base64.StdEncoding.EncodeToString([]byte(User+":"+s.Password)))
-	settings["auths"], _ = json.Marshal(logins) // Values that were decoded from JSON cannot fail to encode.
+	settings["auths"], _ = json.Marshal(logins) // The error is ignored, because values that were decoded from JSON can always be encoded again.
 	text, _ := json.Marshal(settings)
 	return text
 }

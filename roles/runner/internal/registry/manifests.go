@@ -72,7 +72,7 @@ type manifestSet struct {
 
 	mu        sync.Mutex
 	manifests map[digest.Digest]manifest
-	tags      map[string]v1.Descriptor // under any repository
+	tags      map[string]v1.Descriptor // the manifest of each tag, regardless of its repository
 	pushes    []Push
 }
 

@@ -41,7 +41,8 @@ func refuse(w http.ResponseWriter, err error) {
 	errors.As(err, &r)
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(r.status)
-	_ = json.NewEncoder(w).Encode(map[string][]map[string]string{"errors": {{"code": r.code, "message": r.message}}}) // the client may be gone
+	// The error is ignored, because the client may have disconnected.
+	_ = json.NewEncoder(w).Encode(map[string][]map[string]string{"errors": {{"code": r.code, "message": r.message}}})
 }
 
 func created(r request, kind string, d digest.Digest) error {

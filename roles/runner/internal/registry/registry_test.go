@@ -152,7 +152,7 @@ func TestAnImageIsCompleteOrRefused(t *testing.T) {
 	has(image)
 	j.expect("400 .*has not pushed", "PUT", "/v2/a/manifests/tag", index)
 	byDigest := "/v2/a/manifests/" + digest.FromString(image).String()
-	j.expect("404", "HEAD", byDigest, "") // Otherwise the client would not send the layer.
+	j.expect("404", "HEAD", byDigest, "") // The registry must report the manifest as missing, or the client would not send the layer.
 	has("layer")
 	j.expect("200", "HEAD", byDigest, "")
 	j.expect("400 .*has 5 bytes, not 6", "PUT", "/v2/a/manifests/tag", strings.Replace(image, `"size": 5`, `"size": 6`, 1))

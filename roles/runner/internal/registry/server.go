@@ -131,7 +131,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer context.AfterFunc(session.life, func() {
 		cancel()
 		control := http.NewResponseController(w)
-		_, _ = control.SetReadDeadline(time.Now()), control.SetWriteDeadline(time.Now()) // they fail if the client is gone
+		// The errors are ignored, because they only mean that the client has disconnected.
+		_, _ = control.SetReadDeadline(time.Now()), control.SetWriteDeadline(time.Now())
 	})()
 	if r.URL.Path == "/v2/" {
 		return

@@ -58,8 +58,8 @@ func (s *Session) handler(call string) func(request) error {
 // clients cannot upload a blob instead of waiting, and nobody would notice an upload that was refused in the background.
 func (s *Session) WaitForStore() { s.blobs.waitForStore.Store(true) }
 
-// IgnoreSizes accepts a manifest whose sizes differ from the store's. It is for a store that claims a layer by its
-// uncompressed digest and knows only the compressed size. If Podman skips every layer, it sends the uncompressed sizes.
+// IgnoreSizes accepts a manifest whose sizes differ from the store's. It is for a store that finds a layer by its uncompressed digest but knows only the
+// compressed size. If Podman skips every layer, it sends the uncompressed sizes.
 func (s *Session) IgnoreSizes() { s.blobs.ignoreSizes.Store(true) }
 
 // Tee copies each uploaded blob to a writer that it gets from the function open, which may return nil. The writer is closed only if the upload completes.

@@ -71,7 +71,7 @@ func newImpatientJob(t *testing.T, store Store) job {
 	server := &Server{sessions: map[string]*Session{session.Password: session}}
 	dial := func(context.Context, string, string) (net.Conn, error) {
 		near, far := net.Pipe()
-		_ = http.Serve(&oneConn{far}, server) // returns at once, and continues serving the connection
+		_ = http.Serve(&oneConn{far}, server) // Serve returns at once, but its goroutine continues to serve the connection.
 		return near, nil
 	}
 	transport := &http.Transport{DialContext: dial, DisableKeepAlives: true, ResponseHeaderTimeout: 30 * time.Second}

@@ -105,7 +105,7 @@ func (s *uploadSet) continueUpload(r request) error {
 			return err
 		}
 	}
-	verified := u.file + ".verified" // Use another name, because drop removes u.file.
+	verified := u.file + ".verified" // Rename the file, because the method drop deletes u.file.
 	if err := os.Rename(u.file, verified); err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (s *uploadSet) drop(id string, u *upload) {
 	delete(s.uploads, id)
 	s.mu.Unlock()
 	u.digester = nil
-	_ = os.Remove(u.file) // A leftover file is removed with the job's directories.
+	_ = os.Remove(u.file) // The error is ignored, because a leftover file is removed with the job's directories.
 }
 
 func (u *upload) append(body io.Reader) error {

@@ -20,8 +20,8 @@ func admitAll(_ context.Context, spec model.RunSpec, store func(model.RunSpec, s
 	return store(spec, "")
 }
 
-// Submit does what POST /v1/runs does, on behalf of the context's caller. It recognizes a repeated submission by its
-// specification before admission.
+// Submit does what POST /v1/runs does, on behalf of the context's caller. It detects a repeated submission by comparing the specification as it was before
+// policy modules changed it.
 func (a *API) Submit(ctx context.Context, spec model.RunSpec, key string) (id string, created bool, err error) {
 	if err := spec.Validate(); err != nil {
 		return "", false, ErrSpec.Because("%v", err)
@@ -94,8 +94,8 @@ var errDenied = &access.Fault{
 	Hint: "leave cancel out, or get a token that has the permission",
 }
 
-// allowFlow refuses fields that a daemon before 0.3.0 would schedule wrongly, and a run that cancels other runs if its caller
-// lacks that permission.
+// allowFlow refuses a run with job conditions or other fields that a daemon before 0.3.0 would schedule wrongly, and a run that cancels other runs if its
+// caller lacks that permission.
 func (a *API) allowFlow(ctx context.Context, r request) error {
 	if c := r.spec.Concurrency; c != nil && c.Cancel && r.confinement.GroupScope == "" && !access.CallerOf(ctx).May(access.RunCancel) {
 		return errDenied.Because("concurrency.cancel cancels other runs, which needs the permission %s", access.RunCancel)

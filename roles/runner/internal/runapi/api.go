@@ -43,9 +43,9 @@ type APIConfig struct {
 	Blobs   gateway.Blobs    // nil: sources and outputs are refused with ErrNoArtifactStore
 	Sources SourceStore      // may be nil, like Blobs
 	Logs    gateway.LogStore // may be nil, like Blobs
-	Images  artifact.Kept    // has the blobs of images; nil refuses jobs that push one
+	Images  artifact.Kept    // stores the blobs of container images; if nil, jobs that push an image are refused
 
-	Notify    func(topic string)              // called after a commit; must not block
+	Notify    func(topic string)              // notifies other components after a database commit; must not block
 	Subscribe func(topic string, wake func()) // has the contract of events.Bus.Subscribe
 
 	Audit cluster.Audit                             // records actions on agents

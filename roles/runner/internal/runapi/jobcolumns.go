@@ -48,9 +48,9 @@ func (f flow) empty() bool {
 // unmet returns the initial count of unmet needs for a job with the given number of dependencies.
 func (f flow) unmet(waits int) int32 {
 	switch {
-	case f.Reuses != "": // The job never runs. The scheduler gives it the earlier result.
+	case f.Reuses != "": // The job never runs, because this rerun reuses its result from the earlier run.
 		return 1
-	case f.Condition == model.OnFailure && waits == 0: // Without dependencies, the condition can never hold.
+	case f.Condition == model.OnFailure && waits == 0: // A job with `when: failure` and no dependencies can never run.
 		return -1
 	case f.Held:
 		waits++

@@ -92,7 +92,7 @@ func (a *API) logs(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	pace := newLogPace()
-	for p.lease == "" && follow && !p.finished() { // the attempt is still to begin
+	for p.lease == "" && follow && !p.finished() { // Wait until the attempt has begun.
 		if err := a.await(r.Context(), pace, grown); err != nil {
 			return access.Abort(err) // The client has left or the daemon is stopping. An abort makes a client try another daemon.
 		}

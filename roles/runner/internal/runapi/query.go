@@ -209,7 +209,7 @@ func scanLease(row pgx.Row) (job string, l model.Lease, err error) {
 		d := milliseconds(*took)
 		l.Duration = &d
 	}
-	l.OutputTail = store.Text(string(tail), 4*wire.MaxTail) // The replacement for an invalid byte takes three bytes.
+	l.OutputTail = store.Text(string(tail), 4*wire.MaxTail) // Allow for growth, because each invalid byte is replaced by a character of three bytes.
 	return job, l, err
 }
 

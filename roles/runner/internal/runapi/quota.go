@@ -30,7 +30,7 @@ var ErrQueueFull = &access.Fault{
 const (
 	quotaRetry   = 10 * time.Second
 	quotaFresh   = 2 * time.Second // the minimum time for which a count is cached
-	quotaFactor  = 50              // a slow count is cached for this multiple of its duration
+	quotaFactor  = 50              // If counting is slow, its result is cached for this multiple of the time that it took.
 	quotaTimeout = 5 * time.Second // how long a count may take
 )
 

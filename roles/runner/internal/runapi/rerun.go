@@ -24,7 +24,7 @@ var errRerun = &access.Fault{
 	Hint: "see its state and its jobs with: forgeyard run show",
 }
 
-// buildCaller is the prefix of the submitter of a build's run.
+// buildCaller is the prefix of the submitter's name in a run that a build has created.
 const buildCaller = "repository:"
 
 func (a *API) rerunRoute() access.Route {

@@ -56,7 +56,7 @@ func (a *API) answer(w http.ResponseWriter, r *http.Request, id string, created 
 	return writeRun(w, status, run)
 }
 
-// admit refuses a new run that could not start, or for which there is no room.
+// admit returns an error for a new run that could never start, or that would exceed the queue limits.
 func (a *API) admit(ctx context.Context, spec model.RunSpec) error {
 	if err := a.haveSource(ctx, spec.Source); err != nil {
 		return err

@@ -39,7 +39,7 @@ ON CONFLICT (submitted_by, idempotency_key) DO NOTHING`
 
 const insertGateSQL = `INSERT INTO forge.gated_runs (run_id, group_key, cancels) SELECT id, $2, $3 FROM forge.runs WHERE id = $1`
 
-// request is a submission before admission.
+// request is a submitted run, before the policy modules have checked or changed it.
 type request struct {
 	spec        model.RunSpec // valid and normalized
 	key         string
@@ -80,7 +80,7 @@ func insertRun(ctx context.Context, db gateway.Database, r request, spec model.R
 		return "", false, err
 	}
 	ids := ulid.Monotonic(rand.Reader, 0)
-	newID := func() string { return ulid.MustNew(ulid.Now(), ids).String() } // the entropy of crypto/rand does not fail
+	newID := func() string { return ulid.MustNew(ulid.Now(), ids).String() } // MustNew cannot panic here, because crypto/rand never fails.
 	id = newID()
 	digest, err := r.digest()
 	if err != nil {
@@ -90,7 +90,7 @@ func insertRun(ctx context.Context, db gateway.Database, r request, spec model.R
 	if err != nil {
 		return "", false, fmt.Errorf("submit: %w", err)
 	}
-	var source []byte // NULL: none
+	var source []byte // nil is stored as NULL, which means that the run has no source
 	if spec.Source != "" {
 		d, err := artifact.ParseDigest(spec.Source)
 		if err != nil {

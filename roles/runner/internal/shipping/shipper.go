@@ -141,7 +141,7 @@ func (sh *Shipper) ship(lease string, s *spool.Spool) error {
 				pause.Reset()
 			}
 			sh.cfg.Logger.Debug("a log stream ended early", "lease", lease, "err", err)
-			_ = pause.Sleep(ctx) // the loop checks ctx
+			_ = pause.Sleep(ctx) // The error is ignored, because the loop checks ctx.
 		}
 	}
 	return ctx.Err()

@@ -17,8 +17,7 @@ import (
 const (
 	// logLinger is how long an idle stream stays open.
 	logLinger = 5 * time.Second
-	// logTurn is how long a log keeps its stream while others wait for one. It is long enough to send what
-	// was pending when the turn began.
+	// logTurn is how long a log keeps its stream while others wait for one. It is long enough to send what was pending when it got the stream.
 	logTurn = 2 * wire.LogFlushInterval
 )
 
@@ -100,7 +99,7 @@ func (l *logStream) due() bool {
 }
 
 func (l *logStream) chunk(ctx context.Context, n int64) error {
-	l.buf = slices.Grow(l.buf[:0], int(n)) // most logs are far shorter than a chunk
+	l.buf = slices.Grow(l.buf[:0], int(n)) // Grow the buffer only as needed, because most logs are far shorter than a chunk.
 	p := l.buf[:n]
 	if err := l.spool.Read(p, l.sent); err != nil {
 		return fmt.Errorf("read the log: %w", err)

@@ -69,7 +69,8 @@ func (s *Space) excess() (over int64, why string) {
 	return max(0, lacking), lowDisk(s.keep)
 }
 
-// spare returns the free disk space minus the stay bytes that must remain free. If the free space cannot be read, it assumes that there is enough.
+// spare returns the free disk space minus the parameter stay, the number of bytes that must remain free. If the free space cannot be read, it assumes that
+// there is enough.
 func (s *Space) spare(stay int64) int64 {
 	free, err := supervisor.DiskFree(s.dir)
 	if err != nil {

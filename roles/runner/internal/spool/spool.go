@@ -267,11 +267,10 @@ func (s *Spool) Resume(stored int64) error {
 		s.note(noteGap + fmt.Sprintf("the log had %d bytes, and the agent's disk has kept %d", was, kept))
 	}
 	s.lost = 0
-	return s.f.Sync() // Otherwise another power cut would duplicate the notice.
+	return s.f.Sync() // Sync the file, or another power cut would cause the notice to be written twice.
 }
 
-// endsInNote reports whether the last line already says that output is missing, as after a cut or an
-// earlier resume.
+// endsInNote reports whether the last line already says that output is missing, as it does after a truncation or an earlier call of Resume.
 func (s *Spool) endsInNote() bool {
 	tail := make([]byte, min(s.size, maxNote))
 	if _, err := s.f.ReadAt(tail, s.size-int64(len(tail))); err != nil {

@@ -79,7 +79,8 @@ func TestTruncationNoticeIsWrittenOnce(t *testing.T) {
 	_, err := io.WriteString(s, "one\n")
 	require.NoError(t, err)
 	require.NoError(t, s.Close())
-	for _, mode := range []int{os.O_RDONLY, os.O_RDWR, os.O_RDWR} { // the first process can write nothing
+	// Open the file read-only the first time, so that the first agent process cannot write the notice.
+	for _, mode := range []int{os.O_RDONLY, os.O_RDWR, os.O_RDWR} {
 		left, err := Left(space.dir, space)
 		require.NoError(t, err)
 		s = left["l1"]

@@ -69,7 +69,7 @@ func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f
 		}
 		c.SetNote(note + ": " + err.Error())
 		c.Logger.Debug(note, "lease", c.Lease, "err", err)
-		_ = pause.Sleep(ctx) // the next try notices the end of ctx
+		_ = pause.Sleep(ctx) // The error is ignored, because the next try checks ctx.
 	}
 }
 

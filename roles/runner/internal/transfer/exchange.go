@@ -1,5 +1,5 @@
-// This file performs one attempt of a download, an upload or a request for secrets. Each fails if it makes no progress
-// for the duration stall.
+// This file performs one attempt of a download, an upload or a request for secrets. Each fails if it makes no progress for the time given in its parameter
+// stall.
 
 package transfer
 
@@ -59,7 +59,8 @@ func upload(ctx context.Context, stream Stream, stall time.Duration, blob wire.S
 	if sendErr == nil {
 		sendErr = stream.Send(ctx, wire.Frame{End: &wire.End{Size: blob.Size, Digest: blob.Digest}})
 	}
-	idle.Reset(stall + access.StoreTime(stream.Ready.Offset+sent)) // a store does much of its work after the last byte
+	// Extend the timeout, because the artifact store does much of its work after the last byte.
+	idle.Reset(stall + access.StoreTime(stream.Ready.Offset+sent))
 	// Read even after a failed write: a daemon that refuses mid-transfer sends its reason before it closes.
 	answer, err := stream.Receive(ctx)
 	_, refused := errors.AsType[*wire.Refused](err)

@@ -39,7 +39,7 @@ const (
 // lease is extended in the database by Answer, before Start, so an offer that
 // was buffered across a pause can never start a job whose lease has ended.
 type Message struct {
-	// From the agent.
+	// The following messages are sent by the agent.
 	Hello    *Hello    `cbor:"1,keyasint,omitempty"`
 	Answer   *Answer   `cbor:"2,keyasint,omitempty"`
 	Beat     *Beat     `cbor:"3,keyasint,omitempty"`
@@ -47,8 +47,8 @@ type Message struct {
 	Release  *Release  `cbor:"5,keyasint,omitempty"`
 	Transfer *Transfer `cbor:"6,keyasint,omitempty"`
 	Doubt    *Doubt    `cbor:"7,keyasint,omitempty"`
-	Probe    bool      `cbor:"8,keyasint,omitempty"` // Its only purpose is to make QUIC acknowledge a packet.
-	// From the daemon.
+	Probe    bool      `cbor:"8,keyasint,omitempty"` // Probe has no content. Its only purpose is to make QUIC acknowledge a packet.
+	// The following messages are sent by the daemon.
 	Welcome   *Welcome     `cbor:"10,keyasint,omitempty"`
 	Offer     *Offer       `cbor:"11,keyasint,omitempty"`
 	Start     *Start       `cbor:"12,keyasint,omitempty"`
@@ -57,7 +57,7 @@ type Message struct {
 	Cancel    *CancelOrder `cbor:"15,keyasint,omitempty"`
 	Goodbye   *Goodbye     `cbor:"16,keyasint,omitempty"`
 	Drain     *Drain       `cbor:"17,keyasint,omitempty"`
-	Gone      bool         `cbor:"18,keyasint,omitempty"` // answers Doubt
+	Gone      bool         `cbor:"18,keyasint,omitempty"` // the answer to Doubt: the agent's daemon has failed
 }
 
 // Doubt asks another daemon whether the agent's own, silent daemon has failed. The other daemon answers only if the silent
@@ -148,27 +148,29 @@ type Welcome struct {
 	TTL   time.Duration `cbor:"3,keyasint"` // how long a heartbeat extends a lease
 	Every time.Duration `cbor:"4,keyasint"` // heartbeat interval
 	Keep  []string      `cbor:"5,keyasint"`
-	Drain bool          `cbor:"6,keyasint,omitempty"` // as Drain.On
+	Drain bool          `cbor:"6,keyasint,omitempty"` // whether the agent is draining; see Drain.On
 	// Patience is how long daemons wait for a silent Raft leader. It is 0 if the daemon is too old to support Doubt and Probe.
 	Patience time.Duration `cbor:"7,keyasint,omitempty"`
 }
 
 // Offer asks an agent to run an attempt. Generation and Epoch identify the scheduler that dispatched it.
 type Offer struct {
-	Lease      string            `cbor:"1,keyasint"`
-	Role       fsm.Role          `cbor:"2,keyasint"`
-	Generation fsm.Generation    `cbor:"3,keyasint"`
-	Epoch      fsm.Epoch         `cbor:"4,keyasint"`
-	Run        string            `cbor:"5,keyasint"`
-	Job        string            `cbor:"6,keyasint"`
-	Attempt    int               `cbor:"7,keyasint"`
-	Steps      []model.Step      `cbor:"8,keyasint"` // in order; the first that fails ends the attempt; a named one is announced in the log ("== step NAME")
-	Env        map[string]string `cbor:"9,keyasint"`
-	Timeout    time.Duration     `cbor:"10,keyasint"`           // covers only the steps; transfers have their own timeouts
-	Source     string            `cbor:"11,keyasint,omitempty"` // digest of the run's source archive, "sha256:<hex>"; empty means none
-	Inputs     []Input           `cbor:"12,keyasint,omitempty"` // artifacts of the job's needs, unpacked after the source in this order
-	Outputs    []model.Output    `cbor:"13,keyasint,omitempty"` // stored after the last step, before Complete
-	LogLimit   int64             `cbor:"14,keyasint,omitempty"` // bytes of log kept; 0: DefaultLogLimit
+	Lease      string         `cbor:"1,keyasint"`
+	Role       fsm.Role       `cbor:"2,keyasint"`
+	Generation fsm.Generation `cbor:"3,keyasint"`
+	Epoch      fsm.Epoch      `cbor:"4,keyasint"`
+	Run        string         `cbor:"5,keyasint"`
+	Job        string         `cbor:"6,keyasint"`
+	Attempt    int            `cbor:"7,keyasint"`
+	// the job's steps, in order; the first failure ends the attempt, and each named step is announced in the log as "== step NAME"
+	Steps   []model.Step      `cbor:"8,keyasint"`
+	Env     map[string]string `cbor:"9,keyasint"`
+	Timeout time.Duration     `cbor:"10,keyasint"`           // covers only the steps; transfers have their own timeouts
+	Source  string            `cbor:"11,keyasint,omitempty"` // digest of the run's source archive, "sha256:<hex>"; empty means none
+	// the outputs of the jobs that this job needs; they are unpacked in this order, after the source
+	Inputs   []Input        `cbor:"12,keyasint,omitempty"`
+	Outputs  []model.Output `cbor:"13,keyasint,omitempty"` // the outputs to store after the last step, before Complete is sent
+	LogLimit int64          `cbor:"14,keyasint,omitempty"` // the maximum size of the log in bytes; 0 means DefaultLogLimit
 	// Trust is a token that changes each time the agent becomes trusted. It is empty for an untrusted agent, and from a daemon before 0.5.0.
 	Trust string `cbor:"15,keyasint,omitempty"`
 }
@@ -182,13 +184,13 @@ type Input struct {
 	Image  bool   `cbor:"5,keyasint,omitempty"` // the artifact is the index of a container image, which the job may pull
 }
 
-// Start answers an accepted offer. Granted false means that the lease has ended.
+// Start is the daemon's reply to an accepted offer, and lets the agent run the job. If Granted is false, it means that the lease has ended.
 type Start struct {
 	Lease   string `cbor:"1,keyasint"`
 	Granted bool   `cbor:"2,keyasint"`
 }
 
-// Pulse answers Beat. The agent has lost every lease of that heartbeat that Alive does not list.
+// Pulse is the daemon's reply to a heartbeat (Beat). The agent has lost every lease of that heartbeat that Alive does not list.
 type Pulse struct {
 	Seq   uint64   `cbor:"1,keyasint"`
 	Alive []string `cbor:"2,keyasint"`
@@ -264,7 +266,7 @@ var (
 func mustEnc() cbor.EncMode {
 	m, err := cbor.CoreDetEncOptions().EncMode()
 	if err != nil {
-		panic(err) // fixed options: cannot happen
+		panic(err) // This cannot happen, because the options are constant.
 	}
 	return m
 }
@@ -275,7 +277,7 @@ func mustDec() cbor.DecMode {
 		IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden,
 	}.DecMode()
 	if err != nil {
-		panic(err) // fixed options: cannot happen
+		panic(err) // This cannot happen, because the options are constant.
 	}
 	return m
 }

@@ -14,7 +14,7 @@ type Timing struct {
 	Retry     time.Duration // 2 s; how often an unanswered acceptance or report is resent
 	Poll      time.Duration // 1 s; how often a daemon with agents polls for dispatches
 	Claim     time.Duration // 5 s; how long an offer may stay unanswered before it is resent
-	Request   time.Duration // 5 s; the timeout of one exchange or database call
+	Request   time.Duration // 5 s; the timeout of one request or database call
 	Blind     time.Duration // 5 s; how long a daemon that cannot reach the database keeps the links of its agents
 	Still     time.Duration // 25 s; how long an attempt may show no progress; see Progress
 	Transfer  time.Duration // 1 h; the timeout for fetching all inputs, and again for storing all outputs

@@ -100,13 +100,13 @@ type Log struct {
 
 // Frame is a later frame of a transfer stream; exactly one field is set.
 type Frame struct {
-	// From the daemon.
+	// The following frames are sent by the daemon.
 	Ready   *Ready   `cbor:"1,keyasint,omitempty"`
 	Ack     *Ack     `cbor:"2,keyasint,omitempty"`
 	Done    *Done    `cbor:"3,keyasint,omitempty"`
 	Refused *Refused `cbor:"4,keyasint,omitempty"`
 	Secret  *Secret  `cbor:"8,keyasint,omitempty"`
-	// From the side that has the bytes.
+	// The following frames are sent by the side that has the data.
 	Data  []byte `cbor:"5,keyasint,omitempty"` // 1 to MaxData bytes
 	Chunk *Chunk `cbor:"6,keyasint,omitempty"`
 	End   *End   `cbor:"7,keyasint,omitempty"`
@@ -114,9 +114,10 @@ type Frame struct {
 
 // Ready is the daemon's reply that accepts a transfer.
 type Ready struct {
-	Size   int64 `cbor:"1,keyasint,omitempty"` // Fetch: bytes of the blob
-	Offset int64 `cbor:"2,keyasint,omitempty"` // Log: stored length; Fetch and Store: the first byte that follows
-	Absent bool  `cbor:"3,keyasint,omitempty"` // ClaimBlob: the job must send the blob
+	Size int64 `cbor:"1,keyasint,omitempty"` // for Fetch, the blob's size in bytes
+	// for Log, the length that is already stored; for Fetch and Store, the offset of the first byte that follows
+	Offset int64 `cbor:"2,keyasint,omitempty"`
+	Absent bool  `cbor:"3,keyasint,omitempty"` // for ClaimBlob, true if the blob is not available, so that the job must upload it
 }
 
 // Chunk is a piece of a log.

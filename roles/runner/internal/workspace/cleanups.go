@@ -26,8 +26,8 @@ func newCleanups(slots int) *cleanups {
 	return &cleanups{room: make(chan struct{}, 2*slots), holding: map[*holder]bool{}}
 }
 
-// hurry starts the delayed cleanups of one cache family at once, or all of them if family is empty. Each returned channel
-// is closed when a cleanup has released its path.
+// hurry starts the delayed cleanups of the jobs that share one set of caches (a family) at once, or all cleanups if family is empty. Each returned channel is
+// closed when a cleanup has released its path.
 func (c *cleanups) hurry(family string) (released []<-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

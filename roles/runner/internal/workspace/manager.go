@@ -56,7 +56,7 @@ func (m *Manager) RemoveLeftovers() error {
 func (m *Manager) Create(ctx context.Context, lease, family string, shortTemp bool) (*Workspace, error) {
 	m.cleanups.await(ctx, family)
 	w := m.places.take(lease, family)
-	err := m.remove(w.Root) // A crashed agent may have left files at this path.
+	err := m.remove(w.Root) // Clear the path first, because a crashed agent may have left files there.
 	if err == nil {
 		err = w.create()
 	}
@@ -122,7 +122,7 @@ func (m *Manager) discard(dir string) (removed bool) {
 	return err == nil
 }
 
-// Hurry ends the TidyDelay of all released workspaces.
+// Hurry starts the cleanup of all released workspaces now, without waiting for TidyDelay.
 func (m *Manager) Hurry() { m.cleanups.hurry("") }
 
 // Wait returns when all released workspaces are removed.

@@ -93,7 +93,7 @@ func (p *places) release(w *Workspace, cleared bool) {
 
 // removeLinks removes the links that an earlier process left in linkDir.
 func (p *places) removeLinks() {
-	links, _ := filepath.Glob(p.linkPrefix + "*") // the pattern is valid
+	links, _ := filepath.Glob(p.linkPrefix + "*") // The error is ignored, because Glob fails only for a malformed pattern.
 	for _, link := range links {
 		if target, err := os.Readlink(link); err == nil && strings.HasPrefix(target, p.dir+"/") {
 			_ = os.Remove(link) // The removal fails harmlessly if the symlink belongs to another user.

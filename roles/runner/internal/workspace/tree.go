@@ -42,7 +42,7 @@ func RemoveAll(dir string) error {
 }
 
 func mergeIn(root *os.Root, from, to string) error {
-	dir, err := root.Open(from) // not through io/fs, which refuses names that are not UTF-8
+	dir, err := root.Open(from) // Do not use io/fs, which refuses names that are not UTF-8.
 	if err != nil {
 		return err
 	}

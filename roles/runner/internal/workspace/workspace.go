@@ -15,7 +15,7 @@ const (
 
 // Workspace is the directories of one attempt.
 type Workspace struct {
-	Root string // the attempt's limits count everything below it
+	Root string // the attempt's top directory; everything below it counts towards the attempt's disk limit
 	Temp string // TMPDIR
 	Slot int    // distinguishes concurrent attempts that use the same caches
 
