@@ -77,7 +77,7 @@ func (a *Agent) Start() {
 	require.NoError(f.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- running.Run(ctx) }() // Stop waits for done
+	go func() { done <- running.Run(ctx) }() // Stop waits for this goroutine through the channel done.
 	a.stop = func() {
 		cancel()
 		require.NoError(f.t, <-done)

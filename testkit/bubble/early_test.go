@@ -21,7 +21,7 @@ func TestDeadLeaderIsReplacedBeforeTheElectionTimeout(t *testing.T) {
 		early bool
 	}{
 		"killed":  {func(_ *Fleet, leader *Node) { leader.Kill() }, true},
-		"stopped": {func(_ *Fleet, leader *Node) { leader.Leave() }, true}, // it transfers leadership
+		"stopped": {func(_ *Fleet, leader *Node) { leader.Leave() }, true}, // A leader that stops gracefully transfers its leadership.
 		"cut off": {(*Fleet).Isolate, false},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -53,9 +53,9 @@ type Fleet struct {
 	Net       *netsim.Network
 	Database  *pgtest.Database
 	authority *pki.Authority
-	dir       string // made before Stop is registered, so that it outlives the daemons
+	dir       string // created before Stop is registered as a cleanup, so that the directory is removed only after the daemons have stopped
 	Nodes     []*Node
-	lost      []*Node // replaced after they lost their disks
+	lost      []*Node // the nodes that were replaced after they lost their disks
 	Agents    []*Agent
 	Hosts     []*hosttest.Host
 }

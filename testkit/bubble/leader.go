@@ -34,7 +34,7 @@ func (f *Fleet) Commit(command func(fsm.View) fsm.Command) {
 	var applied uint64
 	f.Await("the command is committed", func() bool {
 		engine := f.Leader().Coordination()
-		_, err := engine.Propose(f.t.Context(), proposal) // the request's id makes a repetition harmless
+		_, err := engine.Propose(f.t.Context(), proposal) // Retrying is harmless, because the proposal has a request ID.
 		if kind := cluster.KindOf(err); kind == cluster.NotLeader || kind == cluster.NoQuorum || kind == cluster.TransportFailure {
 			return false
 		}

@@ -32,7 +32,7 @@ func (c *lineConn) Close() error {
 	return c.Conn.Close()
 }
 
-// dial is daemon.Outside.Postgres.
+// dial connects to PostgreSQL and tracks the connection. It is used as daemon.Outside.Postgres.
 func (l *line) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	var d net.Dialer
 	c, err := d.DialContext(ctx, network, addr)

@@ -32,7 +32,8 @@ func TestClusterGrowsAndShrinksDespiteLeaderFaults(t *testing.T) {
 				interrupted := func(name string, req any) {
 					leader, through := f.Leader(), f.running()[random.IntN(len(f.running()))]
 					var first sync.WaitGroup
-					first.Go(func() { _ = through.command(name, req, nil) }) // any outcome is allowed
+					// The error is ignored, because this first attempt may or may not succeed.
+					first.Go(func() { _ = through.command(name, req, nil) })
 					f.pass(time.Duration(random.IntN(60)) * time.Millisecond)
 					if faults++; faults%2 == 0 {
 						leader.Kill()
@@ -137,7 +138,7 @@ func TestConcurrentMembershipChangeWithAnOutdatedPlanIsRefused(t *testing.T) {
 			require.NoError(t, errs[0])
 			if name == "drain" {
 				requireCode(t, errs[1], admin.ErrConflict.Code)
-			} else { // with one voter drained, the second removal is unsafe as well
+			} else { // With one voter drained, the second removal is also unsafe.
 				requireCode(t, errs[1], admin.ErrConflict.Code, membership.ErrUnsafe.Code)
 			}
 		}

@@ -60,7 +60,7 @@ func (n *Node) Start(start daemon.Start) error {
 	cfg.Cluster.Listen, cfg.Cluster.Advertise = n.cluster.String(), n.cluster.String()
 	cfg.Agents.Listen, cfg.Agents.Advertise = n.agents.String(), n.agents.String()
 	for _, other := range n.fleet.Nodes {
-		if other != n && !start.Bootstrap { // no other node exists when the first one bootstraps
+		if other != n && !start.Bootstrap { // Skip the seeds for the node that bootstraps the cluster, because no other node exists yet.
 			cfg.Cluster.Seeds = append(cfg.Cluster.Seeds, other.cluster.String())
 		}
 	}
@@ -144,7 +144,7 @@ func (n *Node) Leave() {
 	}
 	ended := make(chan error, 1)
 	n.daemon, n.ending = nil, ended
-	go func() { // exits after sending to ended
+	go func() { // This goroutine exits after it has sent its result.
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		ended <- d.Stop(ctx)

@@ -95,7 +95,7 @@ func TestDeadReceiversAreReportedAndStopTheHeartbeat(t *testing.T) {
 
 		c.deleted.Store("ops.test", true)
 		c.deleted.Store("shop.test", true)
-		recoverDatabase() // triggers a message
+		recoverDatabase() // Recovering the database triggers a notification.
 		f.pass(130 * time.Second)
 		require.False(t, beats(), "no receiver works")
 

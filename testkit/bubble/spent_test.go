@@ -129,7 +129,7 @@ func (f *Fleet) moveToFollower() {
 	require.NotEqual(f.t, f.leader().ID, owner.ID)
 }
 
-// lowerFence makes the database refuse the owner's epoch, as nothing in the product ever does.
+// lowerFence makes the database refuse the role owner's epoch, by lowering the epoch in the fence row. The product itself never does that.
 func (f *Fleet) lowerFence() {
 	f.t.Helper()
 	ctx := context.Background()

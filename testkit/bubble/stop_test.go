@@ -26,7 +26,7 @@ func TestSlowRequestDoesNotFailTheStop(t *testing.T) {
 		f.pass(time.Second)
 
 		began := time.Now()
-		f.Nodes[0].Stop() // fails the test if the daemon ends with an error
+		f.Nodes[0].Stop() // Stop fails the test if the daemon exits with an error.
 		require.GreaterOrEqual(t, time.Since(began), server.StopTimeout, "the request was still running")
 		require.NoError(t, sender.Close())
 		require.Error(t, <-answered)

@@ -68,7 +68,7 @@ func TestChaosProcesses(t *testing.T) {
 			}
 			stop()
 			if rounds == 0 {
-				return // starting the fleet used up the remaining time
+				return // Starting the fleet has used up the remaining time.
 			}
 			v := w.Settle(t, rounds*leasesOfARound)
 			t.Logf("%d rounds: %d jobs, %d leases, %d starts, highest epoch %d", rounds, v.Terminal, v.LeasesMade, v.Starts, v.HighestEpoch)

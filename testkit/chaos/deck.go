@@ -23,7 +23,7 @@ const processes = "processes"
 
 // These are the limits of the scenarios in a chaos run.
 const (
-	leasesBeforeKill = 500 // the leases that must be granted before a kill, because less traffic would prove nothing
+	leasesBeforeKill = 500 // the number of leases that must be granted before a daemon is killed, because less traffic would prove nothing
 	postgresAway     = 30 * time.Second
 	postgresAsleep   = 8 * time.Second
 	followerAsleep   = 10 * time.Second

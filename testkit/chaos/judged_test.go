@@ -266,8 +266,7 @@ func (c *code) late() (late []string) {
 	return late
 }
 
-// after returns the work that follows a final check, up to the end of the function that owns the fleet, or "" if there
-// is none.
+// after returns the first use of a fleet that follows its final check, up to the end of the function that owns the fleet, or "" if there is none.
 func (c *code) after(judgement *ast.CallExpr, around []ast.Node) (did string) {
 	whose := root(judgement.Fun)
 	if i := slices.IndexFunc(judgement.Args, c.isWorld); i >= 0 {

@@ -52,7 +52,7 @@ func soakFaults(w *scenario.World) []struct {
 			require.Greater(t, node(i).Proxy().Resets(), before, "nothing was cut")
 			node(i).Proxy().Heal()
 		}},
-		{"a daemon paused", func(t *testing.T, i int) { // the kernel confirms the pause
+		{"a daemon paused", func(t *testing.T, i int) { // Pause returns only once the kernel confirms that the daemon is stopped.
 			require.NoError(t, node(i).Pause(t.Context()))
 			wait(t.Context(), 3*time.Second)
 			require.NoError(t, node(i).Resume(t.Context()))
@@ -60,7 +60,7 @@ func soakFaults(w *scenario.World) []struct {
 		{"an agent cut off", func(t *testing.T, i int) {
 			before := w.Relay().Dropped()
 			w.CutAgent(agent(i).Name)
-			wait(t.Context(), 12*time.Second) // long enough for its connection to time out
+			wait(t.Context(), 12*time.Second) // Wait long enough for the connection to time out.
 			require.Greater(t, w.Relay().Dropped(), before, "nothing was cut")
 			w.HealAgent(agent(i).Name)
 		}},

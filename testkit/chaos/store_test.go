@@ -27,7 +27,7 @@ const (
 	storeAgents    = 4
 	storePipelines = 25 // the number of pipelines in the traffic
 	storeSpan      = time.Minute
-	storeLease     = "20s" // It is short, so that a job's heartbeat soon reports what the job waits for.
+	storeLease     = "20s" // The lease is short, so that a job's heartbeat soon reports what the job is waiting for.
 	storeBound     = 3 * time.Minute
 	killStore      = "the artifact store killed"
 )
@@ -47,7 +47,7 @@ func TestChaosStore(t *testing.T) {
 	ctx, done := context.WithTimeout(t.Context(), storeSpan+time.Duration(kills)*storeBound)
 	var work sync.WaitGroup
 	defer work.Wait()
-	defer done() // must run before work.Wait
+	defer done() // This must run before work.Wait, or that call would block.
 	work.Go(func() {
 		if got := c.submitAll(ctx, storePipelines, storeSpan); got != storePipelines {
 			t.Errorf("only %d pipelines were submitted", got)

@@ -18,7 +18,7 @@ func TestSeedDeterminesTheTimingAndKindsOfFaults(t *testing.T) {
 		}
 		return blows
 	}
-	const long = 203 // One fault of each kind, and then forty full decks.
+	const long = 203 // Draw one fault of each kind, followed by forty full shuffled decks of faults.
 	require.Equal(t, draw(7, 1, long), draw(7, 1, long))
 	require.NotEqual(t, draw(7, 1, long), draw(8, 1, long))
 	require.NotEqual(t, draw(7, 1, long), draw(7, 2, long))

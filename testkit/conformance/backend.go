@@ -177,7 +177,7 @@ func (f *fixture) changes() {
 	drain(hint)
 	e := f.propose(f.assign(l, fsm.SchedulerLeader, 0)).Epoch
 	f.receive(hint)
-	for range 10 { // unread notifications coalesce and block no proposal
+	for range 10 { // Unread notifications are merged, and must not block any proposal.
 		e = f.propose(f.renew(fsm.SchedulerLeader, e)).Epoch
 	}
 	f.receive(hint)
@@ -313,7 +313,7 @@ func (f *fixture) stepDown() {
 	e := f.propose(f.assign(l, fsm.SchedulerLeader, 0)).Epoch
 	ctx, cancel := context.WithTimeout(f.Context(), cluster.DefaultRequestTimeout)
 	defer cancel()
-	_ = f.StepDown(ctx, "the suite asks") // there is no other voter, so it may fail or do nothing
+	_ = f.StepDown(ctx, "the suite asks") // The error is ignored: there is no other voter, so stepping down may fail or do nothing.
 	f.awaitTerm()
 	require.Equal(f.T, e, f.View().Role(fsm.SchedulerLeader).Epoch)
 }

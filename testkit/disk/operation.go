@@ -36,7 +36,7 @@ func (p *Process) decode(n notification) (*operation, error) {
 	}
 	target, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", p.cmd.Process.Pid, int32(n.args[0])))
 	if err != nil {
-		return nil, nil // the kernel will report the closed descriptor
+		return nil, nil // Let the kernel run the call, and report that the descriptor is closed.
 	}
 	path, ok := p.below(target)
 	if !ok {

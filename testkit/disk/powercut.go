@@ -18,8 +18,8 @@ type Loss uint8
 
 // The kinds of loss.
 const (
-	Drop  Loss = iota // none survives
-	Cut               // the first few survive, for each file and directory
+	Drop  Loss = iota // no unsynced operation survives
+	Cut               // for each file and directory, the first few unsynced operations survive
 	Tear              // random sectors of each write survive, and the first few operations on each directory
 	Kinds             // how many kinds there are
 )

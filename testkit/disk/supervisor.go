@@ -75,7 +75,8 @@ func (p *Process) takeOver(socket int) error {
 	end := time.Now().Add(2 * time.Minute)
 	var n int
 	err := uninterrupted(func() (err error) {
-		left := unix.NsecToTimeval(max(time.Until(end), time.Millisecond).Nanoseconds()) // 0 would disable the timeout
+		// Use at least a millisecond, because 0 would disable the timeout.
+		left := unix.NsecToTimeval(max(time.Until(end), time.Millisecond).Nanoseconds())
 		if err := unix.SetsockoptTimeval(socket, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &left); err != nil {
 			return fmt.Errorf("bound the wait: %w", err)
 		}
@@ -224,7 +225,7 @@ func (p *Process) handle(n notification) {
 		}
 		select {
 		case <-p.ended:
-			op.close() // otherwise the process's file locks would stay held
+			op.close() // Close our duplicate of the descriptor, or the process's file locks would stay held.
 		case <-after:
 			p.carryOut(n, op, fault)
 		}
@@ -263,7 +264,7 @@ func (p *Process) carryOut(n notification, op *operation, fault Fault) {
 }
 
 func (p *Process) answer(a answer) {
-	// It fails only when the caller was killed meanwhile.
+	// The error is ignored, because this fails only if the supervised process was killed meanwhile.
 	_ = uninterrupted(func() error { return ioctl(p.listener, unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&a)) })
 }
 

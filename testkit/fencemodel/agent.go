@@ -4,24 +4,22 @@ package fencemodel
 
 import "fmt"
 
-// Each committed mutation is a lease with an order to an agent, and a newer owner's mutation repeats the orders of all
-// older leases under its own epoch. An order that was sent once may arrive at any time and any number of times. There
-// is one agent, which takes one order after the other; it loses everything that is not on disk when it restarts. The
-// daemon's grant between acceptance and start is left out: here it never refuses.
+// Each committed write creates a lease and sends a job offer to the agent. A newer owner's write also repeats the offers of all older leases under its own
+// epoch. An offer that was sent once may arrive at any time and any number of times. There is one agent, which handles one offer after the other; it loses
+// everything that is not on disk when it restarts. The daemon's grant between acceptance and start is left out: here it never refuses.
 
-// AgentOp is one step of an agent with an order. It may restart between any two.
+// AgentOp is one step that the modelled agent takes to handle a job offer. The agent may restart between any two steps.
 type AgentOp uint8
 
 // These are the steps of the modelled agent.
 const (
-	// CheckMark refuses an order whose epoch is below the watermark. RaiseMark stores the order's epoch as the
-	// watermark.
+	// CheckMark refuses a job offer whose epoch is below the highest seen (the watermark). RaiseMark stores the offer's epoch as the watermark.
 	CheckMark AgentOp = iota
 	RaiseMark
-	// CheckStarts refuses a lease that is already recorded, which also answers the order. NoteStart records the lease.
+	// CheckStarts refuses a lease that is already recorded as started, which also answers the job offer. NoteStart records the lease.
 	CheckStarts
 	NoteStart
-	// Accept answers the order.
+	// Accept tells the daemon that the job offer is accepted.
 	Accept
 	// Run starts the job's processes.
 	Run
@@ -39,7 +37,7 @@ func RightAgent() []AgentOp {
 	return []AgentOp{CheckMark, RaiseMark, CheckStarts, Accept, NoteStart, Run}
 }
 
-// WrongAgents returns protocols with correct owners and an agent that has one bug.
+// WrongAgents returns protocols in which the role owners are correct, but the agent has one bug.
 func WrongAgents() []Protocol {
 	with := func(name string, steps ...AgentOp) Protocol {
 		p := Right()
@@ -57,10 +55,10 @@ func WrongAgents() []Protocol {
 // maxLeases is the maximum number of leases that an owner creates in a model with an agent.
 const maxLeases = 2
 
-// orders holds a bit set of the leases that were dispatched under each epoch.
+// orders records the job offers that were sent, as one bit set of leases for each epoch.
 type orders [maxOwners]uint8
 
-// send emits the orders of a committed mutation.
+// send records the job offers that a committed transaction sends to the agent.
 func (o *orders) send(owner int, mutation uint8) {
 	for older := range owner {
 		o[owner] |= o[older]
@@ -68,21 +66,21 @@ func (o *orders) send(owner int, mutation uint8) {
 	o[owner] |= 1 << (owner*maxLeases + int(mutation) - 1)
 }
 
-// agent holds the agent's persistent state, its current order, and the history that the invariants need.
+// agent holds the agent's persistent state, the job offer that it is handling, and the history that the invariants need.
 type agent struct {
 	mark  uint8 // the highest epoch seen (the watermark), as stored on disk
 	noted uint8 // the leases that are recorded on disk
 
 	busy         bool
-	epoch, lease uint8 // the epoch and lease of the current order
+	epoch, lease uint8 // the epoch and lease of the job offer that the agent is handling
 	pc           uint8
 
-	seen uint8 // the highest epoch of any order that it has answered
+	seen uint8 // the highest epoch of any job offer that the agent has answered
 	ran  uint8 // a bit set of the leases whose processes were ever started
 }
 
-// agentMoves lists the agent's moves: it receives an order, takes its next step, or restarts and loses its current
-// order.
+// agentMoves lists the agent's possible state transitions. It may receive a job offer, take its next step, or restart and lose the offer that it was
+// handling.
 func (m machine) agentMoves(w *world, add func(*move)) {
 	mv := move{kind: agentSteps, next: *w}
 	if w.agent.busy {
@@ -114,7 +112,7 @@ func (m machine) agentMoves(w *world, add func(*move)) {
 	}
 }
 
-// put clears the order that the agent is processing.
+// put clears the job offer that the agent is handling.
 func (a *agent) put() { a.busy, a.epoch, a.lease, a.pc = false, 0, 0, 0 }
 
 // agentStep executes the agent's next step, and any following steps that change no state.
@@ -169,7 +167,7 @@ func leaseName(lease uint8) string {
 	return fmt.Sprintf("lease %d of owner %d", lease%maxLeases+1, lease/maxLeases+1)
 }
 
-// agentName names the moves of the agent.
+// agentName describes one of the agent's state transitions, for a counterexample.
 func (m move) agentName() string {
 	text := fmt.Sprintf("the order of epoch %d for %s", m.epoch, leaseName(m.lease))
 	switch m.kind {

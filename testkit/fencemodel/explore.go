@@ -10,10 +10,10 @@ import (
 
 // Bounds limits the numbers of operations and faults, so that the model is finite.
 type Bounds struct {
-	Owners    int // 1 to 3; owner n has epoch n, and all act as the owner from the start
-	Mutations int // sequential mutations per owner
-	Crashes   int // owner crashes, after which their sessions keep running
-	Losses    int // lost connections, whose sessions keep running
+	Owners    int // the number of role owners, from 1 to 3; owner n has epoch n, and each believes from the start that it owns the role
+	Mutations int // the number of write transactions that each owner runs, one after the other
+	Crashes   int // the number of times that an owner may crash; its database sessions keep running
+	Losses    int // the number of database connections that may be lost; their sessions keep running
 	Restarts  int // database restarts
 
 	Agent         bool // whether to model an agent; Mutations must then be at most 2
@@ -23,14 +23,14 @@ type Bounds struct {
 // Result is what an exploration found.
 type Result struct {
 	States     int
-	Depth      int            // greatest distance from the initial state, in moves
-	Seen       map[string]int // how often each notable kind of move occurred, which shows that the exploration was not trivial
+	Depth      int            // the greatest distance from the initial state, in state transitions
+	Seen       map[string]int // how often each notable kind of state transition occurred, which shows that the exploration was not trivial
 	Violation  string         // empty when every reachable state is safe
-	Trace      []string       // the moves that lead to the violation
+	Trace      []string       // the state transitions that lead to the violation
 	Interfered bool           // whether an epoch was ever raised while an older owner had a transaction open
 }
 
-// String prints the finding, with the counterexample one move a line.
+// String formats the result, with one line for each state transition of the counterexample.
 func (r Result) String() string {
 	if r.Violation == "" {
 		return fmt.Sprintf("%d states, depth %d, no violation; %v", r.States, r.Depth, r.Seen)
@@ -57,7 +57,7 @@ func Explore(p Protocol, b Bounds) Result {
 	for at := 0; at < len(x.worlds) && r.Violation == ""; at++ {
 		any, w := false, x.worlds[at]
 		m.moves(&w, func(mv *move) {
-			any = any || mv.kind < arrives // orders can always arrive, so that is not progress
+			any = any || mv.kind < arrives // A job offer can always arrive, so that does not count as progress when looking for deadlocks.
 			counts[mv.seen]++
 			if mv.bad != "" && r.Violation == "" {
 				r.Violation, r.Trace = mv.bad, append(x.trace(m, int32(at)), mv.String())
@@ -112,7 +112,7 @@ func (x *exploration) visit(w world, from int32) {
 	x.worlds, x.from, x.depth = append(x.worlds, w), append(x.from, from), append(x.depth, x.depth[from]+1)
 }
 
-// trace returns the names of the moves on the shortest path to a state.
+// trace returns the names of the state transitions on the shortest path to a state.
 func (x *exploration) trace(m machine, id int32) (names []string) {
 	for ; x.from[id] >= 0; id = x.from[id] {
 		found := false

@@ -1,10 +1,8 @@
-// Package fencemodel is a model of the fence protocol that is small enough to be explored exhaustively: owners of one
-// role that all consider their epoch current, the sessions of PostgreSQL that work for them, one fence row, and an
-// agent that carries out what they order.
+// Package fencemodel is a model of the fence protocol that is small enough to be explored exhaustively: owners of one role that all consider their epoch
+// current, the sessions of PostgreSQL that work for them, one fence row, and an agent that carries out their job offers.
 //
-// It does not model guards or views, so its results hold even for owners that were paused for any time between any two
-// steps. The order of steps here is that of coordination.fence and coordination.raise_fence; roles/store tests the same
-// orders on a real server.
+// It does not model guards or views, so its results hold even for owners that were paused for any time between any two steps. The order of steps here is that
+// of coordination.fence and coordination.raise_fence; roles/store tests the same orders on a real server.
 package fencemodel
 
 // Op is one step of a transaction. Two sessions interleave between any two of them.
@@ -16,7 +14,7 @@ const (
 	Snap Op = iota
 	// Latest reads the newest committed version of the fence row, as a row lock does after its wait.
 	Latest
-	// Check reads the fence row of the snapshot; the transaction ends FENCED unless it is at this owner's epoch.
+	// Check reads the fence row from the transaction's snapshot, and fails the transaction with FENCED unless the row has this owner's epoch.
 	Check
 	// CheckUp is the check in raise_fence. A higher epoch in the row fails the transaction with FENCED, and an equal
 	// one finishes it without a change.
@@ -55,8 +53,7 @@ func (o Op) silent() bool {
 	return o == Check || o == CheckUp || o == PutFence || o == Write
 }
 
-// Protocol is what an owner's sessions do: how a new owner raises the fence, and
-// how it mutates under it.
+// Protocol lists the steps of a role owner's two kinds of transaction: writing its new epoch into the fence row, and changing data under that epoch.
 type Protocol struct {
 	Name   string
 	Raise  []Op

@@ -55,18 +55,18 @@ type world struct {
 // move is one state transition.
 type move struct {
 	kind  moveKind
-	owner uint8 // the owner that moves
+	owner uint8 // the role owner that makes this transition
 	of    uint8 // the owner whose session is terminated by raising the fence
-	done  uint8 // what that owner had done before
+	done  uint8 // the progress of the owner whose session is terminated; see owner.done
 	task  task
-	op    Op // set for a step
+	op    Op // the operation, if this transition is a step of a transaction
 
-	epoch, lease uint8 // set for an order
+	epoch, lease uint8 // set if this transition concerns a job offer
 	agentOp      AgentOp
-	refused      bool // the agent refused the order
+	refused      bool // the agent refused the job offer
 
 	seen event
-	bad  string // the property that it breaks
+	bad  string // the safety property that this transition violates, if any
 	next world
 }
 
@@ -82,12 +82,12 @@ const (
 	ends
 	rollsBack
 	databaseRestarts
-	arrives // an order reaches the agent
+	arrives // a job offer reaches the agent
 	agentSteps
 	agentRestarts
 )
 
-// String names the move. It is for counterexamples; an exploration needs no names.
+// String describes the state transition. It is used only to print counterexamples.
 func (m move) String() string {
 	if m.kind >= arrives {
 		return m.agentName()
@@ -117,7 +117,7 @@ func (m move) String() string {
 	return "the database restarts"
 }
 
-// event classifies moves, so that an exploration can show that it was not trivial.
+// event classifies state transitions, so that an exploration can show that it was not trivial.
 type event uint8
 
 const (
@@ -130,8 +130,8 @@ const (
 	lost
 	restarted
 	started // the agent started a job
-	older   // an order was refused because its epoch is too old
-	again   // an order was refused because its lease was started already
+	older   // a job offer was refused because its epoch is too old
+	again   // a job offer was refused because its lease was started already
 	agentRestarted
 	events
 )
@@ -179,7 +179,7 @@ func (m machine) moves(w *world, add func(*move)) {
 	}
 }
 
-// ownerMoves lists an owner's moves: it sends its next transaction, crashes, or loses the link to its session.
+// ownerMoves lists a role owner's possible state transitions. It may send its next transaction, crash, or lose the connection to its database session.
 func (m machine) ownerMoves(w *world, i int, add func(*move)) {
 	o, s := w.owners[i], w.sessions[i][0]
 	if o.gone {
@@ -213,8 +213,8 @@ func (m machine) ownerMoves(w *world, i int, add func(*move)) {
 	}
 }
 
-// sessionMoves lists a session's moves: it takes its next step, is terminated by a raise that waits for it, or notices
-// that its owner has disconnected.
+// sessionMoves lists a database session's possible state transitions. It may take its next step, be terminated by a new owner that waits for its lock, or
+// notice that its owner has disconnected.
 func (m machine) sessionMoves(w *world, i, j int, add func(*move)) {
 	s := w.sessions[i][j]
 	if wait := lockOf(m.program(s.task)[s.pc]); wait != Snap && !m.free(w, i, j, wait, add) {
@@ -343,7 +343,7 @@ func (mv *move) abort(i, j int) {
 	}
 	mv.next.sessions[i][j] = session{}
 	if s.heard && s.task == mutating {
-		mv.next.owners[i].gone = true // the outcome is unknown
+		mv.next.owners[i].gone = true // The owner gives up its epoch, because it does not know the transaction's outcome.
 	}
 }
 

@@ -147,7 +147,7 @@ func (f *Fleet) RoleOwner(ctx context.Context, role fsm.Role, above fsm.Epoch) (
 			}
 			s, err := n.Status(ctx)
 			if err != nil || s.Leader.Node != n.ID {
-				continue // only the leader knows whether a role is active
+				continue // Skip followers, because only the leader knows whether a role is active.
 			}
 			for _, row := range s.RoleRows {
 				if row.Role != role || row.Active != health.Yes || row.Epoch <= above {

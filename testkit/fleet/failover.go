@@ -40,8 +40,8 @@ func (f *Fleet) KillLeader(ctx context.Context) (Failover, error) {
 	return out, err
 }
 
-// FirstLeaseAbove waits for a lease with an epoch higher than the parameter before, and returns how long after the time
-// since it was granted. Daemons, test and PostgreSQL share this machine's clock.
+// FirstLeaseAbove waits for a lease whose epoch is higher than the given one. It returns the delay from the given time until that lease was granted. Daemons,
+// test and PostgreSQL share this machine's clock.
 func (f *Fleet) FirstLeaseAbove(ctx context.Context, before fsm.Epoch, since time.Time) (time.Duration, fsm.Epoch, error) {
 	for {
 		var at *time.Time
@@ -65,7 +65,7 @@ func (f *Fleet) WaitFinished(ctx context.Context, count int) error {
 	return f.waitCount(ctx, "finished jobs", `SELECT count(*) FROM forge.jobs WHERE finished_at IS NOT NULL`, count)
 }
 
-// WaitLeases returns once at least count leases were made.
+// WaitLeases waits until the scheduler has granted at least count leases.
 func (f *Fleet) WaitLeases(ctx context.Context, count int) error {
 	return f.waitCount(ctx, "leases", `SELECT count(*) FROM forge.leases`, count)
 }

@@ -27,7 +27,7 @@ type Options struct {
 	Hosts  int      // machines for services, at 127.0.0.11 and up; default 0
 	Slots  int      // jobs an agent runs at a time; default 4
 	Ports  Ports    // zero: free ports
-	Fsync  bool     // PostgreSQL with fsync; tests and dev do without
+	Fsync  bool     // whether PostgreSQL runs with fsync; tests and `forgeyard dev` leave it off
 	Trace  bool     // daemons write a trace
 	Env    []string // further environment of daemons and agents
 	Timers string   // raft timers as config text; empty: shipped defaults
@@ -162,7 +162,7 @@ func (f *Fleet) progress(subject, state, detail string) {
 
 // issue writes a new certificate and the fleet's CA certificate into dir.
 func (f *Fleet) issue(kind pki.Kind, id, dir, name string) error {
-	authority, err := pki.LoadAuthority(f.path("pki")) // it may have been rotated
+	authority, err := pki.LoadAuthority(f.path("pki")) // Load the CA from disk, because a test may have rotated it.
 	if err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ type Host struct {
 	Name    string
 	Address netip.Addr // address of the host's public ports
 	Link    *HostProcess
-	Keeper  *HostProcess // killing it kills the services; its proxy keeps running while it is paused
+	Keeper  *HostProcess // the keeper process; killing it kills the services, and pausing it leaves its proxy running
 
 	fleet *Fleet
 	dir   string

@@ -101,7 +101,7 @@ func (f *Fleet) setLinks(cut bool, pairs ...[2]string) error {
 		if i < 0 || j < 0 {
 			return fmt.Errorf("no link between %s and %s", p[0], p[1])
 		}
-		// Both orders name the same pair, but the order decides whose link is unplugged.
+		// Keep the order of the pair, because it decides whose network link an Unplug fault takes down.
 		indexed = append(indexed, [2]int{i, j})
 	}
 	f.mu.Lock()

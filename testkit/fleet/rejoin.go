@@ -2,5 +2,5 @@
 
 package fleet
 
-// StartJoining starts a dead daemon with a join token. The ID field keeps its old value.
+// StartJoining starts a dead daemon with a join token. It does not update the Node's ID field.
 func (n *Node) StartJoining(tokenFile string) error { return n.start("--join-token-file", tokenFile) }

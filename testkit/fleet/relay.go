@@ -97,7 +97,7 @@ func (r *Relay) forward(front *net.UDPConn, party string, back netip.AddrPort, u
 			return
 		}
 		if err != nil {
-			continue // an ICMP answer to an earlier datagram; the socket is fine
+			continue // Ignore the error, which comes from an ICMP reply to an earlier datagram. The socket still works.
 		}
 		from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
 		sender := r.nameOf(from, unknown)

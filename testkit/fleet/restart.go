@@ -40,7 +40,8 @@ func (n *Node) Restart(ctx context.Context) (gap time.Duration, err error) {
 	n.proc, n.paused = next, false
 	n.mu.Unlock()
 	for {
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/udp", next.PID())) // the sockets of its namespace
+		// This file lists the UDP sockets in the new process's network namespace.
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/udp", next.PID()))
 		if err == nil && hasBoundPort(string(text), n.ownCluster.Port()) {
 			return time.Since(began), nil
 		}
@@ -78,7 +79,7 @@ func (n *Node) reserve(ctx context.Context) (*Process, *os.File, error) {
 		if err == nil {
 			return p, pipe, nil
 		}
-		if !errors.Is(err, unix.ENXIO) { // ENXIO: nobody reads yet
+		if !errors.Is(err, unix.ENXIO) { // ENXIO means that the daemon has not opened the pipe for reading yet.
 			return nil, nil, errors.Join(err, p.Kill())
 		}
 		if err := p.waitBriefly(ctx); err != nil {

@@ -36,8 +36,7 @@ type router struct {
 	downs uint64 // links that were taken down
 }
 
-// Privileged reports whether this process may create network namespaces and mounts. Root may, except in many
-// containers.
+// Privileged reports whether this process may create network namespaces and mounts. That needs root, and many containers forbid it even for root.
 func Privileged() bool {
 	if _, err := exec.LookPath("ip"); err != nil || os.Geteuid() != 0 {
 		return false
@@ -98,7 +97,7 @@ func (r *router) port() (*namespace, netip.Addr, error) {
 // address returns the address of the i-th daemon.
 func address(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 77, byte(i), 2}) }
 
-// cut cuts the links of pairs of daemons, in both directions.
+// cut partitions each of the given pairs of daemons, in both directions.
 func (r *router) cut(how Cutting, pairs ...[2]int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -88,7 +88,7 @@ func TestRouterCutsNetworkLinks(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, r.cut(how, pair, [2]int{1, 0}), "a link is cut once, whoever names it first")
 		require.ErrorIs(t, ask(address, short), want, how)
-		if how != Unplug { // Unplug takes down the sender's own link
+		if how != Unplug { // Skip this check for Unplug, which takes down the sender's own network link.
 			require.NoError(t, ask(elsewhere, long), "%s: another link was cut too", how)
 		}
 		after, err := r.dropped()

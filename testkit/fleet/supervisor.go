@@ -153,7 +153,7 @@ func (s *supervisor) Replace(ctx context.Context, r provider.Request) error {
 func (n *Node) Replace(ctx context.Context, binary string) error {
 	ctx, cancel := context.WithTimeout(ctx, replaceStopTimeout)
 	defer cancel()
-	_ = n.process().Stop(ctx) // the process is gone even if it had to be killed
+	_ = n.process().Stop(ctx) // The error is ignored, because the process is gone even if it had to be killed.
 	n.mu.Lock()
 	n.binary = binary
 	n.mu.Unlock()

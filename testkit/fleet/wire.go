@@ -35,7 +35,7 @@ type wire struct {
 	mu         sync.Mutex
 	statements map[string]string // prepared statements, by name
 	text       []string          // statements since the last Sync
-	rounds     [][]string        // statements of each round that is not answered yet
+	rounds     [][]string        // the statements of each request that the server has not answered yet
 }
 
 func newWire(p *Proxy) *wire {
@@ -124,7 +124,7 @@ func (w *wire) wanted() bool {
 	return len(w.rounds) > 0 && w.p.watches(w.rounds[0])
 }
 
-// answered ends the oldest round and returns its statements.
+// answered removes the oldest request that was waiting for the server's reply, and returns its statements.
 func (w *wire) answered() (round []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -35,7 +35,7 @@ func Install(ctx context.Context, conn *pgx.Conn) error {
 
 // AgentEvent is one line of an agent's own log.
 type AgentEvent struct {
-	Agent, Lease, Job, What string // What is a runner.EntryKind; the invariants ask about "dispatch" and "start"
+	Agent, Lease, Job, What string // What holds a runner.EntryKind. The invariants use only "dispatch" and "start".
 	N, Generation, Epoch    int64
 	Attempt                 int
 }

@@ -130,7 +130,7 @@ func (r recorded) live() {
 	r.submit(run, accepted)
 	r.exec(`INSERT INTO forge.jobs (id, run_id, name, steps, timeout_ms) VALUES ($1, $2, 'job', '[{}]', 1000)`, job, run)
 	r.fenced(5, leaseSQL)
-	r.exec(longerSQL) // a heartbeat
+	r.exec(longerSQL) // Extend the lease, as a heartbeat would.
 	r.raise(6, "node-b")
 	r.fenced(6, longerSQL, `UPDATE forge.dispatch SET epoch = coordination.fenced_epoch()`)
 	r.fenced(6, `UPDATE forge.leases SET state = 'expired', ended_at = coordination.clock()`, `UPDATE forge.jobs SET state = 'queued'`,
@@ -149,7 +149,8 @@ func (r recorded) live() {
 	r.told(accepted, Acknowledged)
 	r.told(rejected, Rejected)
 	r.told(nobodys, Unknown)
-	require.NoError(r, AddFault(r.Context(), r.conn, QuorumLoss, time.Now(), time.Now().Add(time.Hour))) // after the last grant
+	// Record a loss of quorum that begins after the last role was granted.
+	require.NoError(r, AddFault(r.Context(), r.conn, QuorumLoss, time.Now(), time.Now().Add(time.Hour)))
 }
 
 // Each change that record.sql watches adds a row to the history, and no other change does.

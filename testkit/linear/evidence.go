@@ -45,7 +45,7 @@ func Raises(events []trace.Event) []Grant {
 func Journals(journals map[string][]runner.Entry, done func(lease string) bool) []Lease {
 	var history []Lease
 	for agent, entries := range journals {
-		ordered := map[string]int64{} // when a lease's order was first accepted
+		ordered := map[string]int64{} // when each lease's job offer was first accepted
 		last := map[string]int{}      // index in the history of the operation that ends a lease
 		for _, e := range entries {
 			op := Lease{Job: e.Job, Holder: agent, Attempt: e.Attempt}

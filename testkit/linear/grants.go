@@ -39,7 +39,7 @@ type Grant struct {
 	Owner      string // a unique name from Process, or a node for Remove
 	Generation fsm.Generation
 	Expected   fsm.Epoch // set for Assign and Renew
-	Epoch      fsm.Epoch // 0 when the outcome is unknown and the epoch would have come with it
+	Epoch      fsm.Epoch // the new epoch; 0 if it is unknown because the response was lost
 	Outcome    Outcome
 }
 
@@ -116,7 +116,7 @@ var grantModel = porcupine.NondeterministicModel{
 		switch {
 		case g.Outcome == Refused:
 			if g.Kind == Raise && fits {
-				return nil // a valid raise must not be refused
+				return nil // Reject the history, because the database must not refuse a valid attempt to raise the fence.
 			}
 			return []any{s} // the model does not cover other reasons for a refusal
 		case g.Outcome == Unknown && (!fits || next == s):

@@ -27,7 +27,8 @@ func rivals(t *testing.T, b cluster.Backend) {
 	l, leads := b.Leadership()
 	require.True(t, leads)
 	propose := func(c fsm.Command) {
-		_, _ = b.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: c}) // a lost race is part of the history
+		// The error is ignored, because a proposal that loses a race is recorded in the history too.
+		_, _ = b.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: c})
 	}
 	propose(fsm.BumpEpoch{Term: l.Term, Node: self.Node, Incarnation: self.Incarnation})
 	var all sync.WaitGroup
@@ -163,7 +164,7 @@ func TestRealHistoryIsLinearizableUntilTampered(t *testing.T) {
 	require.NoError(t, leases)
 
 	exec(`INSERT INTO hist (kind, role, epoch, node, inc, subject, attempt, state) SELECT kind, role, epoch, node, inc, subject, attempt + 5, state FROM hist
- WHERE kind = 'write' AND epoch = 5 LIMIT 1`) // as if a paused owner had made a lease
+ WHERE kind = 'write' AND epoch = 5 LIMIT 1`) // Plant a row, as if a paused former owner had granted a lease.
 	grants, leases = verdicts()
 	require.ErrorContains(t, grants, "not linearizable")
 	require.NoError(t, leases, "the job was free")

@@ -22,7 +22,7 @@ type Recorder struct {
 	incarnations map[fsm.NodeID]fsm.IncarnationID // the newest watched incarnation of each node
 }
 
-// asked is one request. All of its attempts count as one operation, or as one for each role that it affects.
+// asked is one recorded request. All of its attempts count as one operation, or as one for each role that it affects.
 type asked struct {
 	first, n int // the range of its operations in ops
 	attempts int

@@ -53,7 +53,7 @@ type Bucket struct {
 // modify, if it is not nil, change the responses. Without MinIO the test is skipped; see programs.Find.
 func New(t testing.TB, modify func(*http.Response) error) Bucket {
 	t.Helper()
-	transport := &http.Transport{DisableKeepAlives: true} // MinIO may close a connection after it has refused a put
+	transport := &http.Transport{DisableKeepAlives: true} // Do not reuse connections, because MinIO may close one after it has refused a PUT.
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: start(t)})
 	proxy.Transport, proxy.ModifyResponse = transport, modify
 	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) {
@@ -130,9 +130,9 @@ func Stop() {
 	server.Lock()
 	defer server.Unlock()
 	if server.cmd != nil {
-		_ = server.input.Close()     // the shell may have ended
-		_ = server.cmd.Wait()        // the shell waits for MinIO
-		_ = os.RemoveAll(server.dir) // only a temporary directory would be left
+		_ = server.input.Close()     // The error is ignored, because the shell may have exited already.
+		_ = server.cmd.Wait()        // Waiting for the shell is enough, because the shell waits for MinIO.
+		_ = os.RemoveAll(server.dir) // The error is ignored, because only a temporary directory would be left behind.
 		server.cmd = nil
 	}
 }

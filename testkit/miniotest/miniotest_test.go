@@ -32,7 +32,7 @@ func endThreads() {
 
 func TestServerSurvivesTheEndOfThreadsUntilStop(t *testing.T) {
 	t.Cleanup(Stop)
-	for range 3 { // the main thread never ends, so one start could pass by chance
+	for range 3 { // Start the server several times. The main thread never exits, so a single start on that thread could pass by chance.
 		bucket := New(t, nil)
 		endThreads()
 		exists, err := bucket.Client.BucketExists(t.Context(), bucket.Name)

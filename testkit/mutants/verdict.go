@@ -49,7 +49,7 @@ var (
 	place   = regexp.MustCompile(`[^/\s]+_test\.go:\d+`)
 )
 
-// Finding is what the first failed assertion said; "" when none failed.
+// Finding returns the message of the test's first failed assertion, or "" if none failed.
 func (t Trial) Finding() string {
 	m := failure.FindStringSubmatch(t.Planted.Output)
 	if m == nil {

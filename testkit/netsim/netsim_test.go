@@ -133,7 +133,7 @@ func TestRateLimitsEachDirectionSeparately(t *testing.T) {
 	pair(t, 1, func(t *testing.T, n *netsim.Network, a, b net.PacketConn) {
 		n.Rate(10_000)
 		began := time.Now()
-		for range 20 { // This is 0.2 s of data, of which half fits.
+		for range 20 { // Send 0.2 s worth of data, of which half fits into the link's queue.
 			send(t, a, b, string(make([]byte, 100)))
 		}
 		send(t, b, a, string(make([]byte, 100)))
@@ -212,7 +212,7 @@ func TestDeadlineAndCloseEndAWaitingRead(t *testing.T) {
 		require.ErrorIs(t, err, net.ErrClosed)
 		send(t, b, a, "wake")
 		require.NoError(t, <-done)
-		n.Listen("10.0.0.3:1").Close() // the address is free again
+		n.Listen("10.0.0.3:1").Close() // Listen would panic if the address had not been freed.
 	})
 }
 

@@ -205,8 +205,7 @@ func (n *Network) Rate(bytesPerSecond int) {
 	clear(n.busy)
 }
 
-// transmit gives the time a packet takes to leave, or false when it does not fit
-// any more; the caller holds mu.
+// transmit returns how long a packet takes to leave a rate-limited link, or false if the link's queue is full. The caller holds mu.
 func (n *Network) transmit(l link, size int) (time.Duration, bool) {
 	if n.rate <= 0 {
 		return 0, true

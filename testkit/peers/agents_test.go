@@ -140,7 +140,7 @@ func (p *plane) overQUIC(b *testing.B, n, slots int) (stop func()) {
 	})
 	return func() {
 		quit()
-		_ = serves.Close() // ends every link; the agents are gone
+		_ = serves.Close() // Closing the endpoint closes every connection. The agents have stopped by now.
 		cancel()
 		daemon.Wait()
 	}

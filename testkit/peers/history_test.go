@@ -29,7 +29,7 @@ var historySQL = []string{
 func (p *plane) storeHistory(b *testing.B, jobs int) {
 	tx, err := p.super.Begin(b.Context())
 	require.NoError(b, err)
-	_, err = tx.Exec(b.Context(), `SET LOCAL session_replication_role = replica`) // no triggers
+	_, err = tx.Exec(b.Context(), `SET LOCAL session_replication_role = replica`) // Turn the triggers off for this transaction.
 	require.NoError(b, err)
 	for _, sql := range historySQL {
 		_, err := tx.Exec(b.Context(), sql, jobs)

@@ -24,7 +24,7 @@ func connect(t *testing.T, dsn string) *pgx.Conn {
 }
 
 func TestDatabasesAreSeparateAndMigrated(t *testing.T) {
-	pgtest.New(t) // makes the template
+	pgtest.New(t) // The first call creates the template database.
 	start := time.Now()
 	a := pgtest.New(t)
 	t.Logf("a database took %s", time.Since(start))

@@ -34,9 +34,9 @@ func (s server) template(ctx context.Context) (string, error) {
 			return fmt.Errorf("template lock: %w", err)
 		}
 		if ok, err := isTemplate(ctx, c, name); ok || err != nil {
-			return err // another process made it meanwhile; closing the session frees the lock
+			return err // Another process has created the template meanwhile. Closing the session releases the lock.
 		}
-		if err := s.drop(ctx, name); err != nil { // left half-made by a killed process
+		if err := s.drop(ctx, name); err != nil { // Drop any half-made template that a killed process has left behind.
 			return err
 		}
 		if err := s.bootstrap(ctx, name); err != nil {

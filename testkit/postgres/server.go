@@ -114,7 +114,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		if !errors.Is(err, errHeld) || ctx.Err() != nil {
 			return nil, errors.Join(err, s.Kill())
 		}
-		_ = s.cmd.Wait() // it has exited, and its log has the reason
+		_ = s.cmd.Wait() // The error is ignored, because the server has exited and its log has the reason.
 	}
 }
 

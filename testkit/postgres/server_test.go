@@ -107,7 +107,7 @@ func TestStartAfterAKillWaitsForSessions(t *testing.T) {
 	require.Empty(t, started)
 	require.NoError(t, syscall.Kill(session, syscall.SIGCONT))
 	require.NoError(t, <-started)
-	_ = c.Close(ctx) // its server is gone
+	_ = c.Close(ctx) // The error is ignored, because the connection's server was killed.
 	require.NoError(t, s.Stop(ctx))
 }
 

@@ -68,7 +68,7 @@ func TestRunThatFailedIsNotAdded(t *testing.T) {
 	for _, failed := range []bool{false, true} {
 		r := &run{TB: t}
 		Begin(r, "s").Add("kill", 3)
-		r.failed = failed // The failure comes after the counting.
+		r.failed = failed // Make the fake test fail only after its faults were counted.
 		r.end()
 	}
 	require.Len(t, all(), 1)

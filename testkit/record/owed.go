@@ -2,8 +2,8 @@
 
 package record
 
-// Owed lists every fault's target, with a count of 0. The table of totals starts from this list, so it includes faults
-// that never ran or never passed. A suite may count more than is listed here.
+// Owed lists, for every kind of fault, how often it must be injected over all chaos runs. Each entry's count is 0. The table of totals starts from this list,
+// so it includes faults that never ran or never passed. A suite may count more than is listed here.
 func Owed() (all Counts) {
 	owe := func(suite string, times int, faults ...string) {
 		for _, f := range faults {

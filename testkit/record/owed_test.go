@@ -28,8 +28,7 @@ func TestRunReportsTheTargetCountsOfItsFaults(t *testing.T) {
 	require.Equal(t, []int{20, 0}, []int{all()[0].Owed, all()[1].Owed})
 }
 
-// A target that no suite counts could never be reached. Each name must be a string literal in the module, or two of
-// them joined.
+// A target count for a fault that no suite injects could never be reached. Each name must be a string literal in the module, or two of them joined.
 func TestEveryTargetNamesAFaultOfASuite(t *testing.T) {
 	literals := map[string]bool{}
 	require.NoError(t, filepath.WalkDir("../..", func(path string, e fs.DirEntry, err error) error {

@@ -92,7 +92,7 @@ func TestBeginMustBeTheFirstCallOfATest(t *testing.T) {
 	suites := 0
 	for dir, folder := range testFunctions(t) {
 		if dir == filepath.Join("..", "..", "testkit", "record") {
-			continue // the record's own tests
+			continue // Skip the tests of package record itself.
 		}
 		what := map[string]bool{"record.Begin": true}
 		for name, builds := range folder {
@@ -125,7 +125,7 @@ func TestTimeCountsOnlyIfInvariantsAreChecked(t *testing.T) {
 	suites := 0
 	for dir, folder := range testFunctions(t) {
 		if dir == filepath.Join("..", "..", "testkit", "record") {
-			continue // the record's own tests
+			continue // Skip the tests of package record itself.
 		}
 		for name := range folder {
 			if strings.HasPrefix(name, "Test") && calls(folder, name, "Broken") {

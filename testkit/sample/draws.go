@@ -4,7 +4,7 @@ package sample
 
 import "pgregory.net/rapid"
 
-// mostRounds limits the rounds of Reaching. A case that occurs in one round of three is missed in about one of 10^17
+// mostRounds limits how many rounds of random inputs the function Reaching tries. A case that occurs in one round of three is missed in about one of 10^17
 // runs.
 const mostRounds = 100
 

@@ -88,7 +88,7 @@ func (w *World) leads(t testing.TB, these map[*fleet.Node]*disk.Process) *fleet.
 		}
 		_, epoch := w.owner(t, 0)
 		require.NoError(t, leader.Kill())
-		w.owner(t, epoch) // each new leader raises the epoch
+		w.owner(t, epoch) // Wait for the role's next owner, because each new leader raises the epoch.
 		require.NoError(t, leader.Resume(bounded(t)))
 		w.waitAllHealthy(t, leader)
 	}
@@ -116,7 +116,8 @@ func (w *World) failDisk(t testing.TB, victim *fleet.Node, p *disk.Process, faul
 	require.NoError(t, err)
 	died := now()
 	if fault.Delay == disk.Hang {
-		within(t, 11*time.Second, hit, died, victim.Name+" ended") // the watchdog checks twice a second
+		// Allow 11 s, because a sync may hang for 10 s and the watchdog checks only twice a second.
+		within(t, 11*time.Second, hit, died, victim.Name+" ended")
 	}
 	require.Equal(t, exitStorage, code, "see %s", victim.LogFile())
 	require.Equal(t, []int{1}, p.Hits())

@@ -120,7 +120,7 @@ func (l *Listener) take(id, data string) {
 		l.first = id
 	}
 	if data == "" {
-		return // a heartbeat
+		return // Ignore a heartbeat, which carries no event.
 	}
 	var m struct {
 		Kind string

@@ -41,7 +41,7 @@ func FillDisk(t testing.TB, w *World) {
 	successor, after := w.ownerOtherThan(t, victim, before)
 	require.Greater(t, after, before)
 	eventually(t, victim.Name+" says that its disk fails", func() bool { return logged(t, victim, cluster.ErrStoreFailed.Code) > told })
-	stop() // Stop only now, because the disk probe may move the role before the Raft log has run out of room.
+	stop() // Stop the load only now, because the disk probe may move the role before the Raft log has run out of room.
 	w.moreLeases(t, 10)
 	state := victim.State()
 	if state == "dead" {
@@ -125,7 +125,7 @@ func (w *World) ownerOtherThan(t testing.TB, n *fleet.Node, above fsm.Epoch) (*f
 	}
 }
 
-// waitHealthyOrDead waits until the daemon witness reports n as healthy, or n has exited.
+// waitHealthyOrDead waits until the daemon in the parameter witness reports n as healthy, or n has exited.
 func waitHealthyOrDead(t testing.TB, w *World, witness, n *fleet.Node) {
 	t.Helper()
 	eventually(t, n.Name+" recovers or ends", func() bool {

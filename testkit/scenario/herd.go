@@ -139,7 +139,7 @@ func KillDaemonsOfAgents(t testing.TB, w *World, count int) (hit int) {
 		require.NoError(t, n.Resume(bounded(t)))
 		w.waitAllHealthy(t, n)
 	}
-	for _, g := range h.goOn { // release the jobs whose agent was reconnecting at every kill
+	for _, g := range h.goOn { // Release the remaining jobs, whose agents were reconnecting each time that a daemon was killed.
 		g.open(t)
 	}
 	w.ended(t, h.run, runner.RunSucceeded)

@@ -30,7 +30,7 @@ func CutOwnersLeaderLink(t testing.TB, w *World) {
 			dropped := w.dropped(t)
 			require.NoError(t, w.Cut(owner.Name, leader.Name))
 			elapse(t, time.Second)
-			step(t, owner, owned, trace.Inactive) // takes longer if earlier faults have lengthened the timeouts
+			step(t, owner, owned, trace.Inactive) // This wait takes longer if earlier faults have lengthened the timeouts.
 			require.Greater(t, w.dropped(t), dropped, "nothing was cut")
 			require.NoError(t, w.Mend(owner.Name, leader.Name))
 		},
@@ -44,7 +44,8 @@ func CutOwnersLeaderLink(t testing.TB, w *World) {
 	vacated, later := 0, s.Leader.Epoch.Epoch > epoch // A new leader grants all roles again, so then there is no single command to count.
 	for _, r := range s.RoleRows {
 		if l := r.LastRelease; r.Role == role && l != nil {
-			later = later || l.Epoch > epoch // A later epoch hides the one that this check looks for.
+			// If the role has moved on to a later epoch, the command that ended this one can no longer be identified.
+			later = later || l.Epoch > epoch
 			if l.Epoch == epoch && l.Code == placement.CodeOwnerSilent {
 				vacated = 1
 			}

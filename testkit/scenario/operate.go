@@ -18,7 +18,7 @@ func contains(b []byte, text string) bool { return bytes.Contains(b, []byte(text
 // CancelTree cancels a run whose job has left its process group, its session and its parents, and ignores SIGTERM. None of its processes may survive.
 func CancelTree(t testing.TB, w *World) {
 	const variable = "TREE_OF"
-	word := variable + "=" + w.Dir() // unique among the fleets on this machine
+	word := variable + "=" + w.Dir() // The directory makes the marker unique among the fleets on this machine.
 	j := shell("tree", `trap "" TERM INT HUP
 setsid sh -c 'trap "" TERM; sleep 600 & (setsid sleep 600 &) ; sleep 600' &
 (nohup sleep 600 >/dev/null 2>&1 &)

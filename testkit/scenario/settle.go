@@ -26,7 +26,7 @@ func (w *World) Settle(t testing.TB, leases int) fleet.Verdict {
 	t.Helper()
 	ctx := bounded(t)
 	require.NoError(t, w.WaitTerminal(ctx))
-	leases += w.FillSlots(t) // these leases do not count as traffic
+	leases += w.FillSlots(t) // Add these leases to the required number, because they do not count as traffic.
 	v, err := w.Check(ctx)
 	require.NoError(t, err)
 	require.Empty(t, v.Problems())

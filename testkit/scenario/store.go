@@ -71,7 +71,7 @@ func NoEntries(t testing.TB, w *World, word string) {
 	j := shell(word+"-job", "echo "+word+"-log; echo "+word+"-file > file")
 	j.Outputs = []runner.Output{{Name: "file", Path: "file"}}
 	added := uint64(1)
-	for try := 0; added > 0 && try < tries; try++ { // overload may move a role, which adds an entry
+	for try := 0; added > 0 && try < tries; try++ { // Retry, because overload may move a role to another daemon, which adds a Raft entry.
 		before := w.settledIndex(t)
 		w.ended(t, w.submit(t, word+"-quiet", j), runner.RunSucceeded)
 		added = w.settledIndex(t) - before

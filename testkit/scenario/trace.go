@@ -56,7 +56,8 @@ func steps(t testing.TB, n *fleet.Node, epoch fsm.Epoch, kinds ...trace.Kind) (c
 	return count
 }
 
-// moves counts the grants of the role between two instants, in all daemons' traces, and how many of them went to a different daemon than the previous grant.
+// moves counts how often the scheduler role was granted between two instants, in all daemons' traces, and how many of them went to a different daemon than
+// the previous grant.
 func (w *World) moves(t testing.TB, from, to int64) (moves, grants int) {
 	t.Helper()
 	var all []trace.Event

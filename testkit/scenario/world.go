@@ -30,7 +30,7 @@ const Slack = 5
 // Bound is how long one scenario may take before it counts as stuck.
 const Bound = 3 * time.Minute
 
-// role is the role whose ownership the scenarios follow.
+// role is the scheduler role, whose owner the scenarios track and inject faults into.
 const role = fsm.SchedulerLeader
 
 // World is a running test fleet whose daemons write traces, and whose database history is recorded.
@@ -48,7 +48,7 @@ type World struct {
 func Start(t testing.TB, o fleet.Options) *World {
 	t.Helper()
 	ctx := bounded(t)
-	dir, err := os.MkdirTemp("", "fyt") // short: unix sockets live below it
+	dir, err := os.MkdirTemp("", "fyt") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	o.Dir, o.Binary, o.Trace, o.LoseReplies, o.Env = dir, Binary(t), true, true, append(o.Env, fleet.CrashEnv)
 	f, err := fleet.Start(ctx, o)
@@ -102,16 +102,16 @@ func (w *World) count(t testing.TB, sql string, args ...any) (n int) {
 	return n
 }
 
-// leases counts the leases ever made.
+// leases returns the total number of leases that the scheduler has granted.
 func (w *World) leases(t testing.TB) int { return w.count(t, `SELECT count(*) FROM forge.leases`) }
 
-// moreLeases waits until n leases more than now were made.
+// moreLeases waits until the scheduler has granted n additional leases.
 func (w *World) moreLeases(t testing.TB, n int) {
 	t.Helper()
 	require.NoError(t, w.WaitLeases(bounded(t), w.leases(t)+n))
 }
 
-// owner is the daemon on which the role is active under an epoch above the given one.
+// owner returns the daemon on which the scheduler role is active under an epoch above the given one.
 func (w *World) owner(t testing.TB, above fsm.Epoch) (*fleet.Node, fsm.Epoch) {
 	t.Helper()
 	n, epoch, err := w.RoleOwner(bounded(t), role, above)

@@ -12,7 +12,7 @@ import (
 
 // The effects. They are counted beside the faults, over all seeds of a run.
 const (
-	Takeover       Kind = "takeover"             // the scheduler's fence was raised again
+	Takeover       Kind = "takeover"             // a new owner took the scheduler role over, and wrote its epoch to the database
 	Refusal        Kind = "fenced refusal"       // a write was refused as FENCED, because its guard's epoch was over
 	UnknownOutcome Kind = "unknown outcome"      // a proposal whose outcome its caller did not learn
 	Election       Kind = "election"             // the leader's term changed during a seed

@@ -13,7 +13,7 @@ func TestDivergentReplicasAreDetected(t *testing.T) {
 	r := newReplicas()
 	r.heard("a#1", 7, [32]byte{1})
 	r.heard("b#1", 7, [32]byte{1})
-	r.heard("a#2", 7, [32]byte{1}) // replayed after a restart
+	r.heard("a#2", 7, [32]byte{1}) // A restarted process replays an entry.
 	compared, differ := r.verdict()
 	require.Equal(t, 1, compared)
 	require.Empty(t, differ)

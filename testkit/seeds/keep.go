@@ -23,7 +23,7 @@ const (
 	logFile        = "log.txt"
 	scheduleFile   = "schedule.txt"
 	traceFile      = "trace.jsonl"
-	tablesFile     = "tables.jsonl"     // rows, with their table's name
+	tablesFile     = "tables.jsonl"     // the database rows, each with its table's name
 	operationsFile = "operations.jsonl" // requests and responses for grants, exclusive operations and runs
 	replicasFile   = "replicas.jsonl"   // the hash after each entry, and the processes that reported it
 	filesDir       = "fleet"            // the directories of all daemons and agents, with the agents' journals

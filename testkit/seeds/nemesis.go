@@ -109,7 +109,7 @@ func (n *nemesis) end() {
 	}
 	n.settle()
 	done := make(chan struct{})
-	go func() { // no new background work can start, because all faults were undone
+	go func() { // No new background work can start now, because all faults were undone.
 		n.w.side.Wait()
 		close(done)
 	}()
@@ -125,7 +125,7 @@ func (n *nemesis) end() {
 	n.settle()
 }
 
-// settle returns once every fault has been undone.
+// settle waits until every fault has been undone.
 func (n *nemesis) settle() {
 	for n.attend(); len(n.undos) > 0; n.attend() {
 		<-time.After(pollInterval)

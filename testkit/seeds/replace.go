@@ -52,7 +52,7 @@ func (w *world) replace(gone *bubble.Node) {
 
 // recordRemoved records in the history that a node was removed, and may no longer act.
 func (w *world) recordRemoved(ctx context.Context, gone fsm.NodeID) error {
-	c, err := pgx.Connect(ctx, w.fleet.Database.Super) // w.super belongs to the test's goroutine
+	c, err := pgx.Connect(ctx, w.fleet.Database.Super) // Open a separate connection, because w.super may be used only by the test's goroutine.
 	if err != nil {
 		return err
 	}

@@ -51,7 +51,8 @@ const (
 	deployEvery  = time.Second     // the pause between two deployments
 	pushEvery    = 8 * time.Second // the pause between two pushes; each costs real time, in git
 	rolloutEvery = 8 * time.Second
-	roundEvery   = 4 * time.Second // the pause between two rounds of the application workload, which changes a secret, a certificate, a gate and a task
+	// the pause between two rounds of the application workload, each of which stores a secret, adds a domain, runs a task and promotes a release
+	roundEvery = 4 * time.Second
 
 	// These are the numbers of log entries between snapshots and kept after one. They are small, so that a node that is
 	// new or was down for a few seconds needs a snapshot.
@@ -104,8 +105,9 @@ func Run(t *testing.T, s Schedule, total *Tally) {
 	db := pgtest.New(t)
 	dir, err := os.MkdirTemp("", fmt.Sprintf("forgeyard-seed-%d-", s.Seed))
 	require.NoError(t, err)
-	t.Logf("seed %d: schedule and log are in %s", s.Seed, dir) // logged now in case the process crashes
-	ctx := context.Background()                                // outlives the test's, so that a failed one is still recorded
+	t.Logf("seed %d: schedule and log are in %s", s.Seed, dir) // Log the directory now, in case the process crashes later.
+	// This context outlives the test's own, so that the evidence of a failed test can still be saved.
+	ctx := context.Background()
 	super, err := pgx.Connect(ctx, db.Super)
 	require.NoError(t, err)
 	require.NoError(t, history.Install(ctx, super))
@@ -132,7 +134,8 @@ func Run(t *testing.T, s Schedule, total *Tally) {
 
 // open creates the world, but starts no fleet yet.
 func open(t testing.TB, s Schedule, dir string) *world {
-	file, err := os.OpenFile(filepath.Join(dir, logFile), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600) // one write a line: daemons share it
+	// All daemons share this file, so each line must be a single write.
+	file, err := os.OpenFile(filepath.Join(dir, logFile), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, file.Close()) })
 	require.NoError(t, os.WriteFile(filepath.Join(dir, scheduleFile), []byte(s.String()), 0o600))
@@ -308,7 +311,8 @@ func (w *world) start(n *bubble.Node) {
 		return
 	}
 	switch err := n.Start(daemon.Start{Token: w.tokens[n]}); {
-	case errors.Is(err, raftnode.ErrStoreStalled) && w.disks[n.Place()].hungLately(): // it was stopped while its log hung, so this error is expected
+	// This error is expected, because the daemon was stopped while its Raft log's disk was hanging.
+	case errors.Is(err, raftnode.ErrStoreStalled) && w.disks[n.Place()].hungLately():
 		w.note("%v", err)
 		w.nemesis.unhang(n)
 		w.nemesis.after(restartAfter, func() { w.start(n) })

@@ -84,14 +84,14 @@ func stepLimits() []faultLimits {
 		{Cut, 6, 2 * time.Second, 8 * time.Second},
 		{CutOneWay, 6, 2 * time.Second, 8 * time.Second},
 		{Isolate, 4, 2 * time.Second, 10 * time.Second},
-		{CutAgent, 3, 3 * time.Second, 25 * time.Second}, // may outlast a lease
+		{CutAgent, 3, 3 * time.Second, 25 * time.Second}, // This fault may last longer than a lease.
 		{Stop, 4, time.Second, 8 * time.Second},
 		{Kill, 4, time.Second, 8 * time.Second},
 		{KillAgent, 3, time.Second, 6 * time.Second},
 		{LoseDisk, 1, 2 * time.Second, 6 * time.Second}, // At most one, because losing two of three disks could lose committed entries.
 		{SlowLog, 4, 3 * time.Second, 10 * time.Second},
 		{FailingLog, 4, 2 * time.Second, 8 * time.Second},
-		{HungLog, 1, 15 * time.Second, 16 * time.Second}, // longer than the engine tolerates
+		{HungLog, 1, 15 * time.Second, 16 * time.Second}, // This fault lasts longer than the Raft engine tolerates a hanging disk.
 		{CrashActor, 8, 0, 0},
 		{TokenRace, 1, 0, 0},
 		{TokenExpiry, 1, 0, 0},

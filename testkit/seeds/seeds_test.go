@@ -32,7 +32,7 @@ func TestFixedSeedsProduceTheirFaultsAndEffects(t *testing.T) {
 	for _, seed := range sample.Of(fixed[:]...) {
 		t.Run(fmt.Sprintf("seed-%d", seed), func(t *testing.T) { Run(t, Draw(seed, shortFaultPhase), total) })
 	}
-	if testing.Short() { // one seed does not draw every fault
+	if testing.Short() { // Skip this check under -short, because a single seed does not draw every kind of fault.
 		return
 	}
 	// Among other faults, a timeout may trigger an election as quickly as an early election would. So also test killing the leader with no other fault.

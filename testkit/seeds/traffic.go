@@ -30,7 +30,7 @@ const (
 	slowAnswer = time.Second             // slower responses are logged
 )
 
-// These are the jobs' program names. One fails on its first attempt, and one belongs to the run that fills all slots.
+// These are the jobs' program names. One program fails on its first attempt, and another is used by the run that fills all agent slots.
 const (
 	works      = "work"
 	failsFirst = "fail-first"
@@ -125,7 +125,7 @@ func (tr *traffic) newKey() (key uuid.UUID) {
 	return key
 }
 
-// next generates a random run, with one or two jobs that others depend on. One in four of those fails in its first attempt.
+// next generates a random run, with one or two jobs that others depend on. One in four of those jobs fails in its first attempt.
 func (tr *traffic) next(i int) (uuid.UUID, runner.RunSpec) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()

@@ -40,7 +40,7 @@ const (
 
 // These count the runs and leases that the method recover itself adds.
 const (
-	ownRuns   = daemons + 1    // one through each daemon, and the one that fills all slots
+	ownRuns   = daemons + 1    // one run through each daemon, plus the run that fills all agent slots
 	ownLeases = agents * slots // leases of the run that fills all slots
 )
 
@@ -62,7 +62,7 @@ func (w *world) recover() {
 	w.await("all hosts serve what is live", workBound, func() bool { return w.rollouts.Stop(w.ctx, w.super) })
 	w.await("the application is at rest", workBound, func() bool { return w.app.Stop(w.ctx, w.super) })
 	answered := make(chan struct{})
-	go func() { // clients retry until w.ctx is done, so this goroutine exits
+	go func() { // The clients retry only until w.ctx is done, so this goroutine always exits.
 		for i := range daemons {
 			w.traffic.begin(w.ctx, w.ctx, i) // one more run through each daemon
 		}
@@ -189,7 +189,7 @@ func (w *world) judge() {
 
 // reached counts the effects of the faults.
 func (w *world) reached(events []trace.Event, grants []linear.Grant) {
-	w.tally.Add(Takeover, -1) // the first grant is not a takeover
+	w.tally.Add(Takeover, -1) // Subtract the first grant of the role, which is not a takeover.
 	for _, e := range events {
 		switch {
 		case e.Kind == trace.Fenced && e.Role == fsm.SchedulerLeader:
@@ -198,7 +198,7 @@ func (w *world) reached(events []trace.Event, grants []linear.Grant) {
 			w.tally.Add(Refusal, 1)
 		}
 	}
-	w.tally.Add(UnknownOutcome, w.locks.unknown) // the administrator has stopped
+	w.tally.Add(UnknownOutcome, w.locks.unknown) // This read needs no lock, because the simulated administrator has stopped.
 	w.tally.Add(UnknownOutcome, unanswered(grants))
 	if w.lastTerm > w.firstTerm {
 		w.tally.Add(Election, 1)

@@ -33,7 +33,7 @@ var quiet = log.New(io.Discard, "", 0)
 var validator = sync.OnceValues(func() (*va.VAImpl, *db.MemoryStore) {
 	for name, value := range map[string]string{"PEBBLE_VA_ALWAYS_VALID": "1", "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"} {
 		if err := os.Setenv(name, value); err != nil {
-			panic(err) // the names are valid
+			panic(err) // This cannot happen, because the names are valid.
 		}
 	}
 	store := db.NewMemoryStore()

@@ -105,7 +105,7 @@ func (t *Traffic) Start(ctx context.Context, daemon func(n int) *http.Client, ho
 		for ctx.Err() == nil && (t.rounds == 0 || !t.stopping.Load()) {
 			t.round(ctx, t.rounds+1)
 			t.rounds++
-			_ = backoff.Sleep(ctx, every) // the loop checks ctx
+			_ = backoff.Sleep(ctx, every) // The error is ignored, because the loop checks ctx.
 		}
 	})
 }
@@ -116,7 +116,7 @@ func (t *Traffic) persist(ctx context.Context, ask func(rollouts.Daemon) error) 
 		if t.asked++; ask(rollouts.Daemon{Client: t.daemon(t.asked), URL: "http://localhost"}) == nil {
 			return
 		}
-		_ = backoff.Sleep(ctx, retry) // the loop checks ctx
+		_ = backoff.Sleep(ctx, retry) // The error is ignored, because the loop checks ctx.
 	}
 }
 
@@ -147,7 +147,8 @@ func (t *Traffic) round(ctx context.Context, n int) {
 		if err := d.Get(ctx, "/v1/channels/"+channel, &list); err != nil || list.Channel.Version == version {
 			return err
 		}
-		_ = d.Post(ctx, "/v1/channels/"+channel+"/promote", release.PromoteRequest{Version: version}, nil) // refused while one is in flight
+		// The error is ignored, because the request is refused while an earlier promotion is in progress.
+		_ = d.Post(ctx, "/v1/channels/"+channel+"/promote", release.PromoteRequest{Version: version}, nil)
 		var env model.Environment
 		if err := d.Get(ctx, "/v1/environments/"+environment, &env); err != nil {
 			return err
@@ -167,8 +168,8 @@ SELECT NOT EXISTS (SELECT FROM forge.domains d WHERE NOT EXISTS (SELECT FROM for
    AND NOT EXISTS (SELECT FROM forge.notifications WHERE NOT dispatched)
    AND NOT EXISTS (SELECT FROM forge.notification_deliveries WHERE state = 'Pending')`
 
-// Stop lets the round end, and begins no other. It reports whether every domain has a certificate, every host has the
-// last secret, and no task, promotion or notification is open.
+// Stop lets the current round of changes finish, and starts no further one. It reports whether every domain has a certificate, every host has the last
+// secret, and no task, promotion or notification is open.
 func (t *Traffic) Stop(ctx context.Context, c *pgx.Conn) (settled bool) {
 	if t.stopping.Store(true); !t.done.Load() {
 		return false
@@ -192,8 +193,8 @@ SELECT (SELECT count(*) FROM forge.domains), (SELECT count(started_at) FROM forg
        ARRAY(SELECT n.id FROM forge.notifications n JOIN forge.notification_deliveries d ON d.notification = n.ordinal WHERE d.state = 'Published')
   FROM forge.promotions p WHERE p.project = $1 AND p.state = 'Published'`
 
-// Verdict checks that each name got one certificate, that no start of a task ran twice, that each round's version passed
-// the gate only after it was live on staging, and that the receiver has each notification that counts as delivered.
+// Verdict checks that each domain got one certificate, that no start of a task ran twice, that each round's version passed the gate only after it was live on
+// staging, and that the receiver has each notification that counts as delivered.
 func (t *Traffic) Verdict(ctx context.Context, c *pgx.Conn) (n Counts, err error) {
 	var early int
 	var delivered []string

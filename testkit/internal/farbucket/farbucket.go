@@ -73,7 +73,7 @@ func Serve(t testing.TB, listener net.Listener, backend string, b Behavior) *Pro
 	}
 	server := httptest.NewUnstartedServer(p)
 	if listener != nil {
-		_ = server.Listener.Close() // It has never been used.
+		_ = server.Listener.Close() // Close the test server's default listener, which has never been used.
 		server.Listener = listener
 	}
 	server.Start()
@@ -118,7 +118,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		p.forward.ServeHTTP(w, r)
 		return
 	}
-	_, _ = io.Copy(io.Discard, r.Body) // A client that is still sending would not see the answer.
+	_, _ = io.Copy(io.Discard, r.Body) // Read the whole body first, because a client that is still sending would not see the response.
 	w.Header().Set("Content-Type", "application/xml")
 	w.WriteHeader(refused.status)
 	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%s</Message></Error>", refused.code, refused.message)
@@ -130,7 +130,7 @@ type refusal struct {
 	code, message string
 }
 
-// admit counts a request and decides its fate. The caller must call the returned function answered before it sends the response.
+// admit counts a request and decides whether to refuse it. The caller must call the returned function answered before it sends the response.
 func (p *Proxy) admit(r *http.Request) (delay time.Duration, refused *refusal, answered func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -103,7 +103,7 @@ func Start(t testing.TB) *Server {
 	require.NoError(t, free.Close())
 	require.NoError(t, web.Start())
 	t.Cleanup(func() {
-		_ = syscall.Kill(-web.Process.Pid, syscall.SIGKILL) // with the git processes that it has started
+		_ = syscall.Kill(-web.Process.Pid, syscall.SIGKILL) // Kill the whole process group, which includes the git processes that Gitea has started.
 		_ = web.Wait()
 		require.NoError(t, log.Close())
 		if text, _ := os.ReadFile(log.Name()); t.Failed() {
@@ -142,7 +142,7 @@ func (s *Server) PushURL(as, repo string) string {
 
 // Try calls the API as a user. The status is 0 if there is no answer.
 func (s *Server) Try(as, method, path string, in Object) (status int, body []byte) {
-	text, _ := json.Marshal(in) // plain values always encode
+	text, _ := json.Marshal(in) // The error is ignored, because plain values can always be encoded.
 	r, err := http.NewRequest(method, s.URL+"/api/v1"+path, bytes.NewReader(text))
 	require.NoError(s.t, err)
 	r.Header.Set("Content-Type", "application/json")
@@ -154,7 +154,7 @@ func (s *Server) Try(as, method, path string, in Object) (status int, body []byt
 		return 0, []byte(err.Error())
 	}
 	defer answer.Body.Close()
-	body, _ = io.ReadAll(answer.Body) // a truncated body fails to decode later
+	body, _ = io.ReadAll(answer.Body) // The error is ignored, because a truncated body fails to decode later.
 	return answer.StatusCode, body
 }
 
@@ -168,7 +168,7 @@ func (s *Server) Call(as, method, path string, in Object, out any) {
 	}
 }
 
-// Status returns the state of a commit's newest status of a context; "" if it has none.
+// Status returns the state of a commit's newest status with the given context name, or "" if there is none.
 func (s *Server) Status(repo, commit, context string) (state string) {
 	for page, newest := 1, int64(0); ; page++ {
 		var list []struct {

@@ -60,7 +60,8 @@ func (a *Application) Setting(groups string) string {
 // organisation cannot have a user's name, such as Owner.
 func (s *Server) AddToGroup(user, group string) {
 	organisation, name, _ := strings.Cut(group, ":")
-	s.Try(Owner, http.MethodPost, "/orgs", Object{"username": organisation}) // fails if it exists; the search below catches other failures
+	// This fails harmlessly if the organisation exists. The search below catches other failures.
+	s.Try(Owner, http.MethodPost, "/orgs", Object{"username": organisation})
 	s.Try(Owner, http.MethodPost, "/orgs/"+organisation+"/teams", Object{"name": name, "permission": "read", "units": []string{"repo.code"}})
 	var teams struct{ Data []struct{ ID int64 } }
 	s.Call(Owner, http.MethodGet, "/orgs/"+organisation+"/teams/search?q="+name, nil, &teams)

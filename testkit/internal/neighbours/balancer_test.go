@@ -43,7 +43,7 @@ func startBackend(t *testing.T, address string) *backend {
 	listener, err := net.Listen("tcp", address)
 	require.NoError(t, err)
 	b := &backend{Listener: listener}
-	t.Cleanup(func() { _ = listener.Close() }) // The test may have closed it.
+	t.Cleanup(func() { _ = listener.Close() }) // The error is ignored, because the test may already have closed the listener.
 	go func() {
 		for {
 			conn, err := listener.Accept()
@@ -61,7 +61,7 @@ func (b *backend) ip() string { return b.Addr().(*net.TCPAddr).IP.String() }
 func (b *backend) serve(conn net.Conn) {
 	defer conn.Close()
 	in, source := bufio.NewReader(conn), ""
-	header, _ := in.Peek(16) // A check that only connects sends nothing, and fails below.
+	header, _ := in.Peek(16) // The error is ignored: a health check that only connects sends nothing, and the read below then fails.
 	proxied := bytes.HasPrefix(header, []byte(proxySignature))
 	if proxied {
 		header = make([]byte, 16+int(binary.BigEndian.Uint16(header[14:])))
@@ -97,7 +97,7 @@ func startBalancer(t *testing.T, b Balancer) (first, second *backend, visit func
 	haproxy := exec.CommandContext(t.Context(), "/usr/sbin/haproxy", "-db", "-f", file)
 	haproxy.Stderr = t.Output()
 	require.NoError(t, haproxy.Start())
-	t.Cleanup(func() { _ = haproxy.Wait() }) // It reports that it was killed.
+	t.Cleanup(func() { _ = haproxy.Wait() }) // The error is ignored, because it only says that HAProxy was killed.
 
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(visitorAddress)}}
 	client := http.Client{Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}}
@@ -107,7 +107,7 @@ func startBalancer(t *testing.T, b Balancer) (first, second *backend, visit func
 			return "failed"
 		}
 		defer response.Body.Close()
-		body, _ := io.ReadAll(response.Body) // The caller compares it.
+		body, _ := io.ReadAll(response.Body) // The error is ignored, because the caller checks the body.
 		return string(body)
 	}
 	require.Eventually(t, func() bool { return visit() != "failed" }, time.Minute, 50*time.Millisecond)

@@ -1,4 +1,4 @@
-// This file starts an S3 server that is as far away as a bucket in the same region.
+// This file starts an S3 server that has the latency of a cloud bucket in the same region.
 
 package neighbours
 
@@ -53,7 +53,7 @@ func StartBucket(t testing.TB, listener net.Listener) *farbucket.Proxy {
 
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 5 * time.Second}
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
-		output, _ := os.ReadFile(log.Name()) // It only explains a failure.
+		output, _ := os.ReadFile(log.Name()) // The error is ignored, because the log is read only to explain a failure.
 		response, err := client.Get("http://" + address + "/minio/health/cluster")
 		require.NoError(c, err, "%s", output)
 		defer response.Body.Close()

@@ -13,7 +13,7 @@ const (
 	ShopPackages = "nodejs node-express node-pg"
 	// ShopStartTime is how long the web process waits before it listens.
 	ShopStartTime = 10 * time.Second
-	// JobOrder is the order that the worker stores 20 s after it is told to stop, if its data folder has a file named job.
+	// JobOrder is the shop order that the sample application's worker stores 20 s after it is told to stop, if its data folder has a file named job.
 	JobOrder = 20
 )
 

@@ -51,7 +51,7 @@ func (d Daemon) ask(ctx context.Context, method, path string, in, out any) error
 	body, raw := in.([]byte)
 	if !raw {
 		media = "application/json"
-		body, _ = json.Marshal(in) // API requests always encode
+		body, _ = json.Marshal(in) // The error is ignored, because API requests can always be encoded.
 	}
 	r, err := http.NewRequestWithContext(ctx, method, d.URL+path, bytes.NewReader(body))
 	if err != nil {

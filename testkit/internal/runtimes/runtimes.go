@@ -28,7 +28,7 @@ import (
 // Kind is a runtime, and the name of its subtest.
 type Kind string
 
-// The runtimes.
+// These are the supported container runtimes.
 const (
 	Podman         Kind = "podman"
 	RootlessPodman Kind = "rootless"
@@ -135,7 +135,7 @@ func runInside(t testing.TB, kind Kind, args ...string) string {
 			sample.Unavailable(t, program+" is missing; make programs installs it")
 		}
 	}
-	dir, err := os.MkdirTemp("", "fy") // short enough for sockets
+	dir, err := os.MkdirTemp("", "fy") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	defer func() { require.NoError(t, os.RemoveAll(dir)) }()
 	self, err := os.Executable()
@@ -148,7 +148,7 @@ func runInside(t testing.TB, kind Kind, args ...string) string {
 	defer runtime.UnlockOSThread()
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		engineLog, _ := os.ReadFile(filepath.Join(dir, dockerLog)) // only Docker has one
+		engineLog, _ := os.ReadFile(filepath.Join(dir, dockerLog)) // The error is ignored, because only Docker has an engine log.
 		t.Fatalf("%v\n%s\n%s", err, out, engineLog[max(0, len(engineLog)-2000):])
 	}
 	return string(out)

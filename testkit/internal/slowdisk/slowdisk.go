@@ -25,7 +25,7 @@ func Delay(t testing.TB, by time.Duration, pids ...int) (undo func()) {
 	var tracers []*exec.Cmd
 	undo = sync.OnceFunc(func() {
 		for _, tracer := range tracers {
-			_ = tracer.Process.Signal(syscall.SIGTERM) // it may have ended with its process
+			_ = tracer.Process.Signal(syscall.SIGTERM) // The error is ignored, because strace may have exited together with the traced process.
 			_ = tracer.Wait()
 		}
 	})

@@ -22,7 +22,7 @@ func TestRecordedFaultCountsArePrinted(t *testing.T) {
 		err := show(t.Context(), &out, file)
 		return out.String(), err
 	}
-	t.Chdir(t.TempDir()) // a source archive is no repository
+	t.Chdir(t.TempDir()) // Run outside of a Git repository, as in an unpacked source archive.
 	require.NoError(t, exec.Command("git", "init", "-q").Run())
 	require.NoError(t, exec.Command("git", "-c", "user.name=somebody", "-c", "user.email=somebody@localhost", "commit", "-q", "--allow-empty", "-m", "first").Run())
 	t.Setenv(record.SinceEnv, "nosuch")

@@ -121,8 +121,7 @@ func TestRevocationOrderHoldsAtShutdown(t *testing.T) {
 	})
 }
 
-// requireDeaf asserts that the loop which ignores cancellation ran for its full time, and that all its later writes
-// were refused.
+// requireDeaf asserts that the loop which ignores cancellation ran for its full time, and that all its later writes were refused.
 func (n *node) requireDeaf(role fsm.Role, epoch fsm.Epoch) {
 	n.t.Helper()
 	var cancelled, ended int64

@@ -31,7 +31,7 @@ func TestDeploymentsSurviveKilledActors(t *testing.T) {
 	rounds, seed := chaosRounds(t), chaosSeed(t)
 	synctest.Test(t, func(t *testing.T) {
 		const role, daemons = fsm.DeploymentCoordinator, 2
-		stored := make(chan struct{}) // has a receiver while the test waits for a phase
+		stored := make(chan struct{}) // A send on this channel succeeds only while the test is waiting for a deployment phase.
 		f := bubble.NewWith(t, db, bubble.Options{
 			Size: daemons, Seed: seed, Log: io.Discard,
 			Config: func(cfg *config.Config) {
@@ -52,7 +52,7 @@ func TestDeploymentsSurviveKilledActors(t *testing.T) {
 		traffic := targets.Start(t.Context(), func(n int) *http.Client { return f.Nodes[n%daemons].Client() }, 0)
 		t.Cleanup(traffic.Wait)
 		for round := range rounds {
-			<-time.After(3400 * time.Millisecond) // Wait, so that the kills stay within the restart budget.
+			<-time.After(3400 * time.Millisecond) // Wait, so that the killed actors stay within their supervisor's limit on restarts.
 			owner, epoch := f.ActiveAbove(role, 0, f.Nodes...)
 			for range 1 + rng.IntN(6) {
 				select {

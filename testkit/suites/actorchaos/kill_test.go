@@ -108,7 +108,7 @@ func TestRolesRecoverWhicheverActorIsKilled(t *testing.T) {
 				require.Empty(t, n.exits.all(), "%v", n.exits.why)
 				killed = n.panics.count(v.prefix, v.depth)
 			})
-			counts.Add(v.name+" killed", killed) // counted only after the checks of inBubble have passed
+			counts.Add(v.name+" killed", killed) // Count the kills only after the checks of inBubble have passed.
 		})
 	}
 }
@@ -126,7 +126,7 @@ func TestDeathOfTheRootActorStopsTheProcess(t *testing.T) {
 			n.random(time.Second)
 			require.Equal(t, []int{actors.ExitRootDied}, n.exits.all())
 			require.Equal(t, 1, n.panics.count("root", 1))
-			_ = n.system.Crash("root") // The process may take a moment to exit after it was told to.
+			_ = n.system.Crash("root") // Crash the root again, because a real process may take a moment to exit after it was told to.
 			n.random(time.Second)
 			require.Equal(t, []int{actors.ExitRootDied}, n.exits.all(), "the process is told to end once")
 		})
@@ -144,7 +144,7 @@ func TestProcessExitsWhenASupervisorExhaustsItsRestarts(t *testing.T) {
 				n.allActive()
 				for tries := 0; len(n.exits.all()) == 0; tries++ {
 					require.Less(t, tries, 1000)
-					_ = n.system.Crash(path) // it may be restarting
+					_ = n.system.Crash(path) // The error is ignored, because the actor may be restarting.
 					n.random(30 * time.Millisecond)
 				}
 				n.random(time.Second)

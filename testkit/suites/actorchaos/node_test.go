@@ -47,7 +47,7 @@ func inBubble(t *testing.T, seed uint64, budget actors.Budget, body func(*testin
 	t.Helper()
 	before := goleak.IgnoreCurrent()
 	defer func() {
-		if !t.Failed() { // a failed test leaves its node running
+		if !t.Failed() { // Check this only after a success, because a failed test leaves its node running.
 			goleak.VerifyNone(t, before)
 		}
 	}()
@@ -100,14 +100,14 @@ func (n *node) report() cluster.HealthReport {
 // stop ends the node like a daemon does: roles first.
 func (n *node) stop() {
 	n.t.Helper()
-	n.planner.hold(true) // this planner has no backoff, so it would reassign every released role at once
+	n.planner.hold(true) // Pause the planner. It has no backoff, so it would reassign every released role at once.
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	require.NoError(n.t, n.service.Close(ctx))
 	require.NoError(n.t, n.system.Stop(ctx))
 	require.Empty(n.t, n.system.Tree())
 	require.NoError(n.t, n.backend.Close())
-	n.settle(10 * time.Millisecond) // the engine throttles its own log with a short-lived goroutine
+	n.settle(10 * time.Millisecond) // Wait for the short-lived goroutine with which the engine throttles its own log.
 }
 
 // settle lets d of virtual time pass.

@@ -48,7 +48,7 @@ func TestChannelsSurviveKilledActors(t *testing.T) {
 
 		_, epoch := f.ActiveAbove(role, 0, n)
 		for range rounds {
-			<-time.After(3400 * time.Millisecond) // Wait, so that the kills stay within the restart budget.
+			<-time.After(3400 * time.Millisecond) // Wait, so that the killed actors stay within their supervisor's limit on restarts.
 			f.Await("a publication is under way", func() bool { return count(`SELECT count(*) FROM forge.publications WHERE state = 'Publishing'`) > 0 })
 			<-time.After(time.Duration(rng.Int64N(int64(250 * time.Millisecond))))
 			victims := []string{fmt.Sprintf("roles/%s/%d", role, epoch), "roles/" + role.String()}

@@ -36,7 +36,8 @@ func TestRolloutsSurviveKilledActors(t *testing.T) {
 			Size: 1, Seed: seed, Log: io.Discard,
 			Config: func(cfg *config.Config) { cfg.CAS.URL = "file://" + cas },
 			Outside: func(_ *bubble.Node, out *daemon.Outside) {
-				out.Service.Before = func(string, model.Phase) { <-time.After(100 * time.Millisecond) } // so that a kill can fall into any phase
+				// Slow each rollout phase down, so that a kill can hit any of them.
+				out.Service.Before = func(string, model.Phase) { <-time.After(100 * time.Millisecond) }
 			},
 		})
 		f.StartHost("web1")
@@ -50,7 +51,7 @@ func TestRolloutsSurviveKilledActors(t *testing.T) {
 
 		_, epoch := f.ActiveAbove(role, 0, n)
 		for range rounds {
-			<-time.After(3400 * time.Millisecond) // Wait, so that the kills stay within the restart budget.
+			<-time.After(3400 * time.Millisecond) // Wait, so that the killed actors stay within their supervisor's limit on restarts.
 			f.Await("a rollout runs", func() (running bool) {
 				require.NoError(t, c.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM forge.rollouts WHERE state = 'running')`).Scan(&running))
 				return running

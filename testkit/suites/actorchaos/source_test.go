@@ -37,7 +37,8 @@ func TestBuildsSurviveKilledActors(t *testing.T) {
 			Size: 1, Seed: seed, Log: io.Discard,
 			Config: func(cfg *config.Config) { traffic.Configure(cfg); cfg.CAS.URL = "file://" + cas },
 			Outside: func(_ *bubble.Node, out *daemon.Outside) {
-				out.Source.At = func(source.Step) { <-time.After(200 * time.Millisecond) } // so that a kill can fall between two steps
+				// Slow each step of a build down, so that a kill can fall between two steps.
+				out.Source.At = func(source.Step) { <-time.After(200 * time.Millisecond) }
 			},
 		})
 		f.StartAgent("agent", 4, runner.ExecutorFunc(func(context.Context, runner.Task, io.Writer) runner.Exit { return runner.Exit{Code: new(0)} }))
@@ -52,7 +53,7 @@ func TestBuildsSurviveKilledActors(t *testing.T) {
 
 		_, epoch := f.ActiveAbove(role, 0, n)
 		for range rounds {
-			<-time.After(3400 * time.Millisecond) // Wait, so that the kills stay within the restart budget.
+			<-time.After(3400 * time.Millisecond) // Wait, so that the killed actors stay within their supervisor's limit on restarts.
 			f.Await("a build is being started", func() (pending bool) {
 				require.NoError(t, c.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM forge.builds WHERE state = 'pending')`).Scan(&pending))
 				return pending

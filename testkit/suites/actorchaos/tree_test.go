@@ -187,7 +187,8 @@ func TestDaemonSurvivesAPanicInEachActor(t *testing.T) {
 			d.crash(pattern)
 			require.Empty(d.t, d.node.Ended(), pattern)
 			<-time.After(500 * time.Millisecond)
-			if strings.HasPrefix(pattern, "services/agent-sessions") { // Its parts restart together and share one restart budget, so wait longer.
+			// Wait longer for the agent sessions, whose actors restart together and share one limit on restarts.
+			if strings.HasPrefix(pattern, "services/agent-sessions") {
 				<-time.After(3 * time.Second)
 			}
 		}

@@ -43,7 +43,7 @@ type worker struct {
 	refused int
 	early   bool // whether a context was cancelled before its guard became inactive
 	deaf    bool // whether the loop that ignores cancellation always does so for the full time
-	above   bool // whether the next raise fails because the fence is above its epoch
+	above   bool // whether the next attempt to raise the fence fails, as if the database had a higher epoch
 }
 
 func newWorker(role fsm.Role, rng *rand.Rand) *worker {
@@ -190,7 +190,7 @@ func (w *worker) beDeaf() {
 	w.deaf = true
 }
 
-// refuseRaise makes the next raise fail.
+// refuseRaise makes the worker's next attempt to write its epoch into the database's fence fail.
 func (w *worker) refuseRaise() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

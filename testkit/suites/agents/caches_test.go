@@ -164,7 +164,7 @@ func TestPullRequestCannotChangeWhatDefaultBranchReads(t *testing.T) {
 	pull := push("change", first, pushes.Files{"name": "pull1"})
 	gitea.Call(owner, http.MethodPost, "/repos/"+shop+"/pulls", giteatest.Object{"head": "change", "base": "main", "title": "change"}, nil)
 	require.Regexp(t, "copied from the default branch.*\nsaw main1 whole.", built(pull))
-	// Together with the default branch's cache, this one exceeds the limit and must be evicted.
+	// Together with the default branch's cache, the pull request's cache exceeds the size limit, and must be evicted.
 	log := built(push("change", pull, pushes.Files{"name": "pull2", ".forgeyard.yaml": marks + "      head -c 975000 /dev/zero >c/big\n"}))
 	require.Contains(t, log, "saw main1 pull1 damaged.")
 	require.Contains(t, log, "no room")

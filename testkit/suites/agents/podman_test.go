@@ -39,7 +39,7 @@ func newPodman(t testing.TB) podman {
 		p.run(t, "rm", "--all", "--force", "--time", "0")
 		p.run(t, "rmi", "--all", "--force")
 		if os.Getuid() != 0 {
-			p.run(t, "system", "migrate") // ends the process that holds rootless Podman's namespace
+			p.run(t, "system", "migrate") // This stops the background process that keeps rootless Podman's namespace alive.
 		}
 	})
 	return p

@@ -106,7 +106,7 @@ func execute(ctx context.Context, task runner.Task, log io.Writer) runner.Exit {
 		<-ctx.Done()
 		return runner.Exit{}
 	}
-	_, _ = io.WriteString(log, "hello\n") // the test reads it back
+	_, _ = io.WriteString(log, "hello\n") // The error is ignored, because the test reads the log back.
 	return runner.Exit{Code: new(0), Err: os.WriteFile(filepath.Join(task.Dir, "app"), []byte("app"), 0o600)}
 }
 

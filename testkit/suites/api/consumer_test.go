@@ -23,7 +23,7 @@ import (
 func TestAnotherModuleFollowsALogAcrossAFailover(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	dir, err := os.MkdirTemp("", "fyapi") // short, for the sockets in it
+	dir, err := os.MkdirTemp("", "fyapi") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	defer os.RemoveAll(dir)
 	example, gate := filepath.Join(t.TempDir(), "example"), filepath.Join(dir, "gate")

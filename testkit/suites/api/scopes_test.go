@@ -138,7 +138,7 @@ func askBeyondScopes(w *world) {
 	assert.True(w.t, slices.ContainsFunc(must(owner.Builds(ctx, client.BuildFilter{}))(w).Builds, func(b source.Build) bool { return b.ID == id }))
 	assert.NotEmpty(w.t, must(owner.Releases(ctx, "", client.Page{}))(w).Releases)
 	assert.NotEmpty(w.t, must(owner.Channels(ctx, ""))(w).Channels)
-	w.ok(w.api.Builds(ctx, client.BuildFilter{})) // the outsider asks too
+	w.ok(w.api.Builds(ctx, client.BuildFilter{})) // This request is also sent with the out-of-scope token.
 	w.ok(w.api.Releases(ctx, "", client.Page{}))
 	w.ok(w.admin.SetRepositoryRights(ctx, shop, source.RightsRequest{Pool: new("sandbox"), Secrets: &[]source.SecretRight{}}))
 	w.ok(owner.RemoveRepository(ctx, shop))

@@ -81,7 +81,7 @@ func newDistantLine(b *testing.B, roundTrip time.Duration) *distantLine {
 			if wait := time.Until(p.due); wait > 0 {
 				<-time.After(wait)
 			}
-			_, _ = l.device.Write(p.bytes) // it fails once the device is closed
+			_, _ = l.device.Write(p.bytes) // The error is ignored, because the write fails only once the device is closed.
 		}
 	})
 	b.Cleanup(func() {
@@ -103,7 +103,7 @@ func (l *distantLine) read(queue chan<- delayedPacket) {
 		case rand.Int64N(1000) < l.lossPerMille.Load():
 			l.lost.Add(1)
 		default:
-			// Exchanging the addresses changes no checksum.
+			// Swapping the source and destination addresses changes no checksum.
 			queue <- delayedPacket{time.Now().Add(l.oneWay), slices.Concat(buffer[:12], buffer[16:20], buffer[12:16], buffer[20:n])}
 		}
 	}

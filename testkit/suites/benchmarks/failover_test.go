@@ -98,7 +98,7 @@ func BenchmarkFailoverEarly(b *testing.B) {
 		campaigns += strings.Count(string(text), "campaigning early")
 		for line := range strings.SplitSeq(string(text), "\n") {
 			if strings.Contains(line, "an unresponsive leader was replaced without an early election by this node") && !strings.Contains(line, string(early.Behind)) {
-				b.Log(n.Name, line) // explains why the election was not early
+				b.Log(n.Name, line) // The log lines explain why the election did not start early.
 			}
 		}
 	}
@@ -120,7 +120,7 @@ type kind struct {
 	trials   int
 	rest     time.Duration // the pause between two faults
 	queued   int           // jobs that wait or run at the fault
-	arriving int           // jobs that are submitted right after it
+	arriving int           // the number of jobs that are submitted right after the fault
 	crowded  bool          // every agent is linked to the scheduler's owner
 }
 

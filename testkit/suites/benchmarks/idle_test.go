@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	idleAfter = 4 * time.Second  // startup has finished by then
+	idleAfter = 4 * time.Second  // A daemon has finished starting after this time.
 	idleFor   = 15 * time.Second // how long CPU time is counted
 )
 

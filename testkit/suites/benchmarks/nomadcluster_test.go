@@ -102,7 +102,7 @@ func startNomad(b *testing.B) *nomad {
 	removeNewCgroups(b) // Register it before the cleanup that kills the agents, so that it runs after that cleanup.
 	entered := make(chan error)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		runtime.LockOSThread() // The thread is never unlocked, so it exits with this goroutine instead of being reused.
 		entered <- enterNewNetwork()
 		for f := range n.inside {
 			f()
@@ -136,7 +136,7 @@ func startNomad(b *testing.B) *nomad {
 
 // nomadCgroups lists the top folders of Nomad's control groups, in version 1 and 2.
 func nomadCgroups() []string {
-	v1, _ := filepath.Glob("/sys/fs/cgroup/*/nomad") // the patterns are valid
+	v1, _ := filepath.Glob("/sys/fs/cgroup/*/nomad") // The errors are ignored, because Glob fails only for a malformed pattern.
 	v2, _ := filepath.Glob("/sys/fs/cgroup/nomad.slice")
 	return append(v1, v2...)
 }
@@ -214,7 +214,7 @@ func (n *nomad) start(b *testing.B, i int) {
 func (n *nomad) kill(i int) {
 	if cmd := n.agents[i]; cmd != nil {
 		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // it was killed
+		_ = cmd.Wait() // The error is ignored, because it only says that the process was killed.
 		n.agents[i] = nil
 	}
 }

@@ -26,8 +26,8 @@ type givenLink struct{ runner.Uplink }
 
 func (g givenLink) Dial(context.Context, string) (runner.Uplink, error) { return g.Uplink, nil }
 
-// BenchmarkOfferToRunning acts as the daemon of one agent with real supervisors, over a link in memory. It measures the
-// time from each offer to its answer, and from the order to start to the job's own first reading of the clock.
+// BenchmarkOfferToRunning acts as the daemon of one agent with real supervisors, over a link in memory. It measures the time from each offer to its answer,
+// and from the Start message to the job's own first reading of the clock.
 func BenchmarkOfferToRunning(b *testing.B) {
 	up, daemon := runnertest.Pipe(nil)
 	processes := runner.NewPrestarted(runner.Process{Supervisor: []string{os.Args[0], runner.SuperviseAtInit}})
@@ -57,7 +57,7 @@ func BenchmarkOfferToRunning(b *testing.B) {
 	require.NoError(b, daemon.Send(ctx, runner.Message{Welcome: &runner.Welcome{TTL: time.Minute, Every: time.Minute}}))
 
 	var answered, running []time.Duration
-	pause := time.NewTicker(50 * time.Millisecond) // the agent is idle when an offer arrives
+	pause := time.NewTicker(50 * time.Millisecond) // Pause between offers, so that the agent is idle when each one arrives.
 	defer pause.Stop()
 	for i := range submissions {
 		<-pause.C

@@ -36,8 +36,8 @@ type grove struct {
 	lib      *pushes.Repo
 	libHeads []string
 	history  []string
-	seen     map[string][]string    // by commit; under the world's lock
-	bulk     map[string]fs.FileInfo // by commit; under the world's lock
+	seen     map[string][]string    // by commit; guarded by the mutex of the test's world
+	bulk     map[string]fs.FileInfo // by commit; guarded by the mutex of the test's world
 	kinds    map[string]int
 }
 
@@ -84,7 +84,8 @@ func (g *grove) agent(name string, labels ...string) *bubble.Agent {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.seen[task.Env["FORGEYARD_COMMIT"]] = tree
-		g.bulk[task.Env["FORGEYARD_COMMIT"]], _ = os.Stat(filepath.Join(task.Dir, "bulk")) // a commit may lack it
+		// The error is ignored, because a commit may not have this file.
+		g.bulk[task.Env["FORGEYARD_COMMIT"]], _ = os.Stat(filepath.Join(task.Dir, "bulk"))
 		return runner.Exit{Code: new(0), Err: err}
 	}), func(cfg *runner.AgentConfig) { cfg.Labels = labels })
 }
@@ -279,7 +280,8 @@ func seededTrees(t *testing.T, commits int) {
 		g.act(failed, "rerun")
 		g.requireTree(failed.Commit)
 
-		for g.count(`SELECT count(*) FROM forge.statuses WHERE sent <> version`) > 60 { // statuses are sent to GitHub at one per second
+		// Wait for the commit statuses, which are sent to GitHub at a rate of one per second.
+		for g.count(`SELECT count(*) FROM forge.statuses WHERE sent <> version`) > 60 {
 			<-time.After(10 * time.Second)
 		}
 	})

@@ -112,5 +112,5 @@ func cpuDuring(b *testing.B, pid int, span time.Duration) float64 {
 	}
 	before := ticks()
 	<-time.After(span)
-	return (ticks() - before) / span.Seconds() // a tick is a hundredth of a second
+	return (ticks() - before) / span.Seconds() // A tick is a hundredth of a second, so ticks per second are a percentage.
 }

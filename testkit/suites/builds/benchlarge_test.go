@@ -75,7 +75,7 @@ func (r *timedRepo) push(jobs int) time.Duration {
 	r.webhook = hinted.Sub(pushed)
 	r.m.awaitRow(`SELECT finished_at IS NOT NULL FROM forge.builds WHERE commit = '` + r.head + `'`)
 	r.m.awaitRow(`SELECT NOT EXISTS (SELECT FROM forge.statuses WHERE commit = '` + r.head + `' AND context = 'forgeyard/push' AND sent <> version)`)
-	r.green = time.Since(time.Unix(0, last).Add(200 * time.Millisecond)) // the command sleeps that long
+	r.green = time.Since(time.Unix(0, last).Add(200 * time.Millisecond)) // Add the 200 ms for which the job's command sleeps.
 	return time.Unix(0, last).Sub(pushed)
 }
 
@@ -176,7 +176,7 @@ func storedBytes(b *testing.B, m *team, name string) (all, named int64) {
 				named = info.Size()
 			}
 		}
-		return nil // a temporary file may be gone
+		return nil // Ignore the error, because a temporary file may have been removed meanwhile.
 	}))
 	require.NotZero(b, named)
 	return all, named

@@ -23,7 +23,7 @@ import (
 func TestPushToAFolderDoesNotWaitForAPoll(t *testing.T) {
 	dir := t.TempDir()
 	forge := fmt.Sprintf(`Git(name: "folder", url: %q, poll: "1h")`, dir)
-	data, err := os.MkdirTemp("", "builds") // PostgreSQL's user cannot enter t.TempDir
+	data, err := os.MkdirTemp("", "builds") // Do not use t.TempDir, which PostgreSQL's user cannot enter.
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(data)) })
 	f, err := fleet.Start(t.Context(), fleet.Options{Dir: data, Binary: scenario.Binary(t), Nodes: 1, Forges: []string{forge}})

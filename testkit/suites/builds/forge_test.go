@@ -95,7 +95,7 @@ func TestLateStatusIsRepaired(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
-		w.forge.with(func() { w.forge.delay = 36 * time.Second }) // beyond the sender's timeout
+		w.forge.with(func() { w.forge.delay = 36 * time.Second }) // This delay exceeds the timeout of the daemon's request.
 		commit := w.push(trunk, pushes.Files{buildFile: oneJob, "seconds": "1"})
 		w.shows(commit, "forgeyard/push", model.StatusSuccess)
 		w.shows(commit, "forgeyard/push", model.StatusPending)

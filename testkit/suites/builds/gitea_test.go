@@ -44,7 +44,7 @@ func newTeam(t testing.TB, poll string) *team { return newTeamWith(t, poll, flee
 
 func newTeamWith(t testing.TB, poll string, o fleet.Options) *team {
 	m := &team{t: t, gitea: giteatest.Start(t)}
-	dir, err := os.MkdirTemp("", "builds") // short enough for sockets
+	dir, err := os.MkdirTemp("", "builds") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	forge := fmt.Sprintf(`Gitea(name: "work", url: %q, token: File(%q), secret: File(%[2]q), poll: %q)`, m.gitea.URL, m.gitea.TokenFile, poll)

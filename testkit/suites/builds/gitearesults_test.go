@@ -24,7 +24,7 @@ func TestFailedStagingIsRedAtGitea(t *testing.T) {
 	t.Parallel()
 	messages := make(chan string, 16)
 	chat := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body) // a truncated body fails the comparison
+		body, _ := io.ReadAll(r.Body) // The error is ignored, because a truncated body fails the comparison.
 		messages <- string(body)
 	}))
 	defer chat.Close()

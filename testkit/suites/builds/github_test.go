@@ -22,7 +22,7 @@ import (
 
 const (
 	gitHubToken = "a-token"
-	perPage     = 2 // whatever a request asks for, so that every list has pages
+	perPage     = 2 // The mock returns pages of this size whatever a request asks for, so that paging is always tested.
 )
 
 type commitStatus struct {
@@ -53,7 +53,7 @@ type gitHub struct {
 	hidden       int            // the number of a pull request that the list omits
 	id           int            // the id that every repository has
 	noPulls      bool           // pull requests are switched off
-	posts        map[string]int // statuses, by commit
+	posts        map[string]int // the number of commit statuses that were posted, by commit
 }
 
 func newGitHub() *gitHub {

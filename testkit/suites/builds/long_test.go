@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file has the long seeded tests, and tests agents of a release that does not support bases.
+// This file has the long seeded tests, and tests agents of an earlier Forgeyard release, which cannot cache base source archives.
 
 package builds
 

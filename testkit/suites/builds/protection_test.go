@@ -54,7 +54,7 @@ func TestReleaseIsBuiltOnTheTrustedAgent(t *testing.T) {
 		vault := w.agent("vault", nil)
 		w.Await("the trusted agent connects", func() bool { return w.count(`SELECT count(*) FROM forge.agents`) == 2 })
 		const beside = "  lint: {argv: [lint]}\nrelease:"
-		// Make the repository look as if an earlier release had added it.
+		// Make the repository look as if an earlier Forgeyard release had added it.
 		_, err := w.sql.Exec(t.Context(), `UPDATE forge.repositories SET rights = rights - 'prefer_trusted'`)
 		require.NoError(t, err)
 		older := w.reaches(w.push(trunk, pushes.Files{buildFile: strings.Replace(releasing, "release:", beside, 1)}), model.Succeeded)

@@ -100,7 +100,7 @@ func (r *receivers) of(receiver string, attempts bool) (found []message) {
 	return found
 }
 
-// staged is a world with two environments, of which production waits for staging.
+// staged is a test world with a staging and a production environment. A version must be live in staging before it is promoted to production.
 type staged struct {
 	*world
 	receivers *receivers
@@ -312,7 +312,7 @@ func TestResultNotificationsSurviveFailoverAndReceiverOutages(t *testing.T) {
 		s.receivers.answerWith(func(*http.Request) (*http.Response, error) {
 			return response(http.StatusTooManyRequests, http.Header{"Retry-After": {"20"}}), nil
 		})
-		killOwner(fsm.ReleaseCoordinator) // while the receiver holds the request
+		killOwner(fsm.ReleaseCoordinator) // Kill the coordinator while the receiver is still holding its request.
 		after("the receiver asks for a pause", `SELECT count(*) FROM forge.notification_deliveries WHERE detail LIKE '%Too Many%'`, fsm.ReleaseCoordinator)
 		limited := s.receivers.of("chat", true)
 		s.receivers.answerWith(nil)

@@ -125,7 +125,7 @@ SELECT count(*) FROM pg_tables WHERE schemaname IN ('forge', 'coordination')
 			if e == nil || !e.Type().IsRegular() {
 				return nil
 			}
-			text, _ := os.ReadFile(path) // it may have gone meanwhile
+			text, _ := os.ReadFile(path) // The error is ignored, because the file may have been removed meanwhile.
 			plain, _ := unpack.DecodeAll(text, nil)
 			files++
 			require.False(w.t, strings.Contains(string(text)+string(plain), canary), "%s has a value", path)
@@ -158,7 +158,7 @@ func TestStoredSecretsReachOnlyTheirJobs(t *testing.T) {
 		require.Empty(t, w.startsOf(waiting), "an agent that cannot fetch secrets has run it")
 		released.Stop()
 
-		// The coordinator would cancel the build. Mark the rights as checked, as if the job had been quicker.
+		// Mark the build's rights as checked, as if the job had started sooner. Otherwise the coordinator would cancel the build.
 		_, err := w.sql.Exec(t.Context(), `SET LOCAL session_replication_role = replica;
 UPDATE forge.repositories SET rights = rights || '{"secrets": [{"refs": "default-branch", "names": ["KEY"]}]}';
 UPDATE forge.builds SET checked_rights = (SELECT md5(rights::text || default_branch) FROM forge.repositories)`)

@@ -69,7 +69,7 @@ func makeWithACache(t *testing.T, pushCount int) {
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		output, random := w.shellAgent(), rand.New(rand.NewPCG(40, 1))
 		history := []pushes.Files{{"a": "a0", "b": "b0", "c": "c0", "Makefile": makefile, buildFile: "jobs: {build: {cache: [out], argv: [make]}}"}}
-		cached := map[string]pushes.Files{} // by ref: what its cache was last used with
+		cached := map[string]pushes.Files{} // for each Git ref, the files with which its cache was last used
 		kinds := map[string]int{}
 		for n := range pushCount {
 			ref, files, kind := trunk, maps.Clone(history[len(history)-1]), []string{"push", "push", "revert", "branch", "tag"}[random.IntN(5)]

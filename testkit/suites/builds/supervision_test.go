@@ -89,7 +89,7 @@ func TestReporterThatPanicsSendsItsStatusLater(t *testing.T) {
 			}
 		}
 	}}
-	inWorld(t, o, func(t *testing.T, w *world) { // at its end, no status may be pending
+	inWorld(t, o, func(t *testing.T, w *world) { // When the test ends, inWorld checks that no commit status is still pending.
 		w.agent("agent", nil)
 		w.reaches(w.push(trunk, pushes.Files{buildFile: releasing}), model.Succeeded)
 		require.True(t, slices.ContainsFunc(w.via.Actors().Tree(), func(row actors.ActorInfo) bool {
@@ -101,7 +101,7 @@ func TestReporterThatPanicsSendsItsStatusLater(t *testing.T) {
 // labelOfGoroutine returns the profile's entry for the calling goroutine, which has its actor's path.
 func labelOfGoroutine() string {
 	var profile strings.Builder
-	_ = pprof.Lookup("goroutine").WriteTo(&profile, 1) // a Builder does not fail
+	_ = pprof.Lookup("goroutine").WriteTo(&profile, 1) // The error is ignored, because writing to a strings.Builder never fails.
 	for stack := range strings.SplitSeq(profile.String(), "\n\n") {
 		if strings.Contains(stack, "labelOfGoroutine") {
 			return stack

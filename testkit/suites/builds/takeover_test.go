@@ -68,7 +68,7 @@ func (w *world) loseOwner(fault string, step source.Step, begin, meanwhile func(
 		close(trap.resume)
 	}
 	w.Heal()
-	if fault != "killed" && owner.Ended() != "" { // the process exits if a role does not stop in time
+	if fault != "killed" && owner.Ended() != "" { // The daemon's process exits if a role does not stop in time.
 		owner.Kill()
 	}
 	if !owner.Running() {

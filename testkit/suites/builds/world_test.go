@@ -93,7 +93,7 @@ type options struct {
 	outside func(*daemon.Outside)
 }
 
-// inWorld runs a test on a fleet that builds acme/shop, which is empty. At its end no status may be pending.
+// inWorld runs a test on a fleet that builds acme/shop, an empty repository. When the test ends, it checks that no commit status is still pending.
 func inWorld(t *testing.T, o options, test func(*testing.T, *world)) {
 	t.Parallel()
 	db, dir := pgtest.New(t), t.TempDir()

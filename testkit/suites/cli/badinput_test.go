@@ -137,7 +137,7 @@ func bolt(change func([]byte) []byte) func(*testing.T, *site) []string {
 	}
 }
 
-// database gives the site a database that one statement has damaged.
+// database returns a setup function that gives the daemon a database which one SQL statement has damaged.
 func database(sql string) func(*testing.T, *site) []string {
 	return func(t *testing.T, s *site) []string {
 		db := pgtest.New(t)

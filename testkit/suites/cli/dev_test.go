@@ -37,7 +37,7 @@ func startDev(t *testing.T, exe, temp, out string, flags ...string) *dev {
 	t.Cleanup(func() { require.NoError(t, p.Kill()) })
 	d := &dev{Process: p, t: t, exe: exe, temp: temp, out: out}
 	require.Eventually(t, func() bool { return strings.Contains(d.output(), "Stop with Ctrl-C.") || !p.Running() },
-		5*time.Minute, 50*time.Millisecond, "no banner") // the example may have to compile the standard library
+		5*time.Minute, 50*time.Millisecond, "no banner") // The timeout is long, because the example may have to compile the standard library.
 	require.True(t, p.Running(), d.output())
 	b, err := os.ReadFile(d.pointer())
 	require.NoError(t, err)

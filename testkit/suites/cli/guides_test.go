@@ -73,7 +73,7 @@ func (r reader) follow(page string, instead map[string]string) {
 			for start, other := range instead {
 				if strings.HasPrefix(line, start) {
 					line = strings.ReplaceAll(other, "LINE", strings.TrimSpace(line))
-					break // the replacement may begin with another key
+					break // Stop at the first match, because the replacement may itself begin with another key.
 				}
 			}
 			r.run(r.t, strings.TrimSpace(line))
@@ -147,12 +147,14 @@ func TestCommandsOfTheGuidesWork(t *testing.T) {
 		"forgeyard env set production.yaml": "sed s/staging/production/ staging.yaml > production.yaml && LINE",
 		"git push":                          "git add . && git commit -qm 'Sell apples' && LINE",
 		"forgeyard build show":              "forgeyard build show acme/shop#1 --wait",
-		"forgeyard recipe staging":          "true", "staging/refill.sh": "true", // They need containers, which testkit/suites/services has.
+		// Skip these commands, which need containers. testkit/suites/services tests them.
+		"forgeyard recipe staging": "true", "staging/refill.sh": "true",
 	})
 	await("forgeyard env status shop/staging | grep '^live'")
 	await("forgeyard build show acme/shop#1 | grep -i 'waits\\|approv'")
 
-	r.follow("troubleshooting", map[string]string{"forgeyard env tasks": "forgeyard env tasks shop/production"}) // this service has no task
+	// Replace the command about tasks, because this service has none.
+	r.follow("troubleshooting", map[string]string{"forgeyard env tasks": "forgeyard env tasks shop/production"})
 	r.follow("secrets", map[string]string{
 		"forgeyard fleet": "true", "forgeyard agents trust": "forgeyard agents trust agent-2",
 		"forgeyard secret revert": "echo mistake | bin/forgeyard secret 'set' DATABASE_URL --env shop/production && LINE",

@@ -72,7 +72,7 @@ var hangs = []hang{
 		return []string{"cluster", "add", pipe}
 	}, 1, 0, 130, "interrupted"},
 	{"key of the authority", func(t *testing.T, s *site, pipe string) []string {
-		require.NoError(t, os.Symlink(pipe, filepath.Join(s.dir, pki.CAKeyFile))) // beside ca.crt
+		require.NoError(t, os.Symlink(pipe, filepath.Join(s.dir, pki.CAKeyFile))) // Put the blocking pipe next to ca.crt.
 		return []string{"pki", "issue", "agent", "a", "--dir", s.dir}
 	}, 1, 0, 130, "interrupted"},
 	{"token of a command", func(_ *testing.T, _ *site, pipe string) []string {
@@ -99,7 +99,7 @@ func TestSignalsStopHungCommands(t *testing.T) {
 		p, err := fleet.StartProcess(c.name, exe, c.args(t, s, pipe), nil, s.dir, out)
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, p.Kill()) })
-		eventually(t, c.name+" is read", func() bool { // the write end cannot be opened until there is a reader
+		eventually(t, c.name+" is read", func() bool { // Opening the pipe for writing succeeds only once the command has opened it for reading.
 			silent, err := os.OpenFile(pipe, os.O_WRONLY|syscall.O_NONBLOCK, 0)
 			if err == nil {
 				t.Cleanup(func() { require.NoError(t, silent.Close()) })
@@ -110,7 +110,7 @@ func TestSignalsStopHungCommands(t *testing.T) {
 		ended.Go(func() {
 			for range c.signals {
 				assert.NoError(t, p.Signal(syscall.SIGTERM), c.name)
-				<-time.After(500 * time.Millisecond) // a pending signal would be merged with the next
+				<-time.After(500 * time.Millisecond) // Wait between signals, because a pending signal would be merged with the next one.
 			}
 			assert.Equal(t, c.code, p.ExitCode(), c.name)
 			took, text := time.Since(told), contents(t, out)

@@ -117,7 +117,7 @@ func TestBadTokensAreRefused(t *testing.T) {
 	d.healthy()
 }
 
-// redeem redeems a join token as the site's node, without starting a daemon.
+// redeem redeems a join token with this node's certificate, without starting a daemon.
 func redeem(t *testing.T, s *site, token string) {
 	t.Helper()
 	identity, err := pki.Load(s.Cert, s.Key, s.CA)

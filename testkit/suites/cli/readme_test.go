@@ -53,7 +53,7 @@ func TestCommandsOfTheReadmeWork(t *testing.T) {
 
 	for _, line := range push {
 		switch {
-		case strings.HasSuffix(line, "--watch"): // the reader ends it with Ctrl-C
+		case strings.HasSuffix(line, "--watch"): // The reader would stop this command with Ctrl-C.
 			await("timeout -s INT 2 "+line+" | cat", "main.2")
 		case strings.HasPrefix(line, "curl"):
 			await(line, "Hi from Forgeyard (version main.2-")
@@ -64,7 +64,7 @@ func TestCommandsOfTheReadmeWork(t *testing.T) {
 
 	r.run(t, failover[0])
 	for _, line := range failover[1:] {
-		await(line, "") // it may fail until the election has ended
+		await(line, "") // Retry the command, because it may fail until the election has finished.
 	}
 	r.run(t, "git commit -q --allow-empty -m 'Push again' && git push -q")
 	await(push[len(push)-1], "(version main.3-")

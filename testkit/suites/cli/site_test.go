@@ -37,7 +37,7 @@ type site struct {
 	ClusterExtra          string // further text inside cluster: (…)
 }
 
-// newSite makes a site with an authority of its own.
+// newSite creates the files of one daemon, with a new certificate authority.
 func newSite(t testing.TB, exe string) *site {
 	t.Helper()
 	ca, err := pki.NewAuthority("", pki.AuthorityOptions{})
@@ -45,7 +45,7 @@ func newSite(t testing.TB, exe string) *site {
 	return siteOf(t, exe, ca, cluster.NewNodeID())
 }
 
-// siteOf makes a site of a cluster for a node.
+// siteOf creates the files of one daemon, for the given node of a cluster.
 func siteOf(t testing.TB, exe string, ca *pki.Authority, id fsm.NodeID) *site {
 	t.Helper()
 	s := &site{exe: exe, dir: scratch(t), ca: ca, id: id}
@@ -66,7 +66,7 @@ func (s *site) issue(t testing.TB, ca *pki.Authority, who pki.Subject, name stri
 	return cert, key
 }
 
-// branch returns a site for the same node, with a copy of its data and different addresses.
+// branch returns the files of a second daemon with the same node identity, a copy of the data, and different addresses.
 func (s *site) branch(t testing.TB) *site {
 	t.Helper()
 	b := siteOf(t, s.exe, s.ca, s.id)

@@ -51,7 +51,7 @@ ANALYZE forge.runs, forge.jobs`
 
 func BenchmarkConsole(b *testing.B) {
 	s := start(b, fleet.Options{})
-	api, home := s.Nodes()[2].Endpoint(), s.Nodes()[2].Endpoint()+"/console/" // a follower
+	api, home := s.Nodes()[2].Endpoint(), s.Nodes()[2].Endpoint()+"/console/" // Use the third daemon, which is a follower.
 	report(b, "overview", loadPage(b, home+"fleet", 500))
 
 	// Measure from the start of the transfer. Its response comes only when the new leader's roles are active, which

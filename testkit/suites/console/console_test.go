@@ -94,7 +94,8 @@ func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 		b.open(home + page[0])
 		b.await("main", page[1])
 		b.noMarkup()
-		if page[0] != "" && page[0] != "releases" { // TestUserTracesAFailedBuildInTheConsole inspects these pages with more content
+		// Skip these pages here, because TestUserTracesAFailedBuildInTheConsole inspects them with more content.
+		if page[0] != "" && page[0] != "releases" {
 			b.inspect("healthy-" + name(page[0]))
 		}
 	}
@@ -139,7 +140,7 @@ func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 	t.Log("the open page follows the death of the leader")
 	leader, err := s.Leader(t.Context())
 	require.NoError(t, err)
-	if leader.Name != nodeB.Name { // a loaded machine has had an election meanwhile
+	if leader.Name != nodeB.Name { // On a loaded machine, another election may have happened meanwhile.
 		s.cli(api, "cluster", "transfer-leader", "node-b", "--yes")
 	}
 	b.open(home + "fleet")

@@ -35,7 +35,7 @@ type site struct {
 func start(t testing.TB, o fleet.Options) *site {
 	o.Binary = product.Binary(t)
 	var err error
-	o.Dir, err = os.MkdirTemp("", "fyc") // short: unix sockets live below it
+	o.Dir, err = os.MkdirTemp("", "fyc") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	o.Agents, o.Downloads, o.Modules = 1, true, true
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -117,7 +117,8 @@ func (b *browser) await(selector, want string) {
 	script := fmt.Sprintf(`(e => e?.checkVisibility() ? e.innerText : "")(document.querySelector(%q))`, selector)
 	for deadline := time.Now().Add(patience); !strings.Contains(text, want); <-time.After(poll) {
 		require.True(b.t, time.Now().Before(deadline), "%s shows no %q, but: %s", selector, want, text)
-		text, _ = chromedp.Run(b.ctx, chromedp.Evaluate[string](script)) // it fails during a navigation
+		// The error is ignored, because the script fails while the browser is navigating.
+		text, _ = chromedp.Run(b.ctx, chromedp.Evaluate[string](script))
 	}
 }
 
@@ -126,7 +127,8 @@ func (b *browser) click(selector string) {
 	// Find and click in one script, because the page may be loading, or be replaced by a refresh in between.
 	script := fmt.Sprintf(`(e => (e?.click(), Boolean(e)))(document.readyState == "complete" ? document.querySelector(%q) : null)`, selector)
 	for deadline := time.Now().Add(patience); ; <-time.After(poll) {
-		if clicked, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool](script)); clicked { // it fails during a navigation
+		// The error is ignored, because the script fails while the browser is navigating.
+		if clicked, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool](script)); clicked {
 			return
 		}
 		require.True(b.t, time.Now().Before(deadline), "nothing to click at %s", selector)
@@ -137,7 +139,8 @@ func (b *browser) click(selector string) {
 func (b *browser) until(expression string) {
 	b.t.Helper()
 	for deadline := time.Now().Add(patience); ; <-time.After(poll) {
-		if holds, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool]("Boolean("+expression+")")); holds { // it fails during a navigation
+		// The error is ignored, because the script fails while the browser is navigating.
+		if holds, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool]("Boolean("+expression+")")); holds {
 			return
 		}
 		require.True(b.t, time.Now().Before(deadline), "never true: %s", expression)

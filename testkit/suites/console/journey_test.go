@@ -209,7 +209,7 @@ func (b *browser) download(selector, name string) string {
 	return string(content)
 }
 
-// inSight demands that a line is within the visible part of the log.
+// inSight asserts that a line is within the visible part of the log.
 func (b *browser) inSight(line int) {
 	b.t.Helper()
 	b.until(fmt.Sprintf(`((line, log) => line.height && line.top >= log.top && line.bottom <= log.bottom)(

@@ -96,7 +96,7 @@ func TestDaemonsExportTheirMetricsAndTraceSpans(t *testing.T) {
 	s.cli(api, "release", "channel", "set", "app/stable", "--publish", "downloads")
 	s.cli(api, "release", "promote", "app", "1.0.0", "--to", "stable", "--wait")
 	s.cli(api, "deploy", "apply", s.file("modules.tar", deploytest.Artifact("v1")))
-	_, err := s.Nodes()[2].Restart(t.Context()) // a follower announces its new process through the leader
+	_, err := s.Nodes()[2].Restart(t.Context()) // Restart a follower, which then announces its new process through the leader.
 	require.NoError(t, err)
 	for _, want := range []string{
 		"coordination.leader_change > coordination.propose", "coordination.membership > coordination.propose",

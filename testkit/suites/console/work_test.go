@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/giteatest"
 )
 
-// fetch returns "" when there is no answer.
+// fetch returns the body of a page, or "" if there is no response.
 func fetch(url string) string {
 	answer, err := (&http.Client{Timeout: patience}).Get(url)
 	if err != nil {
@@ -57,7 +57,8 @@ func (m *team) releaseByHand(b *browser) {
 	m.serves("main.1-")
 
 	// Confirming an outdated prompt does nothing.
-	b.eval(`document.querySelector("[name=version]").selectedIndex = 0`) // the version that was rolled back is not preselected
+	// Select the version explicitly, because the page does not preselect one that was rolled back.
+	b.eval(`document.querySelector("[name=version]").selectedIndex = 0`)
 	b.click(`form[action$="/deploy"] button`)
 	b.await("form.card", "Deploy main.3-")
 	m.cli(m.api, "env", "deploy", "shop/production", b.eval(`document.querySelector("[name=version]").value`), "--wait")

@@ -142,7 +142,7 @@ func (s *site) recover() {
 	leader, err := s.Leader(s.t.Context())
 	require.NoError(s.t, err)
 	nodes := s.Nodes()
-	follower := nodes[(slices.Index(nodes, leader)+1)%len(nodes)] // an operator's socket is rarely the leader's
+	follower := nodes[(slices.Index(nodes, leader)+1)%len(nodes)] // Use a follower, because an operator rarely happens to be on the leader's machine.
 	out, exit := s.cliOn(follower, "cluster", "recover", "database", "--confirm", s.Cluster().String())
 	require.Zero(s.t, exit, out)
 	s.awaitLease()

@@ -23,7 +23,7 @@ func pgbouncer(t *testing.T, server, mode string) (dsn string, cmd *exec.Cmd) {
 	require.NoError(t, os.Chmod(dir, 0o777)) // Let PgBouncer create its socket there.
 	ini := fmt.Sprintf("[databases]\nforgeyard = host=%s\n[pgbouncer]\nunix_socket_dir=%s\nauth_type=trust\nauth_file=%[2]s/users\npool_mode=%s\nserver_login_retry=1\n", server, dir, mode)
 	if mode == "transaction" {
-		ini += "default_pool_size=3\n" // fewer than the clients, so that they do change backends
+		ini += "default_pool_size=3\n" // Use fewer server connections than there are clients, so that clients really share backends.
 	}
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "pgbouncer.ini"), []byte(ini), 0o644))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "users"), []byte(`"forgeyard_app" ""`+"\n"), 0o644))

@@ -38,7 +38,7 @@ func TestRepeatedShipWaitsForTheSynchronousStandby(t *testing.T) {
 	out, exit = s.cli(job...)
 	require.Zero(t, exit, out)
 
-	// To a reader, this release looks the same as one whose wait for the standby was cancelled.
+	// Pause the standby. To a reader, a release that is created now looks the same as one whose wait for the standby was cancelled.
 	require.NoError(t, standby.Pause())
 	out, exit = s.cli(append(job, "--timeout", "3s")...)
 	require.NoError(t, standby.Resume())

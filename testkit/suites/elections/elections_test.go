@@ -65,7 +65,7 @@ func lines() []line {
 // TestChaosElections runs the faults in parallel, up to -test.parallel, because they do not measure speed.
 func TestChaosElections(t *testing.T) {
 	counts := record.Begin(t, suite)
-	var starts sync.Mutex // starting a fleet is CPU-intensive, but running it is not
+	var starts sync.Mutex // Start one fleet at a time, because starting a fleet is CPU-intensive, but running it is not.
 	for _, l := range lines() {
 		t.Run(l.name, func(t *testing.T) {
 			t.Parallel()

@@ -64,7 +64,7 @@ func (m team) ends(id string, want runner.RunState) (states map[string]string) {
 }
 
 func (m team) read(name string) string {
-	text, _ := os.ReadFile(filepath.Join(m.shared, name)) // a job may not have written it yet
+	text, _ := os.ReadFile(filepath.Join(m.shared, name)) // The error is ignored, because a job may not have written the file yet.
 	return string(text)
 }
 

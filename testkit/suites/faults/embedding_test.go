@@ -31,7 +31,7 @@ func buildEmbedder(t *testing.T, dir string) string {
 	root, err := filepath.Abs("../../..")
 	require.NoError(t, err)
 	runGo(t, dir, "mod", "init", "example.com/embedder")
-	runGo(t, dir, "work", "init", ".", root) // unlike a replace directive, a workspace shares this module's build cache
+	runGo(t, dir, "work", "init", ".", root) // Use a Go workspace, because unlike a replace directive it shares this module's build cache.
 	runGo(t, dir, "build", "-buildvcs=false", "-o", "embedder", ".")
 	return filepath.Join(dir, "embedder")
 }
@@ -50,7 +50,7 @@ func TestProgramOfTheEmbeddingGuideWorks(t *testing.T) {
 	t.Parallel()
 	guide, err := os.ReadFile("../../../docs/embedding.md")
 	require.NoError(t, err)
-	dir, err := os.MkdirTemp("", "guide") // another user must reach it
+	dir, err := os.MkdirTemp("", "guide") // Do not use t.TempDir, because another user must be able to enter the directory.
 	require.NoError(t, err)
 	defer os.RemoveAll(dir)
 	require.NoError(t, os.Chmod(dir, 0o755))
@@ -79,7 +79,7 @@ func TestProgramOfTheEmbeddingGuideWorks(t *testing.T) {
 	}
 	passes(nil)
 	if os.Geteuid() == 0 {
-		const nobody = 65534 // this user has no build cache, and so gets the binary
+		const nobody = 65534 // The user nobody has no Go build cache, and is therefore given the finished binary.
 		passes(&syscall.Credential{Uid: nobody, Gid: nobody}, "FORGEYARD_EMBEDDER_BIN="+binary, "HOME="+dir)
 	}
 }
@@ -91,7 +91,7 @@ func TestEmbeddedRoleFailsOver(t *testing.T) {
 	binary := buildEmbedder(t, source)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	dir, err := os.MkdirTemp("", "embed") // short, for the sockets in it
+	dir, err := os.MkdirTemp("", "embed") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	defer os.RemoveAll(dir)
 	f, err := fleet.Start(ctx, fleet.Options{Dir: dir, Binary: binary, Agents: 1})
@@ -122,7 +122,7 @@ func TestEmbeddedRoleFailsOver(t *testing.T) {
 	require.NoError(t, second.Call(ctx, http.MethodGet, "/v1/cluster/status", nil, &status))
 	require.True(t, slices.ContainsFunc(status.RoleRows, func(r health.RoleRow) bool { return r.Role == fsm.FirstCustomRole && r.RoleName == "Counter" }))
 	cli := func(args ...string) string {
-		// the exit status is nonzero for a degraded fleet
+		// The error is ignored, because the exit status is nonzero for a degraded fleet.
 		out, _ := exec.CommandContext(ctx, binary, append(args, "--endpoint", "unix://"+filepath.Join(second.DataDir(), "admin.sock"))...).CombinedOutput()
 		return string(out)
 	}

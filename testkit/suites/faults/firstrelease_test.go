@@ -64,13 +64,14 @@ func releasedBuildsDropNoJobField(t *testing.T, o installation) {
 // activationWaitsForEveryBuild upgrades node by node, and downgrades nodes in between.
 func activationWaitsForEveryBuild(t *testing.T, o installation) {
 	nodes := o.leaderLast()
-	switchTo := func(binary string, n *fleet.Node) { // a node in maintenance or drained does not become ready
+	// switchTo does not wait for readiness, because a node that is drained or in maintenance does not become ready.
+	switchTo := func(binary string, n *fleet.Node) {
 		o.install(binary)
 		o.restart(n)
 	}
 	o.replace(nodes[0], o.current)
 	o.replace(nodes[1], o.current)
-	o.replace(nodes[2], o.previous) // a restart hands leadership to a new build
+	o.replace(nodes[2], o.previous) // Restarting this daemon passes the leadership to one with the new build.
 	upgraded, heldBack := []string{"--endpoint", nodes[0].Endpoint()}, "held back by "+nodes[2].Name
 
 	artifact := filepath.Join(t.TempDir(), "modules.tar")
@@ -83,7 +84,7 @@ func activationWaitsForEveryBuild(t *testing.T, o installation) {
 	require.Contains(t, unwrapped(refusal), nodes[2].Name+": it has no deployment participant")
 	o.requireHeldBack(nodes[0], nodes[2], released.First)
 
-	// These need an administration socket, and the first release does not have the commands.
+	// These commands need an administration socket, and Forgeyard's first release does not have them.
 	admin := func(words ...string) []string {
 		return append([]string{"cluster"}, append(words, "--yes", "--endpoint", "unix://"+filepath.Join(nodes[0].DataDir(), "admin.sock"))...)
 	}

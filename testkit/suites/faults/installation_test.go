@@ -26,7 +26,7 @@ type installation struct {
 }
 
 func startReleased(t *testing.T, previous string, options fleet.Options) installation {
-	dir, err := os.MkdirTemp("", "fyt") // short, for the sockets in it
+	dir, err := os.MkdirTemp("", "fyt") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {

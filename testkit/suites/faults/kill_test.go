@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// leasesBeforeKill is the least traffic before a kill: less would prove nothing.
+// leasesBeforeKill is how many leases must be granted before a daemon is killed. Less traffic would prove nothing.
 const leasesBeforeKill = 500
 
 func TestJobsContinueWhenTheLeaderIsKilled(t *testing.T) {

@@ -44,7 +44,7 @@ func TestClusterOfRealProcessesGrowsAndShrinks(t *testing.T) {
 		} else {
 			require.NoError(t, w.Partition(leader.Name, false))
 		}
-		<-time.After(1500 * time.Millisecond) // longer than an election
+		<-time.After(1500 * time.Millisecond) // Wait longer than an election takes.
 		if kill {
 			require.NoError(t, leader.Resume(t.Context()))
 		} else {

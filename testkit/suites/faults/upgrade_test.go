@@ -99,7 +99,8 @@ func TestFleetUpgradesFromThePreviousRelease(t *testing.T) {
 	oldCLI.store("before")
 	oldCLI.run("release", "channel", "set", "app/stable", "--publish", "downloads")
 	oldCLI.publish(nodes[0], "before")
-	agent := o.Agents()[0] // an upgraded agent and CLI work with released daemons; the other agent stays as it is
+	// Upgrade one agent, to show that it and the new CLI work with daemons of the old release. The other agent keeps the old binary.
+	agent := o.Agents()[0]
 	o.install(o.current)
 	require.NoError(t, agent.Kill())
 	require.NoError(t, agent.Start())
@@ -114,7 +115,7 @@ func TestFleetUpgradesFromThePreviousRelease(t *testing.T) {
 	}
 	o.replace(nodes[2], o.current)
 	o.store("upgraded")
-	link := o.Hosts()[0].Link // the other link and both keepers stay as they are
+	link := o.Hosts()[0].Link // Upgrade one host's link process. The other link process and both keepers keep the old binary.
 	require.NoError(t, link.Kill())
 	require.NoError(t, link.Start())
 	shop.requireWhole(nodes[0])

@@ -42,7 +42,7 @@ tasks: {check: 'test "$TOKEN" = stored-before-the-upgrade'}
 `
 )
 
-// The database notes each start in its volume. Its file uses the volume's name twice, which the fifth release has accepted.
+// The test's database service records each start in its volume. Its service file uses the volume's name twice, which Forgeyard's fifth release accepted.
 const (
 	upgradedDatabase = "db/production"
 	pushDatabase     = `jobs:

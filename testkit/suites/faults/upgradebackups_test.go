@@ -44,7 +44,7 @@ func TestUpgradeKeepsVolumesAndTheirBackups(t *testing.T) {
 type homeRelease struct {
 	commit     string
 	recorded   string // home.json is complete once it contains this text.
-	hasHistory bool   // The release writes history.json.
+	hasHistory bool   // whether this Forgeyard release writes history.json
 }
 
 func upgradeHome(t *testing.T, from homeRelease) {

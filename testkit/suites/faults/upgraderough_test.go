@@ -32,7 +32,8 @@ func TestMixedFleetSurvivesPausesAndSlowDisks(t *testing.T) {
 	loseLeader := func(n *fleet.Node, fault func() error) {
 		require.NoError(t, o.WaitHealthy(ctx))
 		o.await(n.Name+" leads", func() bool {
-			_, _ = o.try("cluster", "transfer-leader", n.Name, "--yes") // refused if it leads already
+			// The error is ignored, because the command is refused if the daemon is already the leader.
+			_, _ = o.try("cluster", "transfer-leader", n.Name, "--yes")
 			return o.leader() == n
 		})
 		o.await("all daemons have applied the new leader's grants", func() bool {
@@ -48,7 +49,7 @@ func TestMixedFleetSurvivesPausesAndSlowDisks(t *testing.T) {
 		require.NoError(t, err)
 		o.insist("run", "submit", "--wait", "--endpoint", successor.Endpoint(), "--", "echo", fmt.Sprint(epoch))
 	}
-	for _, n := range nodes[:2] { // one of each build
+	for _, n := range nodes[:2] { // These are one daemon of the old release and one of this build.
 		loseLeader(n, func() error { return n.Pause(ctx) })
 		require.NoError(t, n.Resume(ctx))
 	}

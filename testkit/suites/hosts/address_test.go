@@ -68,7 +68,7 @@ forgeyard env stop frameworks/production --yes --wait; forgeyard env delete fram
 	require.Equal(m.t, "21\n22", m.query("SELECT id FROM orders WHERE id IN (21, 22) ORDER BY id"))
 }
 
-// requireDumpHidesPassword holds a dump up with a lock, and meanwhile reads the arguments of every process.
+// requireDumpHidesPassword asserts that no process has the database's password in its arguments. It checks while a lock keeps a dump running.
 func (m *threeMachines) requireDumpHidesPassword() {
 	m.run(m.variables + `psql "$direct" -c 'CREATE TABLE locked ()'
 PGAPPNAME=locker PGPASSWORD=$password psql "${direct/:$password/}" -c 'BEGIN; LOCK locked; SELECT pg_sleep(300)' >/dev/null 2>&1 &`)
@@ -93,7 +93,7 @@ done | grep -E '^(/usr/sbin/haproxy -db|node /app/shop.js)'`)
 	require.Regexp(m.t, `^/usr/sbin/haproxy .*\n(node .*\n){2}$`, byAge)
 }
 
-// reportFirstWrite reports how soon after the promotion of the present primary the application acknowledged an order.
+// reportFirstWrite reports how soon after the promotion of the present primary the application acknowledged a shop order.
 func (m *threeMachines) reportFirstWrite(after string) {
 	orders, promoted := m.visitors.awaitMore(), m.promotedAt()
 	i := slices.IndexFunc(orders, func(o order) bool { return o.stored && o.ended.After(promoted) })
@@ -108,7 +108,7 @@ func (m *threeMachines) measureHop() {
 	password := m.run(m.variables + `printf %s "$password"`)
 	routes := [][2]string{{"directly", addressOf(primary) + ":5440"}, {"through HAProxy", model.LocalAddress + ":5432"}}
 	times := map[string][]time.Duration{}
-	for range 3 { // The routes take turns, so that both meet the same load.
+	for range 3 { // Alternate between the two routes, so that both are measured under the same load.
 		for _, route := range routes {
 			log := m.root(from, fmt.Sprintf(`cd $(mktemp -d); echo 'SELECT 1' >query
 PGPASSWORD=%s pgbench -n -f query -t 1000 -l postgres://shop@%s/shop >/dev/null; cut -d' ' -f3 pgbench_log.*`, password, route[1]))

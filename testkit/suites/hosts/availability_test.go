@@ -27,7 +27,7 @@ const (
 	patroniPackages = "patroni etcd-server etcd-client python3-etcd haproxy ufw " + serverPackages
 	patronictl      = "timeout 60 patronictl -c /etc/patroni/config.yml "
 	labWatch        = 2 * time.Second
-	// tickTask reports each of its starts to the outside, so that a start counts even while PostgreSQL is away.
+	// tickTask is a scheduled task that reports each of its starts to a machine outside the fleet, so that a start is counted even while PostgreSQL is down.
 	tickTask = `tasks: {tick: {run: "wget -qO- --post-data $FORGEYARD_HOST ` + receivers + `/tick", cron: "* * * * *", timeout: 10s}}` + "\ndrain: 5s\n"
 )
 
@@ -36,7 +36,8 @@ var (
 	machineNames = map[int]string{11: serverName, 12: "second.example.org", 13: "third.example.org"}
 )
 
-// threeMachines has the first operator's shell on the first server, and the second operator's outside.
+// threeMachines is the lab for the three-machine guide. The first operator's shell is on the first server, and the second operator's is on a machine outside
+// the fleet.
 type threeMachines struct {
 	*oneServer
 	variables string // the guide's assignments and functions, which each later script needs
@@ -44,7 +45,7 @@ type threeMachines struct {
 	managed   bool // PostgreSQL is a managed service, and not Patroni
 }
 
-// The test runs alone, because it reports times.
+// This test does not run in parallel, because it reports timings.
 func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m := newThreeMachines(newBareLab(t, 11, patroniPackages))
 	m.useNode()
@@ -94,7 +95,7 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	require.Contains(t, m.run("forgeyard env exec dumps/production -- restic dump latest stdin | pg_restore -f - | cut -f1 | grep -x 1001"), "1001")
 }
 
-// The lab's own PostgreSQL stands for a managed one. Its authority is private, and the schema public belongs to the provider.
+// The lab's own PostgreSQL stands in for a managed one. It has a private CA, and the schema public belongs to the provider.
 func TestStartWithThreeMachines(t *testing.T) {
 	m := newThreeMachines(newLab(t, patroniPackages))
 	m.managed = true
@@ -113,7 +114,8 @@ cd /srv/share; rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 
 	}
 	m.follow("The application's database")
 	m.run(m.variables + m.blockAfter("availability", "as on Azure", "sh"))
-	m.run(m.variables + m.blockAfter("availability", "and then empty it", "sh")) // A rehearsal must leave the right to create tables.
+	// Run the guide's rehearsal too, which must not take away the right to create tables.
+	m.run(m.variables + m.blockAfter("availability", "and then empty it", "sh"))
 	m.startWithThree()
 	m.run(m.inLab.Replace(m.manual("recovery", "Back up the fleet", "sh")))
 	require.Equal(t, "stored\n", m.outside.run(visit+"/cgi-bin/order?1"))
@@ -138,9 +140,10 @@ func (m *threeMachines) giveSchemaToProvider() {
 	m.must(m.script("hub", "bash", "-euc", script))
 }
 
-// newThreeMachines has an application with a further secret and without a volume, and the guide's bucket.
+// newThreeMachines creates the lab for the three-machine guide. Its application has one more secret and no volume, and the lab has the guide's bucket.
 func newThreeMachines(l *lab) *threeMachines {
-	const hasRollout = "hosts: [env=production]\ndomains: [shop.example.org]\nuses: {db: patroni" // so that the lab adds no second one
+	// The settings already have a rollout section, so that the lab does not add a second one.
+	const hasRollout = "hosts: [env=production]\ndomains: [shop.example.org]\nuses: {db: patroni"
 	s := newOneServer(l,
 		"endpoint=s3.example.org", "endpoint=10.0.0.1:9000&insecure=true",
 		"grep AWS_", useLabAuthority+"grep AWS_",
@@ -218,7 +221,8 @@ func (m *threeMachines) grow() {
 	m.run(m.variables + regexp.MustCompile(`forgeyard fleet restore.*`).FindString(m.commands("Move the fleet")) + " --dry-run")
 	m.refuses(m.variables+"forgeyard fleet restore shop.recovery --dry-run --cas 's3://typo?endpoint=10.0.0.1:9000&insecure=true'", "create the bucket")
 	m.follow("Move the fleet")
-	m.root(11, "systemctl stop postgresql@17-main; rm -r /var/lib/forgeyard-store") // the new hosts must get the release from the bucket
+	// Delete the old data, so that the new hosts must get the application's release from the bucket.
+	m.root(11, "systemctl stop postgresql@17-main; rm -r /var/lib/forgeyard-store")
 	m.follow("Add two machines")
 	m.requireServing("first", allMachines...)
 	m.balance(allMachines...)
@@ -251,7 +255,7 @@ func (m *threeMachines) primary() int {
 	return host
 }
 
-// place chooses Raft's leader and PostgreSQL's primary.
+// place moves Raft's leader and PostgreSQL's primary to the given machines.
 func (m *threeMachines) place(leader, primary int) {
 	if m.primary() != primary {
 		m.t.Log(m.root(primary, fmt.Sprintf("%s switchover --force --candidate 10.0.0.%d", patronictl, primary)))
@@ -267,7 +271,7 @@ func (m *threeMachines) place(leader, primary int) {
 	require.Equal(m.t, primary, m.primary())
 }
 
-// cutPower starts the CI job at the moment of the cut. No command of an operator changes anything before the machine is back.
+// cutPower cuts a machine's power, and starts the CI job at the same moment. No operator command changes anything until the machine is back.
 func (m *threeMachines) cutPower(host int) {
 	others := slices.DeleteFunc(slices.Clone(allMachines), func(other int) bool { return other == host })
 	version, before := fmt.Sprint("without-", host), strings.TrimSpace(m.run(visitAt(host)))
@@ -351,7 +355,8 @@ func (m *threeMachines) ticks() int {
 	return strings.Count(m.root(outside, "touch /srv/tick; cat /srv/tick"), "\n")
 }
 
-// requireTicksOnce compares the starts that the outside has seen with the due times that the fleet has given to a host.
+// requireTicksOnce asserts that the scheduled task ran once for each due time. It compares the starts that the machine outside the fleet has seen with the
+// due times that the fleet assigned to a host.
 func (m *threeMachines) requireTicksOnce() {
 	seen := m.ticks()
 	var list model.CommandList

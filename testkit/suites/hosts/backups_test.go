@@ -52,7 +52,7 @@ chmod 755 www/cgi-bin/*; tar -c .`
 const (
 	spareHost       = 32
 	applicationFile = "image: image\nrun: exec httpd -f -u 33:33 -p $PORT -h /www\nvolumes: {uploads: /www/uploads}\nsecrets: [DATABASE_URL]\ndrain: 2s\n"
-	// placeOrders writes until the file stop is there, and lists the acknowledged orders in the file placed.
+	// placeOrders is a script that keeps placing shop orders until the file "stop" exists, and lists the acknowledged ones in the file "placed".
 	placeOrders = `rm -f stop; for n in $(seq 5000); do
   [ ! -e stop ] || break; if curl -sf -m 5 10.0.0.31:8080/cgi-bin/order?$n | grep -q stored; then echo $n >>placed; fi; sleep .1
 done`

@@ -1,5 +1,5 @@
-// This file takes Debian 12 through the guide "One server in production". Its PostgreSQL 15, Podman 4.3 and restic 0.14 stand
-// for the older programs of other systems.
+// This file takes Debian 12 through the guide "One server in production". Its PostgreSQL 15, Podman 4.3 and restic 0.14 represent the older versions of other
+// systems.
 
 //go:build hosts
 

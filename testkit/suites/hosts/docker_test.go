@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// labDocker fits Docker to the lab and imports an image.
+// labDocker is a script that adapts Docker to the lab's hosts, and imports an image.
 const labDocker = `mkdir -p /etc/docker; echo '{"storage-driver": "vfs", "iptables": false, "exec-opts": ["native.cgroupdriver=cgroupfs"]}' >/etc/docker/daemon.json
 systemctl stop docker.socket docker; systemctl reset-failed; systemctl start docker || { journalctl -n 30 -u docker -u containerd; exit 1; }
 ` + packTree + `
@@ -64,7 +64,8 @@ forgeyard env set production.yaml; forgeyard release create shop 1 --file boxed;
 	require.NotEqual(t, before, l.root(web, "docker ps --quiet"))
 
 	t.Log("after a reload of the firewall, the keeper restarts Docker, but not while that would stop another container")
-	const reachesOthers = "forgeyard env exec shop/production -- busybox nc -w 2 10.0.0.1 5432" // That needs Docker's masquerading.
+	// Reaching other machines from a container needs Docker's masquerading (NAT) rules.
+	const reachesOthers = "forgeyard env exec shop/production -- busybox nc -w 2 10.0.0.1 5432"
 	l.await(reachesOthers)
 	l.root(web, "docker run --detach --name foreign $(docker images --quiet | head -1) busybox sleep 600")
 	l.root(web, "for table in nat filter; do iptables -t $table -F; iptables -t $table -X; done")

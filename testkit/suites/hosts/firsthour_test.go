@@ -1,4 +1,4 @@
-// This file has the first hour of TestOneServerByTheGuide: the package, the README's three commands, and a newcomer's mistakes.
+// This file has the first part of TestOneServerByTheGuide. It installs the package, and runs the README's three commands and a newcomer's typical mistakes.
 
 //go:build hosts
 
@@ -132,14 +132,14 @@ for name in $(forgeyard env list -o name); do forgeyard env history $name -o nam
 	require.Equal(s.t, before, s.root(s.shell, state))
 }
 
-// repeatGuide also runs the database's recipe without its password, as in a checkout of Git.
+// repeatGuide runs the guide's commands a second time. It runs the database's recipe without its password file, as in a fresh Git checkout.
 func (s *oneServer) repeatGuide() {
 	s.requireHarmless("rm -r postgres/secrets\n" + s.guide("Add a database") + s.guide("Deploy") + s.guide("Add alarms") + s.guide("Back up"))
 	require.Equal(s.t, "1\n", s.outside.run(visit+"/cgi-bin/orders"))
 	s.refuses("cd /tmp; forgeyard ship shop/production --image ~/shop.tar --domain shop.example.org", "run the command in the folder that has it")
 }
 
-// removePackage leaves the server without the package, and with Podman. The test's next reboot shows that neither matters.
+// removePackage removes Forgeyard's Debian package from the server, and keeps Podman. The test's next reboot shows that the server still works.
 func (s *oneServer) removePackage() {
 	s.requireHarmless("sudo apt-get purge forgeyard; sudo apt-get autoremove; test ! -e /usr/bin/forgeyard; command -v restic; sudo apt-get install podman")
 	require.Equal(s.t, "1\n", s.outside.run(visit+"/cgi-bin/orders"))

@@ -18,7 +18,7 @@ import (
 
 const (
 	redmineArchive = "/srv/share/redmine.tar"
-	// harmfulMigration takes long enough for a visitor to meet the maintenance page.
+	// harmfulMigration is a faulty database migration. It takes long enough for a visitor to see the maintenance page.
 	harmfulMigration = "SELECT pg_sleep(5); ALTER TABLE issues DROP COLUMN description"
 
 	// orderFromRedmine uploads a file, and attaches it to a new issue.
@@ -40,7 +40,7 @@ type month struct {
 	visitors visitors
 }
 
-// firstMonth ends on the host successor, with the version that was live before.
+// firstMonth follows the page "The first month". At its end the application runs on the host named by successor, with the version that was live before.
 func (s *oneServer) firstMonth(successor int) {
 	before := strings.TrimSpace(s.run("forgeyard env exec shop/production -- sh -c 'echo $FORGEYARD_VERSION' 2>/dev/null"))
 	m := &month{oneServer: s}
@@ -121,13 +121,13 @@ func (m *month) makeStaging() {
 		m.root(host, "sed -i 's/ shop.example.org/& staging.example.org/' /etc/hosts")
 	}
 	saved := acknowledged(m.visitors.awaitMore())
-	m.run("forgeyard env backup db/production; forgeyard env backup shop/production") // These stand for the hourly backups.
+	m.run("forgeyard env backup db/production; forgeyard env backup shop/production") // These backups stand in for the hourly ones.
 	const snapshots = "for name in db shop redis; do forgeyard env backup $name/production --list -o name; done"
 	backups := m.run(snapshots)
 	commands := commandsOf(m.commands("Make a staging copy"))
 	m.run(commands[0])
 	m.runPastFirewall(commands[1])
-	m.run("forgeyard env logs shop/staging --grep '== a firewall' | grep 5433") // The migration has said so while it was hanging.
+	m.run("forgeyard env logs shop/staging --grep '== a firewall' | grep 5433") // The migration printed this line while it was hanging.
 	m.followWarning("shop/staging", "uses.redis")
 	m.requireOrders("staging", saved)
 

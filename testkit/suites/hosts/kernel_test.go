@@ -37,7 +37,8 @@ exec postgres -D /db/data -h 0.0.0.0 -k /db
 E
 tar -c .`
 
-// pushPostgres also runs the image, with pasta's network. Nothing restricts that container, so its setuid program works.
+// pushPostgres is a job that pushes the PostgreSQL image, and also runs it with pasta's network. Nothing restricts that container, so its setuid program
+// works.
 const pushPostgres = `jobs:
   build:
     run: |
@@ -47,7 +48,8 @@ const pushPostgres = `jobs:
       podman run --rm "$FORGEYARD_IMAGE" sh -c 'echo "setuid gives $(setuid-id -u)"; ip -o address' || echo "podman run has failed"
     outputs: [{name: image, image: true}]`
 
-// postgresService has a task in which each of two sessions goes on only when it has seen the other hold, or wait for, a lock.
+// postgresService is a service file with a task that opens two database sessions. Each continues only after it has seen the other hold a lock or wait for
+// one.
 const postgresService = `image: image
 protocol: tcp
 port: 5432
@@ -146,7 +148,8 @@ func (l *lab) bootKernel(base string) {
 			l.t.Logf("booted in %.0f s", time.Since(began).Seconds())
 			break
 		}
-		console, _ := os.ReadFile(filepath.Join(l.dir, "run", fmt.Sprint(emulated, ".console"))) // QEMU may not have started
+		// The error is ignored, because QEMU may not have started.
+		console, _ := os.ReadFile(filepath.Join(l.dir, "run", fmt.Sprint(emulated, ".console")))
 		qemu, _ := os.ReadFile(filepath.Join(l.dir, "run", fmt.Sprint(emulated, ".log")))
 		require.True(l.t, len(qemu) == 0 && time.Since(began) < 10*time.Minute, "%s\n%s\n%s", console, qemu, out)
 	}

@@ -67,14 +67,14 @@ func newEmptyLab(t testing.TB, shell int, packages ...string) *lab {
 	l.must(l.script("net"))
 	t.Cleanup(func() {
 		out, err := l.script("end")
-		if assert.NoError(t, err, out) { // else something may still be mounted there
+		if assert.NoError(t, err, out) { // Remove the directory only after a success, because something may otherwise still be mounted there.
 			assert.NoError(t, os.RemoveAll(dir))
 		}
 	})
 	return l
 }
 
-// at returns the lab with the operator's shell on another host.
+// at returns a copy of the lab in which the operator's shell is on another host.
 func (l *lab) at(host int) *lab { return &lab{l.t, l.dir, l.env, host} }
 
 // debian returns a folder with Debian 13 and further packages. It is made once, and kept in the user's cache.
@@ -129,7 +129,7 @@ func (l *lab) boot(hosts ...int) {
 
 func (l *lab) powerOff(host int) { l.must(l.script("off", fmt.Sprint(host))) }
 
-// copy puts a file of this machine on the operator's host, through the share.
+// copy puts a file of this machine on the operator's host, through the lab's shared folder.
 func (l *lab) copy(from, to string) {
 	content, err := os.ReadFile(from)
 	require.NoError(l.t, err)
@@ -173,7 +173,7 @@ func (l *lab) run(script string) string {
 	return l.must(l.try(script))
 }
 
-// refuses returns what a failing script has said, on one line.
+// refuses runs a script that must fail, and returns its output on one line.
 func (l *lab) refuses(script, want string) string {
 	l.t.Helper()
 	out, err := l.try(script)

@@ -85,8 +85,8 @@ func changeSetting(l *lab) {
 	l.await(healthy)
 }
 
-// agentSecrets also checks that removing the flag deletes the copy of the secrets, such as one that an earlier release
-// has made.
+// agentSecrets tests an agent's directory of secrets. It also checks that removing the flag deletes the machine's copy of the secrets, even one that an
+// earlier Forgeyard release has made.
 func agentSecrets(l *lab) {
 	const find = "grep -rl a-secret-value /etc/forgeyard-agent /var/lib/forgeyard-agent /opt/forgeyard/installed || true"
 	l.run("cp fleet/fleet.yaml plain.yaml; mkdir -p fleet/files/agent/secrets; echo a-secret-value >fleet/files/agent/secrets/TOKEN; forgeyard fleet apply")
@@ -101,13 +101,13 @@ forgeyard fleet apply; forgeyard run exec --secret TOKEN -- sh -c 'test -n "$TOK
 // secure requests the service over HTTPS by its domain.
 const secure = "curl -sSf -m 5 --cacert localhost.crt --connect-to ::10.0.0.31: https://shop.localhost/up"
 
-// addDomain gives the service the name that secure asks for.
+// addDomain gives the service the domain that the script named secure requests.
 func addDomain(l *lab) {
 	l.run(`echo 'domains: [shop.localhost]' >>production.yaml; forgeyard env set production.yaml`)
 	l.await(`forgeyard domain authority >localhost.crt && ` + secure)
 }
 
-// load sends requests to the fleet and to the service until the file stop is there, and counts them in the file load.
+// load is a script that sends requests to the fleet and to the service until the file "stop" exists, and counts them in the file "load".
 const load = `rm -f stop load
 repeat() { until [ -e stop ]; do if "${@:2}" >/dev/null 2>>errors; then echo "ok $1"; else echo "FAILED $1"; fi; sleep .1; done >>load; }
 repeat job forgeyard run submit -- sleep 0.2 & repeat service curl -sSf -m 5 10.0.0.31:8080/up & repeat tls ` + secure + ` &
@@ -184,9 +184,10 @@ func renew(l *lab) {
 func replace(l *lab) {
 	l.powerOff(13)
 	l.boot(14)
-	l.root(14, "useradd --system --user-group forgeyard") // with another id than the store's owner
+	l.root(14, "useradd --system --user-group forgeyard") // Create the user with an ID that differs from that of the artifact store's owner.
 	l.refuses("forgeyard fleet apply 10.0.0.13", "10.0.0.13")
-	l.await(`forgeyard fleet apply --absent 1 >applied 2>&1 && tr -s ' \n' ' ' <applied | grep '10.0.0.13 is left out'`) // once the daemons have lost it too
+	// Retry until the daemons have also lost contact with the machine.
+	l.await(`forgeyard fleet apply --absent 1 >applied 2>&1 && tr -s ' \n' ' ' <applied | grep '10.0.0.13 is left out'`)
 	l.run(l.manual("operations", "Replace a node", "sh"))
 	l.await(healthy)
 	_, image := l.process(14, daemonUnit)

@@ -69,7 +69,7 @@ func (l *lab) inNetwork(open func() error) error {
 	return <-done
 }
 
-// pack runs a script in a Debian folder, and saves its output in the share.
+// pack runs a script in a Debian folder, and saves its output in the lab's shared folder.
 func (l *lab) pack(folder, script, file string) {
 	l.must(l.script("hub", "bash", "-euc", `chroot "$0" bash -euc "$1" >"$LAB/share/$2"`, folder, script, filepath.Base(file)))
 }
@@ -92,7 +92,7 @@ func (l *lab) pointDomainsAtBalancer() {
 	l.root(outside, "sed -i 's/ shop.example.org//' /etc/hosts; echo "+addressOf(outside)+" shop.example.org blog.example.org >>/etc/hosts")
 }
 
-// The test needs no fleet, so it tells a fault of the lab from one of the product.
+// This test uses no fleet, so its failure shows that the lab is at fault, and not the product.
 func TestNeighbours(t *testing.T) {
 	const server = 11
 	l := newLab(t, patroniPackages)

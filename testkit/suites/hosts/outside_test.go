@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// outside is the host of those services. It is also the machine of the CI job, the colleague and the visitors.
+	// outside is the lab host that runs the external services, such as DNS. It is also the machine of the CI job, the colleague and the visitors.
 	outside       = 21
 	acmeDirectory = "https://10.0.0.21:14000/dir"
 	// receivers has the chat at /hook and the monitor at /ping, which append their requests to /srv/hook and /srv/ping.
 	receivers = "http://10.0.0.21:8000/cgi-bin"
 )
 
-// startOutside starts Pebble, which really validates its challenges, and the receivers. The share then has the certificate of
-// Pebble's API as pebble.crt, and the root of what it issues as visitors.crt.
+// startOutside starts Pebble, which really validates its challenges, and the receivers. The lab's shared folder then has the certificate of Pebble's API as
+// pebble.crt, and the root of what it issues as visitors.crt.
 func (l *lab) startOutside() {
 	out, err := exec.Command("go", "build", "-o", filepath.Join(l.dir, "share"), "github.com/letsencrypt/pebble/v2/cmd/pebble").CombinedOutput()
 	l.must(string(out), err)

@@ -24,7 +24,8 @@ func TestPatroniRecipe(t *testing.T) {
 	}
 	l.run(guide("Install Patroni") + guide("The application's database"))
 	l.refuses("patroni/install.sh replace 10.0.0.13", "it is not a new machine")
-	l.run("ssh 10.0.0.12 sudo " + patronictl + "switchover --force --candidate 10.0.0.11 || true") // It fails if that is the primary.
+	// The switchover fails if that machine is already the primary.
+	l.run("ssh 10.0.0.12 sudo " + patronictl + "switchover --force --candidate 10.0.0.11 || true")
 	l.awaitStandbys()
 
 	t.Log("etcd and Patroni start although their address comes late")

@@ -1,4 +1,4 @@
-// This file tests what the visitors of three machines notice of reboots, of a broken copy, and of a reload of the firewall.
+// This file tests what the visitors of a three-machine fleet notice when machines reboot, the application breaks on one host, or the firewall is reloaded.
 
 //go:build hosts
 
@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
-// removalTime is the time after which a broken copy must get no more visitors.
+// removalTime is the time after which a host with a broken application must get no more visitors.
 const removalTime = 30 * time.Second
 
 var allStreams = []stream{shopPages, shopReader, shopOrders, blogPages}
@@ -31,7 +31,7 @@ type twoSites struct {
 	traffic *traffic
 }
 
-// The test runs alone, because it reports times.
+// This test does not run in parallel, because it reports timings.
 func TestVisitorsNoticeNoRebootAndNoBrokenCopy(t *testing.T) {
 	s := &twoSites{threeMachines: newThreeMachines(newBareLab(t, operator, patroniPackages))}
 	s.install()
@@ -95,7 +95,7 @@ func (s *twoSites) requireVisitorsAddress() {
 	assert.Equal(s.t, visitorAddress+"\n", seen)
 	s.await("forgeyard env logs shop/production --requests --grep /visitor | grep -F ' " + visitorAddress + " '")
 
-	// Neither a header of the visitor's own behind the balancer's, nor one that bypasses the balancer, counts.
+	// The application must ignore a PROXY header that the visitor has forged, whether it follows the balancer's header or bypasses the balancer.
 	for _, target := range []int{outside, 11} {
 		out, _ := s.try(fmt.Sprintf("%s/visitor --haproxy-clientip %s --resolve shop.example.org:443:%s", visit, forged, addressOf(target)))
 		assert.NotContains(s.t, out, forged)
@@ -107,7 +107,7 @@ func (s *twoSites) requireVisitorsAddress() {
 func (s *twoSites) withFirmware(during func()) (boots int) {
 	done := make(chan struct{})
 	var firmware sync.WaitGroup
-	defer firmware.Wait() // Until then, the goroutine may still add to the result.
+	defer firmware.Wait() // Wait for the goroutine before returning, because it may still add to the result.
 	defer close(done)
 	firmware.Go(func() {
 		for ticks := time.Tick(time.Second); ; {
@@ -143,7 +143,8 @@ func (s *twoSites) rebootFleet() {
 	}
 }
 
-// rebootStandby also gives that machine's worker a job, which needs the database 20 s after the worker is told to stop.
+// rebootStandby reboots the machine of a PostgreSQL standby. It first gives that machine's worker a job which needs the database 20 s after the worker is
+// told to stop.
 func (s *twoSites) rebootStandby() {
 	s.awaitAllCopies()
 	host := allMachines[(slices.Index(allMachines, s.primary())+1)%len(allMachines)]
@@ -172,7 +173,7 @@ func (s *twoSites) signalWeb(site string, host int, signal string) {
 done`, site, signal))
 }
 
-// crash and freeze also affect each later start of the process, until repair is called.
+// crash and freeze break a site's web process. They also affect each later start of the process, until repair is called.
 func (s *twoSites) crash(site string, host int) {
 	s.root(host, "echo crash >"+dataFolder(site)+"/fault")
 	s.signalWeb(site, host, "KILL")
@@ -188,7 +189,7 @@ func (s *twoSites) repair(site string, host int) {
 	s.signalWeb(site, host, "CONT")
 }
 
-// breakOneCopy chooses the host with an open connection, because the balancer does not take that connection away from it.
+// breakOneCopy breaks the application on one host. It chooses the host with an open connection, because the balancer does not move that connection elsewhere.
 func (s *twoSites) breakOneCopy(event string, fault func(site string, host int)) {
 	host := s.traffic.readersHost()
 	s.root(outside, ": >/srv/hook")
@@ -207,7 +208,7 @@ func (s *twoSites) breakOneCopy(event string, fault func(site string, host int))
 	assert.Empty(s.t, s.traffic.failures(began, blogPages))
 }
 
-// loseBlog keeps each state for longer than the balancer needs to remove a host.
+// loseBlog takes the blog down, and keeps each state for longer than the balancer needs to remove a host.
 func (s *twoSites) loseBlog() {
 	began := time.Now()
 	s.run("forgeyard env stop blog/production --yes --wait")

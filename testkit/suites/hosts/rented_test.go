@@ -62,7 +62,7 @@ func (l *lab) startForeign() {
 docker import /srv/tree.tar foreign; docker run -d --name foreign --restart always --stop-signal KILL foreign /bin/busybox sleep 7200`)
 }
 
-// foreignStart returns the time at which the foreign container has started, once it runs.
+// foreignStart waits until the Docker container that does not belong to Forgeyard is running, and returns its start time.
 func (l *lab) foreignStart() string {
 	return l.root(l.shell, `timeout 60 sh -c 'until docker ps -q -f name=foreign | grep -q .; do sleep .2; done'
 docker inspect -f '{{.State.StartedAt}}' foreign`)
@@ -77,7 +77,7 @@ func (l *lab) startPayments() {
 	l.t.Cleanup(api.Close)
 }
 
-// pays calls that API from the application.
+// pays calls the payments API from inside the application.
 const pays = "forgeyard env exec shop/production -- /bin/busybox timeout 3 /bin/busybox wget -qO- http://10.0.0.1:8080/ | grep -x paid"
 
 // reloadFirewall does what a restart of Debian's nftables.service does, and then loads ufw's rules again.

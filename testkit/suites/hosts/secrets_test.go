@@ -56,7 +56,7 @@ func (l *lab) startGitea() {
 	web.Env, web.SysProcAttr = l.env, &syscall.SysProcAttr{Setpgid: true}
 	require.NoError(l.t, web.Start())
 	l.t.Cleanup(func() {
-		_ = syscall.Kill(-web.Process.Pid, syscall.SIGKILL) // with the git processes that it has started
+		_ = syscall.Kill(-web.Process.Pid, syscall.SIGKILL) // Kill the whole process group, which includes the git processes that Gitea has started.
 		_ = web.Wait()
 	})
 	l.await("curl -sf http://10.0.0.1:3000/api/v1/version")

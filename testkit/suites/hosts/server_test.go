@@ -23,7 +23,7 @@ const (
 	serverName = "server.example.org"
 	savedFiles = "/srv/share/saved.tar"
 	visit      = "curl -sSf -m 20 --cacert /srv/share/visitors.crt https://shop.example.org"
-	// buildShop stands for a job's docker build. The image answers /up with the given word.
+	// buildShop stands in for a CI job's docker build. The image answers /up with the given word.
 	buildShop = `podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGKILL' -c 'EXPOSE 3000' \
     -c 'CMD ["sh", "-c", "echo %s >/www/up; exec httpd -f -u 33:33 -p 3000 -h /www"]' /srv/share/tree.tar localhost/shop:ci` + "\n"
 	useLabAuthority   = `sed -i '/acme:/s|https://[^"]*|` + acmeDirectory + `|' fleet/settings.ron; `
@@ -33,11 +33,12 @@ const (
 // oneServer is the lab with the operator's shell on the present server.
 type oneServer struct {
 	*lab
-	name    string // of the present server
+	name    string // the DNS name of the current server
 	outside *lab
 	inLab   *strings.Replacer
-	saved   []string // the orders that were acknowledged before a backup
-	// foreign is the start of the present server's foreign container. It is empty unless the server is a rented one with Docker.
+	saved   []string // the shop orders that were acknowledged before a backup
+	// foreign is the start time of the current server's Docker container that does not belong to Forgeyard. It is empty unless the server is a rented one
+	// with Docker.
 	foreign string
 
 	withoutVolume bool
@@ -95,12 +96,13 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.requireWatched()
 
 	t.Log("the restored fleet backs itself up, and comes back on a server of another name")
-	// These backups stand for the hourly ones. Without them the next restore could not tell this fleet's history from a rehearsal's.
+	// These backups stand in for the hourly ones. Without them, the next restore could not tell this fleet's snapshots from those of a restore drill.
 	s.run("forgeyard env backup db/production; forgeyard env backup shop/production")
 	s.run("forgeyard fleet backup; forgeyard fleet backup --list; forgeyard cluster status")
 	s.destroyUnderWrites()
 	s.replaceServer(4, "new.example.org")
-	s.root(s.shell, "sed -i 's/^10.0.0.4 new.example.org/203.0.113.4 new.example.org\\n10.0.0.4/' /etc/hosts") // It is behind NAT.
+	// The new server is behind NAT, so its name resolves to an address that is on none of its interfaces.
+	s.root(s.shell, "sed -i 's/^10.0.0.4 new.example.org/203.0.113.4 new.example.org\\n10.0.0.4/' /etc/hosts")
 	restored := s.run(strings.Replace(recovery, "--data", "--replace "+serverName+"="+s.name, 1))
 	printed := regexp.MustCompile(`(?m)forgeyard env restore .*$`).FindAllString(restored, -1)
 	require.Len(t, printed, 2)
@@ -116,12 +118,12 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.uninstall()
 }
 
-// uninstall also runs the printed commands that remove what is left on the server.
+// uninstall uninstalls the fleet, and then runs the printed commands that remove what is left on the server.
 func (s *oneServer) uninstall() {
 	s.cleanUp(s.name, s.run("forgeyard fleet remove --all --yes"))
 }
 
-// cleanUp follows what an uninstallation has said about a machine.
+// cleanUp runs the cleanup commands that an uninstallation has printed for a machine.
 func (s *oneServer) cleanUp(machine, said string) {
 	for _, advice := range regexp.MustCompile(`(?m)`+machine+`: kept .*: (grep -qx .*)$`).FindAllStringSubmatch(said, -1) {
 		s.run(advice[1])
@@ -141,7 +143,8 @@ func (s *oneServer) cutPowerAndBoot() {
 	s.foreign = s.foreignStart()
 }
 
-// requireDockerStays needs a server on which Podman was installed later. A keeper of 0.9.0 has not recorded its runtime.
+// requireDockerStays asserts that the keeper keeps using Docker on a server where Podman was installed later. A keeper of 0.9.0 has not recorded which
+// runtime it uses.
 func (s *oneServer) requireDockerStays() {
 	const onlyDocker = `test -z "$(podman ps --all --quiet)"; grep -x docker /var/lib/forgeyard-host/container-runtime`
 	s.root(s.shell, onlyDocker)
@@ -150,7 +153,8 @@ func (s *oneServer) requireDockerStays() {
 	s.root(s.shell, onlyDocker)
 }
 
-// admitToDatabase runs the rule that an environment needs on a rented server. Other servers have the rules of their guide.
+// admitToDatabase adds the firewall rule that an environment needs to reach its database on a rented server. Other servers already have the rules from their
+// guide.
 func (s *oneServer) admitToDatabase(environment string) {
 	if s.foreign != "" {
 		s.followWarning(environment, "answers this host, but not its containers")
@@ -200,7 +204,7 @@ func (s *oneServer) guide(heading string) string {
 	return s.inLab.Replace(script)
 }
 
-// prepare also stops sshd, which the installer must not need.
+// prepare sets up a server for the guide. It also stops sshd, which the installer must not need.
 func (s *oneServer) prepare() {
 	s.pointDNS(s.name, s.shell, s.shell, outside)
 	s.root(s.shell, labPodman+`
@@ -215,7 +219,7 @@ func (s *oneServer) writeFiles(page string) {
 	}
 }
 
-// runAppRecipe writes the application's files, and shortens their watch.
+// runAppRecipe writes the application's files with its recipe, and shortens the post-deployment watch period in them.
 func (s *oneServer) runAppRecipe() {
 	s.run(commandsOf(s.guide("Deploy"))[0])
 	settings := s.inLab.Replace(s.run("cat production.yaml"))
@@ -234,7 +238,7 @@ func (s *oneServer) install() {
 
 func (s *oneServer) addDatabaseAndAlarms() {
 	createTable := s.manual("database", "Connect to it", "sh")
-	if s.withNode { // Its migration creates the table. The recipe keeps this file.
+	if s.withNode { // The Node application's migration creates the table. The recipe does not overwrite this file.
 		createTable = ""
 		s.run("cat >service.yaml <<'E'\n" + strings.Replace(neighbours.ShopService, "[DATABASE_URL]", "[DATABASE_URL, MAIL_KEY]", 1) + "E\n" +
 			"echo for-customers | forgeyard secret set MAIL_KEY --env shop/production")
@@ -254,7 +258,7 @@ echo 'rollout: {watch: 2s}' >>postgres/environment.yaml
 	require.Contains(s.t, s.run(s.guide("Add alarms")), "the chat has accepted a test message")
 }
 
-// drill checks that the copy has production's data, and that a write to the copy stays there.
+// drill checks that the staging copy has production's data, and that a write to the staging copy does not reach production.
 func (s *oneServer) drill() {
 	commands := commandsOf(s.guide("Drill"))
 	s.run(strings.Join(commands[:len(commands)-1], ""))
@@ -267,7 +271,7 @@ func (s *oneServer) drill() {
 	s.admitToDatabase("shop/drill")
 	const visitCopy = `curl -sSf -u "tester:$(cat drill/secrets/shop-drill.password)" 127.0.0.1:8081/cgi-bin/order?2 127.0.0.1:8081/cgi-bin/orders`
 	copied := strings.Fields(s.run(visitCopy))
-	if s.withoutVolume { // the page of orders lists only those with an upload
+	if s.withoutVolume { // The application's page lists only the shop orders that have an upload.
 		copied = strings.Fields(s.run("forgeyard env exec db/drill -- psql -U postgres -Atc 'SELECT id FROM orders'"))
 	}
 	require.Subset(s.t, copied, append([]string{"2"}, s.saved...))
@@ -278,12 +282,13 @@ func (s *oneServer) drill() {
 	}
 }
 
-// backUp also saves what a team keeps in Git and in its password manager.
+// backUp takes the backups, and also saves the files that a team keeps in Git and in its password manager.
 func (s *oneServer) backUp() {
 	s.run(s.guide("Back up") + "tar -c --exclude secrets --exclude '*.tar' *.yaml postgres backup.env shop.recovery | sudo install -m 644 /dev/stdin " + savedFiles)
 }
 
-// destroyUnderWrites first backs up the data, so that its newest snapshots are unknown to the fleet's last backup.
+// destroyUnderWrites destroys the server while visitors are writing. It first backs up the application's data, so that the fleet's last backup does not know
+// the newest data snapshots.
 func (s *oneServer) destroyUnderWrites() {
 	visitors := s.startVisitors(s.shell * 10_000)
 	s.saved = append(s.saved, acknowledged(visitors.awaitMore())...)
@@ -306,8 +311,8 @@ func (s *oneServer) replaceServer(host int, name string) {
 	s.run("tar -xf " + savedFiles)
 }
 
-// restoreDespiteKills kills a restore with --data at each of its steps. It stores a row as soon as the database is back,
-// and no later attempt may replace that.
+// restoreDespiteKills runs `fleet restore --data`, and kills it at each of its steps. It stores a row as soon as the database is back, and no later attempt
+// may replace that.
 func (s *oneServer) restoreDespiteKills(command string) {
 	const psql = "forgeyard env exec db/production -- psql -U postgres -Atc "
 	for _, step := range []string{"loading the database", s.name + ": installing", "db/production: restoring", "shop/production: restoring"} {
@@ -320,7 +325,7 @@ until grep -qF '%s' log; do kill -0 $! || { cat log; exit 1; }; sleep .05; done;
 	s.refuses(command, "the fleet is alive")
 }
 
-// requireHomesWait checks that nothing runs on empty volumes or backs them up, and that the status names the next step.
+// requireHomesWait checks that, after a restore without data, nothing runs on empty volumes or backs them up, and that the status names the next step.
 func (s *oneServer) requireHomesWait() {
 	for _, name := range []string{"db/production", "shop/production"} {
 		s.await("forgeyard env status " + name + " | tr -s ' \n' ' ' | grep 'forgeyard env restore " + name + "'")
@@ -329,7 +334,7 @@ func (s *oneServer) requireHomesWait() {
 	require.Empty(s.t, s.root(s.shell, "docker ps --all --quiet --filter label=forgeyard.keeper"))
 }
 
-// requireApplication checks the version, the certificate, and the orders, which need their rows, their uploads and the secret.
+// requireApplication checks the version, the certificate, and the shop orders. Listing those needs their database rows, their uploads and the secret.
 func (s *oneServer) requireApplication(version, certificate string) {
 	s.admitToDatabase("shop/production")
 	require.Equal(s.t, version+"\n", s.outside.run(visit+"/up"))
@@ -337,7 +342,7 @@ func (s *oneServer) requireApplication(version, certificate string) {
 	require.Subset(s.t, strings.Fields(s.outside.run(visit+"/cgi-bin/orders")), s.saved)
 }
 
-// requireWatched checks that the present server is healthy, and reaches the chat and the monitor.
+// requireWatched checks that the current server is healthy, and that it reaches the chat and the heartbeat monitor.
 func (s *oneServer) requireWatched() {
 	s.await("forgeyard cluster doctor")
 	s.run("forgeyard cluster doctor; forgeyard notify test; forgeyard notify list")

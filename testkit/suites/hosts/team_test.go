@@ -18,7 +18,7 @@ const (
 	colleagueAsks = likeABrowser + "forgeyard env status shop/production"
 )
 
-// nameConsole also checks that the firewall still closes port 7480.
+// nameConsole gives the console a public name, and checks that the firewall still closes port 7480.
 func (s *oneServer) nameConsole() {
 	command := s.guide("Work from laptops and CI")
 	require.Contains(s.t, s.run(command), "https://"+serverName)
@@ -26,14 +26,14 @@ func (s *oneServer) nameConsole() {
 	s.outside.run("if curl -sk -m 2 https://" + serverName + ":7480/livez; then exit 1; fi")
 }
 
-// renameConsole follows the note of a restore onto a server of another name.
+// renameConsole changes the console's name, as a restore onto a server with another name advises.
 func (s *oneServer) renameConsole(restoreOutput string) {
 	require.Contains(s.t, restoreOutput, "settings.ron still names "+serverName)
 	s.run("sed -i s/" + serverName + "/" + s.name + "/ fleet/settings.ron; forgeyard fleet apply")
 	s.outside.await("curl -sSf -m 20 --cacert /srv/share/visitors.crt https://" + s.name + "/livez")
 }
 
-// workAsColleague ends with the first version live.
+// workAsColleague does a colleague's daily work from another machine. At its end the first version is live.
 func (s *oneServer) workAsColleague() {
 	steps := s.guide("On the colleague's machine")
 	advice := s.run(s.guide("Let a colleague in") + "sudo install -m 644 colleague.token /srv/share")
@@ -78,7 +78,7 @@ func (s *oneServer) gitlabJob(daemons ...string) string {
 	return jobVariables(jobs["ship"].Variables["FORGEYARD_ENDPOINTS"], daemons) + strings.Join(jobs["ship"].Script[1:], "\n")
 }
 
-// jobVariables exports the job's own addresses, and what the first server has handed out.
+// jobVariables exports the CI job's environment variables: its own addresses, and the values that the first server has issued.
 func jobVariables(endpoints string, daemons []string) string {
 	variables := "export FORGEYARD_ENDPOINTS=" + endpoints + " FORGEYARD_TOKEN=$(cat /srv/share/shop-ci.token)\n"
 	if len(daemons) > 0 {
@@ -102,7 +102,7 @@ func (s *oneServer) runJob(version, script string) {
 	require.Equal(s.t, version+"\n", s.outside.run(visit+"/up"))
 }
 
-// ship runs a job whose image is built.
+// ship runs a CI job whose image has already been built.
 func (s *oneServer) ship(script string) {
 	s.t.Log(s.root(outside, "cd $(mktemp -d); cp /srv/share/service.yaml .\n"+script))
 }

@@ -28,7 +28,7 @@ const (
 	requestTimeout  = 10 * time.Second
 )
 
-// stream is one kind of visitor.
+// stream is one kind of simulated visitor, which sends a steady stream of requests.
 type stream string
 
 const (
@@ -52,7 +52,7 @@ func (r request) String() string {
 // traffic starts a request of each stream every requestInterval, whether or not the earlier ones have ended.
 type traffic struct {
 	lab      *lab
-	reader   *http.Client // It keeps its connection.
+	reader   *http.Client // This client keeps its connection open between requests.
 	mu       sync.Mutex
 	finished []request
 }

@@ -26,7 +26,7 @@ const packTree = `mkdir -p /tmp/tree/bin; cp /bin/busybox /tmp/tree/bin; cp --pa
 for name in sh cat httpd id ps sleep tr; do ln -sf busybox /tmp/tree/bin/$name; done
 tar -C /tmp/tree -cf /srv/tree.tar .; chmod 644 /srv/tree.tar`
 
-// protectedBuild keeps main's released job running until the branch's job has looked for it.
+// protectedBuild is a build file in which the job that main releases keeps running until a branch's job has tried to find it.
 const protectedBuild = `jobs:
   package:
     only: {branches: [main]}
@@ -65,7 +65,7 @@ busybox find /var/lib/forgeyard-host/environments/*/* /var/lib/forgeyard-host/en
 for f in $2; do cat "$f" 2>/dev/null; done; true`
 
 func TestTrustBoundariesOnSharedMachines(t *testing.T) {
-	l := newLab(t, podmanPackages, "restic") // shares its Debian folder with the test of backups
+	l := newLab(t, podmanPackages, "restic") // Ask for the same packages as the test of backups, so that the two share one cached Debian folder.
 	l.boot(11, agent, web)
 	l.root(agent, rootlessPodman)
 	l.root(web, labPodman+"\nln -s busybox /bin/httpd")
@@ -122,7 +122,7 @@ forgeyard run logs $(forgeyard run list -o name | head -1); exit $status`)
 	require.NotContains(l.t, out, "forgeyard-trusted")
 }
 
-// stagingBesideProduction deploys the folder of a project to two environments of one host, and searches from staging.
+// stagingBesideProduction deploys the folder of a project to two environments of one host, and searches for production's secrets from staging.
 func (l *lab) stagingBesideProduction(project, service string) {
 	l.run(fmt.Sprintf(`p=%s; cat >$p/service.yaml <<'E'
 %s

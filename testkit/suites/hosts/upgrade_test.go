@@ -19,7 +19,7 @@ func TestFleetOfTheFourthRelease(t *testing.T) {
 	l.boot(11, 12, 13, agent, web)
 	l.run("mkdir new; cp /usr/local/bin/forgeyard new")
 	l.copy(released.BinaryOf(t, released.Fourth), "/usr/local/bin/forgeyard")
-	l.run(strings.Replace(l.manual("install", "A fleet", "sh"), "--daemon", "--host", 1)) // the flag's name in that release
+	l.run(strings.Replace(l.manual("install", "A fleet", "sh"), "--daemon", "--host", 1)) // Use the name that the flag had in that Forgeyard release.
 	deployService(l)
 	addDomain(l)
 	service := l.root(web, "pgrep -x busybox")
@@ -46,7 +46,7 @@ func TestFleetOfTheFourthRelease(t *testing.T) {
 	l.run("forgeyard env restart shop/production --wait; forgeyard run exec -- true; forgeyard cluster doctor")
 }
 
-// The second release needed the share to belong to its user, whose id is the same on equal hosts.
+// Forgeyard's second release needed the shared folder to belong to its user, whose ID is the same on identical hosts.
 func TestFleetOfTheSecondRelease(t *testing.T) {
 	l := newLab(t)
 	l.boot(11, 12, 13, agent)

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// keepOrdering takes the first order's number, and a script that places the order $n at the host $1. That script sets outcome
-// to "stored", or to "closed" for the maintenance page. Each order goes to the host in the file target.
+// keepOrdering is a script that keeps placing shop orders. It takes the first order's number, and a script that places the order $n at the host $1. That
+// script sets outcome to "stored", or to "closed" for the maintenance page. Each order goes to the host in the file target.
 const keepOrdering = `rm -f stop stopped; : >orders; n=%d
 (until [ -e stop ]; do
   set -- $(cat target); n=$((n + 1)); began=$(date +%%s%%3N) outcome=failed
@@ -57,7 +57,7 @@ func (v visitors) sendTo(host int) {
 // and a single visitor would not notice meanwhile that the other hosts store orders again.
 func (v visitors) overlap() { v.outside.run("touch overlap") }
 
-// awaitMore returns all orders, once the next four in a row have been stored.
+// awaitMore waits until four more shop orders in a row have been stored, and returns all orders.
 func (v visitors) awaitMore() []order {
 	v.outside.await(fmt.Sprintf("test $(tail -n +%d orders | tail -n 4 | grep -c stored) = 4", len(v.orders())+2))
 	return v.orders()

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// firstCommands has the README's commands for a server without an outside, so the domain is a local one.
+// firstCommands has the README's commands for a lab without external DNS or CA, so the domain is a local one.
 type firstCommands struct {
 	*lab
 	install, initServer, ship string
@@ -77,7 +77,8 @@ systemctl disable --now postgresql; systemctl stop postgresql@17-main`)
 
 	t.Log("a reload of the firewall needs no step")
 	c.run(reloadFirewall)
-	c.await("sudo nft list table inet netavark") // The container of env exec would write that table itself.
+	// Wait for the nftables table before running env exec, whose container would create that table itself.
+	c.await("sudo nft list table inet netavark")
 	c.await(pays)
 
 	t.Log("neither does a reboot after the package and what it has brought are removed")

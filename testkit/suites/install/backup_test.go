@@ -31,13 +31,14 @@ func TestOnlyDaemonIsLostAndRestored(t *testing.T) {
 	s := newBackupSite(t, debianRestic(t))
 	s.init("--daemon 10.0.0.11 --agent 10.0.0.21")
 	s.run("forgeyard fleet apply")
-	s.await(asAdmin + "forgeyard cluster doctor >report || true; ! grep -E 'FY-CHECK-024|did not answer' report") // Its checks have a timeout.
+	// Retry, because doctor's checks have a timeout.
+	s.await(asAdmin + "forgeyard cluster doctor >report || true; ! grep -E 'FY-CHECK-024|did not answer' report")
 	require.Contains(t, s.run("cat report"), "FY-FLEET-012")
 	s.refuses("forgeyard fleet backup", "--init")
 	s.run(asAdmin + `cp -a fleet early; forgeyard run exec -- seq 100000 >/dev/null; seq 1000 >file; forgeyard release create shop 1 --file file
 		for name in ci revoked; do forgeyard token create $name --permission run.read --out $name.token; done; forgeyard token revoke revoked
 		cp fleet/pki/api-ca.crt .; cp -a fleet/hosts/10.0.0.21/agent old-agent`)
-	s.sqlIn("forgeyard", "CREATE EXTENSION pg_stat_statements") // only a superuser could restore it
+	s.sqlIn("forgeyard", "CREATE EXTENSION pg_stat_statements") // Add an extension that only a superuser could restore.
 	t.Log(s.setUpBackup())
 	require.Regexp(t, `last backup +.* ago`, s.run(asAdmin+"forgeyard cluster status"))
 	require.Contains(t, s.run(asAdmin+"forgeyard actors"), "fleet-backup")
@@ -50,7 +51,7 @@ func TestOnlyDaemonIsLostAndRestored(t *testing.T) {
 	s.run(`forgeyard fleet restore shop.recovery --folder-only --dir found; mv fleet outdated; mv found fleet; . fleet/env; forgeyard cluster status
 		forgeyard pki issue admin colleague --dir fleet/pki --out colleague`)
 	s.refuses("forgeyard fleet backup --dir outdated", "may be outdated")
-	s.run("cp fleet/fleet.yaml .; sed -i /^trusted_agents/d fleet/fleet.yaml") // fleet apply would refuse this folder
+	s.run("cp fleet/fleet.yaml .; sed -i /^trusted_agents/d fleet/fleet.yaml") // Edit fleet.yaml, so that fleet apply would refuse this folder.
 	good := s.backUp("")
 	s.run("cp fleet.yaml fleet")
 	s.refuses(restore+" --database other", "the fleet is alive")
@@ -205,7 +206,7 @@ func halvedDumpIsRefusedUntilAccepted(s backupSite) {
 	s.sqlIn("forgeyard", "SET ROLE forgeyard_owner; CREATE TABLE forge.ballast AS SELECT repeat('x', 1 << 20) FROM generate_series(1, 40)")
 	whole := s.backUp("")
 	s.sqlIn("forgeyard", "TRUNCATE forge.ballast")
-	for range 2 { // the second backup must not compare itself with the first
+	for range 2 { // Back up twice, because the second backup must not compare itself with the first.
 		s.refuses("forgeyard fleet backup", "the dump has")
 	}
 	s.refuses(drill, "before the loss with --snapshot "+whole)
@@ -291,7 +292,7 @@ func TestHostsServeWhileThreeDaemonsAreRestored(t *testing.T) {
 	t.Log(s.run(restore))
 	require.Contains(t, s.run(asAdmin+"forgeyard cluster status -o json"), `"voters_healthy": 3`)
 	s.run("ls -d 10.0.0.13/var/lib/forgeyard/set-aside-*/raft")
-	deploy("2") // It starts only with both variables.
+	deploy("2") // The service starts only if it has both variables.
 	s.refuses(asAdmin+"forgeyard env var set shop/production MODE=broken", "keep their previous values")
 	s.run(asAdmin + "forgeyard env var set shop/production AFTER=restore; forgeyard ship shop/production --commit none --file index.html")
 	require.Regexp(t, `AFTER +env var +live +restore`, s.run(asAdmin+"forgeyard env var list shop/production"))

@@ -34,7 +34,7 @@ func BenchmarkFleetBackup(b *testing.B) {
 	s.reportPeakDuring(b, "daemon-empty-MiB", func() { s.backUp("") })
 
 	releases := 0
-	grow := func(percent int) { // 100 % are 2 GB in 2,000 files, and 150 MB of tables and indexes
+	grow := func(percent int) { // At 100 percent, the data is 2 GB in 2,000 files, plus 150 MB of tables and indexes.
 		for range percent {
 			releases++
 			s.run(fmt.Sprintf(`%shead -c 20000000 /dev/urandom | split -b 1000000 - part-
@@ -52,12 +52,12 @@ func BenchmarkFleetBackup(b *testing.B) {
 	backUpByHand := func() {
 		byHand(`pg_dump -Fc -Z0 -f database.dump "$(cat fleet/postgres/owner.url)"; restic backup database.dump shared; restic forget --keep-last 3`)
 	}
-	for range 9 { // so that each measured backup deletes a snapshot, as in a fleet that has run for a day
+	for range 9 { // Take enough snapshots that each measured backup deletes one, as in a fleet that has run for a day.
 		s.backUp("")
 	}
 	grow(100)
 	b.Log("database: ", s.run(`psql -At "$(cat fleet/postgres/owner.url)" -c "VACUUM ANALYZE coordination.audit" -c "SELECT pg_database_size('forgeyard')"`))
-	s.stopDaemon(11) // the uploads have raised its memory
+	s.stopDaemon(11) // Restart the daemon, because the uploads have raised its memory use.
 	s.run("forgeyard fleet apply")
 	s.reportPeakDuring(b, "daemon-MiB", func() { measure("first", func() { s.backUp("") }) })
 	measure("first-by-hand", backUpByHand)

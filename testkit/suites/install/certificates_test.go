@@ -76,7 +76,8 @@ func TestFleetRecoversFromAnExpiredAuthority(t *testing.T) {
 func TestUpgradeRenewsAgedCertificatesAndDeletesNoRelease(t *testing.T) {
 	t.Parallel()
 	s, previous := newSite(t), released.Binary(t)
-	s.run(previous + initThree + "; sed -i /retention:/d fleet/settings.ron; " + previous + " fleet apply") // as in a fleet from before 0.7.0
+	// Remove the retention setting, which a fleet from before 0.7.0 does not have.
+	s.run(previous + initThree + "; sed -i /retention:/d fleet/settings.ron; " + previous + " fleet apply")
 	s.run(". fleet/env; for v in 1 2 3; do echo $v >file; forgeyard release create shop $v --file file; done")
 	s.sqlIn("forgeyard", "SET session_replication_role = replica; UPDATE forge.releases SET created_at = now() - interval '3 years'")
 	require.NotContains(t, s.run("forgeyard fleet plan"), "renew ")

@@ -49,7 +49,7 @@ func (s *site) refuseHashes(refused *atomic.Int32) string {
 				auth = pgproto3.AuthTypeSASL
 			}
 			_ = from.SetAuthType(auth) // This cannot fail, because both authentication types are known.
-			text, _ := m.Encode(nil)   // it was just decoded
+			text, _ := m.Encode(nil)   // The error is ignored, because the message was just decoded.
 			if _, err := server.Write(text); err != nil {
 				return
 			}
@@ -71,7 +71,8 @@ func TestInitWorksIfPostgresRefusesHashedPasswords(t *testing.T) {
 	require.Contains(t, s.run(init), "the database is ready")
 	require.EqualValues(t, 2, refused.Load(), "the hash of each role was tried first")
 
-	statements := s.run("forgeyard init --out neon --print-sql --postgres postgres://ep-example.neon.tech") // it connects to nothing
+	// With --print-sql, init connects to nothing.
+	statements := s.run("forgeyard init --out neon --print-sql --postgres postgres://ep-example.neon.tech")
 	owner, err := os.ReadFile(filepath.Join(s.dir, "neon/postgres/owner.url"))
 	require.NoError(t, err)
 	require.Contains(t, statements, strings.FieldsFunc(string(owner), func(r rune) bool { return r == ':' || r == '@' })[2])

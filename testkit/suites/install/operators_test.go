@@ -27,7 +27,7 @@ func TestTwoOperatorsTakeTurnsAndChangeTheBackup(t *testing.T) {
 	s.run("forgeyard fleet apply")
 	setUp := "forgeyard fleet backup --recovery-file shop.recovery --secrets backup.env --init " + s.repository
 	const sharedPassword = "its hosts can read all of the fleet's secrets"
-	s.hook("restic", "[ $1 != init ] || sleep 11") // longer than a stream may be silent
+	s.hook("restic", "[ $1 != init ] || sleep 11") // Delay restic for longer than a response stream may be silent.
 	require.Contains(t, s.run(setUp+" --keep-all"), sharedPassword)
 	s.hook("restic", "")
 	s.cheapenKey()
@@ -91,7 +91,7 @@ func TestSnapshotOfTheLastReleaseIsRestored(t *testing.T) {
 	require.Contains(t, s.run(drill), newest)
 }
 
-// That release records no point at which the history branched, so a person must confirm the restored history once.
+// That Forgeyard release does not record where a backup's history has branched, so a person must confirm the restored history once.
 func TestSnapshotOfTheSeventhReleaseIsRestored(t *testing.T) {
 	t.Parallel()
 	s := restoreReleased(t, released.BinaryOf(t, released.Seventh))

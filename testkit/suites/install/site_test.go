@@ -66,7 +66,7 @@ func freePort(t testing.TB) int {
 }
 
 func newSite(t testing.TB) *site {
-	dir, err := os.MkdirTemp("", "fyin") // short, because unix sockets live below it
+	dir, err := os.MkdirTemp("", "fyin") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, os.RemoveAll(dir)) })
 	require.NoError(t, os.Chmod(dir, 0o755))
@@ -171,7 +171,7 @@ func (s *site) start(cmd *exec.Cmd) *process {
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		started <- cmd.Start()
-		_ = cmd.Wait() // ProcessState has the result
+		_ = cmd.Wait() // The error is ignored, because ProcessState has the result.
 	}()
 	if !assert.NoError(s.t, <-started) {
 		return nil
@@ -196,7 +196,7 @@ func (s *site) serveUnits() {
 	require.NoError(s.t, syscall.Mkfifo(pipe, 0o600))
 	requests, err := os.OpenFile(pipe, os.O_RDWR, 0)
 	require.NoError(s.t, err)
-	env := slices.Clone(s.env) // as under systemd, a unit does not see what the shell sets later
+	env := slices.Clone(s.env) // Copy the environment, so that a unit does not see what the shell sets later, as under systemd.
 	var served sync.WaitGroup
 	s.t.Cleanup(func() { _ = requests.Close(); served.Wait() })
 	served.Go(func() {

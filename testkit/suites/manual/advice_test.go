@@ -31,7 +31,7 @@ var (
 func textOf(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.BasicLit:
-		text, _ := strconv.Unquote(e.Value) // a number has no text
+		text, _ := strconv.Unquote(e.Value) // The error is ignored, so a number literal yields no text.
 		return formatVerb.ReplaceAllString(text, "1")
 	case *ast.BinaryExpr:
 		return textOf(e.X) + textOf(e.Y)

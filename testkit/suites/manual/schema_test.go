@@ -180,7 +180,7 @@ func buildSchema(t *testing.T) schema {
 // orCommand extends a map's schema, so that each entry may also be just a command string, or empty.
 func orCommand(strict schema) schema {
 	var entry schema
-	_ = json.Unmarshal(strict.Others, &entry) // mapOf has written it
+	_ = json.Unmarshal(strict.Others, &entry) // The error is ignored, because mapOf has written this JSON.
 	return mapOf(anyOf(entry, scalar, listOf(scalar), typed("null")))
 }
 

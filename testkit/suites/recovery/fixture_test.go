@@ -57,7 +57,7 @@ func start(t *testing.T) *site {
 		}
 		server.ServeHTTP(w, r)
 	})
-	dir, err := os.MkdirTemp("", "fyrec") // short, because unix sockets live below it
+	dir, err := os.MkdirTemp("", "fyrec") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	s.Fleet, err = fleet.Start(s.ctx(), fleet.Options{Dir: dir, Binary: s.exe, Agents: 1, Modules: true, Env: []string{
 		fleet.CheapJobs, "FORGEYARD_LEASE_TTL=10s", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_EC2_METADATA_DISABLED=true",

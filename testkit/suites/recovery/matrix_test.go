@@ -46,7 +46,7 @@ func TestLosingOneComponentStopsOnlyTheWorkThatNeedsIt(t *testing.T) {
 		s.kill(b, c)
 		_, err := a.WaitStatus(s.ctx(), "the loss of the quorum", func(c health.ClusterStatus) bool { return c.Headline == health.NoQuorum })
 		require.NoError(t, err)
-		s.hold.Store(true) // counts every attempt to move the pointer
+		s.hold.Store(true) // Make the bucket refuse updates of the channel's pointer, so that every attempt to update it is counted.
 		before := s.coordinated()
 		require.NotEmpty(t, s.submit(), "runs are still accepted")
 		promotion, deployment := s.promote("raft"), s.deploy("raft")

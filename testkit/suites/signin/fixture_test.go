@@ -38,7 +38,7 @@ type site struct {
 
 func start(t *testing.T, groups string) *site {
 	s := &site{gitea: giteatest.Start(t), exe: product.Binary(t)}
-	dir, err := os.MkdirTemp("", "fys") // short: unix sockets live below it
+	dir, err := os.MkdirTemp("", "fys") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -106,7 +106,7 @@ func (c terminal) login(browse func(link string) string, args ...string) (output
 	require.NoError(c.t, cmd.Start())
 	for lines := bufio.NewScanner(out); lines.Scan(); output += lines.Text() + "\n" {
 		if strings.HasPrefix(lines.Text(), "http") {
-			_, _ = io.WriteString(in, browse(lines.Text())+"\r\n") // the command may have ended
+			_, _ = io.WriteString(in, browse(lines.Text())+"\r\n") // The error is ignored, because the command may have exited.
 		}
 	}
 	c.t.Logf("$ forgeyard login\n%s", output)

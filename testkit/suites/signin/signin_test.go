@@ -99,7 +99,7 @@ func (s *site) signInWithTerminal(t *testing.T) {
 	require.Contains(t, out, "signed in as alice")
 	alice.ok("run", "list")
 	alice.refused("user:alice lacks the permission cluster.manage\n  now: ask an admin", "session", "revoke", "carol")
-	alice.refused("FY-AUTH-001", "run", "list", "--endpoint", s.Nodes()[0].Endpoint()) // a login is sent only to the endpoint that issued it
+	alice.refused("FY-AUTH-001", "run", "list", "--endpoint", s.Nodes()[0].Endpoint()) // A saved login is sent only to the endpoint that issued it.
 
 	b := newBrowser(t)
 	b.open(alice.ok("console"))

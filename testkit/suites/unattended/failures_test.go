@@ -58,7 +58,7 @@ func (w *watched) outage(code string, fail, repair func()) {
 	w.awaitBeatAfter(0)
 	fail()
 	beats := w.beats.Load()
-	w.hears(model.FleetFailing, code) // by then the next heartbeat was due
+	w.hears(model.FleetFailing, code) // By the time this message arrives, the next heartbeat would have been due.
 	require.Equal(w.t, beats, w.beats.Load())
 	repair()
 	w.hears(model.FleetMended, code)
@@ -123,7 +123,7 @@ func plannedWork(t *testing.T) {
 			require.NoError(t, w.WaitHealthy(t.Context()))
 		}
 		w.sh("forgeyard cluster transfer-leader --yes")
-		w.awaitBeatAfter(w.beats.Load() + 1) // the second one comes a minute later
+		w.awaitBeatAfter(w.beats.Load() + 1) // Wait for a second heartbeat, which comes a minute later.
 	}
 	require.Empty(t, w.messages())
 }
@@ -151,7 +151,7 @@ func sharedDisk(t *testing.T) {
 	w.hears(model.DiskLow, "nearly full.* used by: set-aside volumes of app/b .*sudo rm -r "+aside)
 	require.Contains(t, w.sh("forgeyard cluster doctor || true"), "shares this disk")
 	beats := w.beats.Load()
-	w.awaitBeatAfter(beats + 1) // Doctor's findings have had the time to be announced.
+	w.awaitBeatAfter(beats + 1) // After another heartbeat, doctor's findings have had enough time to be announced.
 	w.sh("rm -r " + aside)
 	w.hears(model.DiskMended, "app/a")
 	require.Len(t, w.messages(), 2)

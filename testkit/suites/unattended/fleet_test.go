@@ -102,7 +102,7 @@ func startIn(t *testing.T, o fleet.Options, dir, store string) *watched {
 }
 
 func (w *watched) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
-	text, _ := io.ReadAll(r.Body) // a daemon may be killed while it sends
+	text, _ := io.ReadAll(r.Body) // The error is ignored, because a daemon may be killed while it is sending.
 	var body struct{ Data model.Notification }
 	switch {
 	case r.URL.Path == "/heartbeat":
