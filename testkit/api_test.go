@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAPICheckFollowsMovedTypes(t *testing.T) {
+func TestAPICompatibilityCheckFollowsTypesThatMovedToAnotherPackage(t *testing.T) {
 	tool, dir := filepath.Join(t.TempDir(), "apimembers"), t.TempDir()
 	build := exec.Command("go", "build", "-o", tool, "./.ci/apimembers")
 	build.Dir = moduleRoot(t)

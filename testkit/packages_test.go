@@ -15,7 +15,7 @@ import (
 )
 
 // The agent and the gateway run in different processes and share only the protocol.
-func TestRunnerImportDirections(t *testing.T) {
+func TestRunnerPackagesImportOnlyInTheAllowedDirections(t *testing.T) {
 	const runner = module + "/roles/runner/"
 	allowed := map[string][]string{
 		"model":     {},

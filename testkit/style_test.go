@@ -15,7 +15,7 @@ import (
 // mostLines is the hard limit on a file's length. The aim is fewer than 400 lines.
 const mostLines = 500
 
-func TestEveryFileStatesItsJob(t *testing.T) {
+func TestEverySourceFileBeginsWithACommentAndIsNotTooLong(t *testing.T) {
 	root := moduleRoot(t)
 	files := 0
 	walkModule(t, root, func(path string) {

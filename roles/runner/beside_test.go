@@ -14,7 +14,7 @@ import (
 
 // In either order, the owner gets the same reply as if it were alone, and the other agent is answered as if the lease
 // did not exist.
-func TestAnotherAgentCannotAffectALeaseInTheSameBatch(t *testing.T) {
+func TestAgentCannotAffectAnotherAgentsLeaseInTheSameTransaction(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	d := p.daemon("d1")

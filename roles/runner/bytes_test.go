@@ -282,7 +282,7 @@ func (l logs) write(at int64, text string) int64 {
 
 // A client that follows a log gets each byte exactly once, whichever stream delivered it. A response that cannot
 // continue is aborted.
-func TestLogsAreFollowed(t *testing.T) {
+func TestClientFollowingALogGetsEachByteOnce(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	a := d.speak("a", "d1")

@@ -249,7 +249,7 @@ func TestHeartbeatsDoNotExtendAStalledLease(t *testing.T) {
 }
 
 // The agent is notified of a drain. An agent that is shutting down is shown as closing until its next Hello.
-func TestDrainReachesTheAgent(t *testing.T) {
+func TestAgentIsNotifiedWhenItIsDrained(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")

@@ -69,7 +69,7 @@ func (d *storeDaemon) downloaded(run string) (names []string) {
 	return names
 }
 
-func TestSecretsStayOnTheAgent(t *testing.T) {
+func TestJobGetsOnlyItsRequestedSecretsAndTheirValuesAreMasked(t *testing.T) {
 	t.Parallel()
 	d, secrets := newStoreDaemon(t), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(secrets, "TOKEN"), []byte("swordfish\r\n"), 0o600))

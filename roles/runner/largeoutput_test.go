@@ -19,7 +19,7 @@ import (
 
 // A daemon stores a large output only after receiving all of it, so the agent's timeout grows with the size. A slow
 // daemon gets the output once, and a hung one still times out.
-func TestLargeOutputHasTimeToBeStored(t *testing.T) {
+func TestUploadTimeoutGrowsWithTheSizeOfTheOutput(t *testing.T) {
 	t.Parallel()
 	content := make([]byte, 16<<20) // The content must be incompressible.
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)

@@ -13,7 +13,7 @@ import (
 
 // The daemon stores as much as a correct agent sends, including its truncation notice, and permanently refuses the next
 // byte.
-func TestLogIsBounded(t *testing.T) {
+func TestDaemonRefusesLogBytesBeyondTheSizeLimit(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	d.speak("a", "d1")

@@ -96,7 +96,7 @@ func TestIdempotencyKeysAreScopedToTheCaller(t *testing.T) {
 
 // A source that was uploaded long ago is stored again at submission, so that garbage collection keeps it. A repeated
 // submission no longer needs the source.
-func TestSubmissionProtectsAnOldSourceFromCollection(t *testing.T) {
+func TestSubmissionProtectsAnOldSourceArchiveFromGarbageCollection(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	blobs, err := artifact.Open(t.Context(), "file://"+dir, cluster.NewClusterID(), artifact.Options{})

@@ -53,7 +53,7 @@ func TestCompletionMessageIncludesASmallLog(t *testing.T) {
 	require.False(t, complete(begun, true), "a log that has a chunk goes on in chunks")
 }
 
-func TestCompletionWithoutOutputWakesTheReadersOfItsLog(t *testing.T) {
+func TestReadersOfAnEmptyLogAreNotifiedWhenTheJobCompletes(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	s := d.speak("a", "d1")
@@ -62,7 +62,7 @@ func TestCompletionWithoutOutputWakesTheReadersOfItsLog(t *testing.T) {
 	require.Positive(t, d.wakes.Load())
 }
 
-func TestAgentLeavesNoLogBehind(t *testing.T) {
+func TestAgentDeletesItsLocalLogFileOnceTheLogIsStored(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	a := d.agent("a", t.TempDir(), runner.ExecutorFunc(func(_ context.Context, task runner.Task, out io.Writer) runner.Exit {

@@ -131,7 +131,7 @@ func TestCommandsSkipAPartitionedDaemon(t *testing.T) {
 	})
 }
 
-func TestFailingWorkIsShownUntilItRecovers(t *testing.T) {
+func TestCommandsShowFailingBackgroundWorkUntilItRecovers(t *testing.T) {
 	sample.Costly(t)
 	var repaired atomic.Bool
 	attempt := func(failure string) error {

@@ -72,7 +72,7 @@ func TestClusterGrowsAndShrinksDespiteLeaderFaults(t *testing.T) {
 	}
 }
 
-func TestRemovedNodeIsRefusedAndRaisesNoTerm(t *testing.T) {
+func TestRemovedNodeIsRefusedAndCannotStartAnElection(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		leader := f.Leader()
@@ -225,7 +225,7 @@ func TestObserverServesTheAPIWithoutALog(t *testing.T) {
 }
 
 // A learner is offline while the only voter that it knows is replaced.
-func TestTrustCommandLetsALearnerFollowAnUnknownLeader(t *testing.T) {
+func TestClusterTrustCommandLetsALearnerFollowALeaderThatItHasNeverSeen(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 1, 1, func(t *testing.T, f *Fleet) {
 		founder, sleeper := f.Nodes[0], f.start(false)

@@ -62,7 +62,7 @@ func TestWithoutAQuorumOnlyRunningJobsContinue(t *testing.T) {
 }
 
 // A restarted follower is a new incarnation. It inherits no role and causes no role to move.
-func TestRestartedFollowerMovesNoRole(t *testing.T) {
+func TestRestartingAFollowerReassignsNoRole(t *testing.T) {
 	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -99,7 +99,7 @@ func TestLeaderWithAHungDiskStaysIfNoSuccessorCanBeElected(t *testing.T) {
 	})
 }
 
-func TestShortPausesOfTheLeaderMoveNothing(t *testing.T) {
+func TestShortPausesOfTheLeaderCauseNoFailover(t *testing.T) {
 	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		leader, epoch := f.Leader(), f.epoch()
@@ -142,7 +142,7 @@ func TestTimeoutsGrowWhileLeadersKeepPausing(t *testing.T) {
 	})
 }
 
-func TestWorkMovesOffTheOnlySlowDaemon(t *testing.T) {
+func TestRolesMoveAwayFromADaemonThatIsSlowerThanTheOthers(t *testing.T) {
 	sample.Long(t)
 	type scenario struct {
 		measure string
@@ -221,7 +221,7 @@ func TestWorkMovesOffTheDaemonThatLosesPackets(t *testing.T) {
 	})
 }
 
-func TestEquallySlowFleetMovesNoRole(t *testing.T) {
+func TestNoRoleIsReassignedIfAllDaemonsAreEquallySlow(t *testing.T) {
 	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		epoch := f.epoch()

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 )
 
-func TestSlowRequestDoesNotFailTheStop(t *testing.T) {
+func TestDaemonStopsWithoutErrorDespiteAnUnfinishedRequest(t *testing.T) {
 	operate(t, 1, 1, func(t *testing.T, f *Fleet) {
 		body, sender := io.Pipe() // a client that never finishes its request
 		answered := make(chan error, 1)

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestFlatAcceptsNoiseButDetectsGrowth(t *testing.T) {
+func TestLeakDetectorIgnoresNoiseButDetectsGrowth(t *testing.T) {
 	noise := rand.New(rand.NewPCG(1, 2))
 	series := func(at func(i int) float64) (s []Sample) {
 		for i := range 200 {

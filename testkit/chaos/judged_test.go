@@ -22,7 +22,7 @@ var harmless = []string{"Nodes", "Endpoint"}
 
 // A test that starts a fleet must call World.Settle, or World.Judge if it has started agents and jobs that Settle does not
 // know of. It must not use the fleet afterwards, because that work would go unchecked.
-func TestEverySuiteRunsTheFinalCheck(t *testing.T) {
+func TestEveryChaosTestEndsByCheckingTheFleetsInvariants(t *testing.T) {
 	names, err := filepath.Glob("*.go")
 	require.NoError(t, err)
 	var files []string
@@ -44,7 +44,7 @@ func TestEverySuiteRunsTheFinalCheck(t *testing.T) {
 }
 
 // Work after the final check is found in any function, and work before it is not reported.
-func TestWorkAfterTheFinalCheckIsDetected(t *testing.T) {
+func TestUseOfAFleetAfterItsFinalInvariantCheckIsDetected(t *testing.T) {
 	const before = `package p
 func judged(t *testing.T, w *scenario.World) { w.Judge(t, nil, nil) }
 func work(w *scenario.World) { w.Submit(nil, 0, spec) }

@@ -125,9 +125,9 @@ func TestDiskOperationsAreRecorded(t *testing.T) {
 	require.Len(t, seen["tear"], 9, "no file, or any of the three sectors that the write touches")
 }
 
-// TestInterruptedCallsAreNotFailures keeps signalling every thread of the supervisor, as the Go scheduler does. No interrupted call may be
-// treated as a failure.
-func TestInterruptedCallsAreNotFailures(t *testing.T) {
+// TestDiskSupervisorRetriesSystemCallsInterruptedBySignals keeps signalling every thread of the supervisor, as the Go scheduler does. No interrupted call
+// may be treated as a failure.
+func TestDiskSupervisorRetriesSystemCallsInterruptedBySignals(t *testing.T) {
 	done := make(chan struct{})
 	var storm sync.WaitGroup
 	var sent int

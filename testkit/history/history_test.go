@@ -154,7 +154,7 @@ func (r recorded) live() {
 }
 
 // Each change that record.sql watches adds a row to the history, and no other change does.
-func TestOnlyTheListedChangesAreRecorded(t *testing.T) {
+func TestHistoryTriggersRecordOnlyTheWatchedDatabaseChanges(t *testing.T) {
 	r := install(t)
 	r.live()
 	report := r.check()
@@ -212,7 +212,7 @@ var planted = []struct {
 	{"i20_two_leases_overlap", nil, func(r recorded) { r.did("write", 1, 6, "node-b", job, 2, "active") }},
 }
 
-func TestEveryInvariantFires(t *testing.T) {
+func TestEveryInvariantDetectsItsPlantedViolation(t *testing.T) {
 	r := install(t)
 	r.live()
 	require.Empty(t, r.check().Violations)
@@ -246,7 +246,7 @@ func TestHTTPStatusMapsToAnOutcome(t *testing.T) {
 	}
 }
 
-func TestInstallHoldsNoTableLockWhileItWaitsForAnother(t *testing.T) {
+func TestInstallingHistoryTriggersHoldsNoTableLockWhileWaitingForAnother(t *testing.T) {
 	const tables = "coordination.fence, forge.leases, forge.jobs, forge.dispatch, forge.runs, coordination.audit"
 	for table := range strings.SplitSeq(tables, ", ") {
 		dsn := pgtest.New(t).Super

@@ -167,7 +167,7 @@ func TestLeaseHistoriesAreCheckedForLinearizability(t *testing.T) {
 	}
 }
 
-func TestFenceRaisesAreExtractedFromTraces(t *testing.T) {
+func TestFenceEpochUpdatesAreExtractedFromTraces(t *testing.T) {
 	of := func(mono int64, k trace.Kind, epoch fsm.Epoch, process byte) trace.Event {
 		return trace.Event{Mono: mono, Kind: k, Role: role, Epoch: epoch, Node: fsm.NodeID{process}, Incarnation: fsm.IncarnationID{process}}
 	}

@@ -95,14 +95,14 @@ func (l *lagging) LinearizableView(ctx context.Context) (cluster.View, error) {
 }
 
 // This test runs the same concurrent clients on an engine that serves stale reads.
-func TestLaggingReadsAreRefused(t *testing.T) {
+func TestLinearizabilityCheckDetectsStaleReads(t *testing.T) {
 	var rec Recorder
 	rivals(t, rec.Watch(&lagging{Backend: engine(t)}))
 	require.ErrorContains(t, Grants(rec.Grants()), "not linearizable")
 }
 
 // A retried request takes effect only once, and a refusal of the second attempt says nothing about the first.
-func TestRetryIsOneOperation(t *testing.T) {
+func TestRetriedRequestIsRecordedAsOneOperation(t *testing.T) {
 	var rec Recorder
 	b := rec.Watch(engine(t))
 	self := b.Self()

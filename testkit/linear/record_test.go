@@ -23,7 +23,7 @@ func (p process) Self() cluster.Identity { return p.self }
 
 // A new incarnation may end its predecessor's grants at any time, because the engine announces it without a recorded
 // call.
-func TestRestartedNodeMayEndItsPredecessorsGrants(t *testing.T) {
+func TestRecorderAllowsARestartToRevokeTheRolesOfTheOldProcess(t *testing.T) {
 	var rec linear.Recorder
 	node, first, second := fsm.NodeID{15: 1}, fsm.IncarnationID{15: 1}, fsm.IncarnationID{15: 2}
 	for _, inc := range []fsm.IncarnationID{first, first, second} {
@@ -53,7 +53,7 @@ func (a answers) Propose(context.Context, fsm.Proposal) (cluster.Commit, error) 
 }
 
 // A refusal applies only to its own attempt. The last attempt decides the outcome of the request.
-func TestLastAttemptDecidesTheOutcome(t *testing.T) {
+func TestLastAttemptDecidesTheRecordedOutcomeOfARequest(t *testing.T) {
 	for name, c := range map[string]struct {
 		errs []error
 		want linear.Outcome

@@ -30,7 +30,7 @@ func endThreads() {
 	}
 }
 
-func TestServerSurvivesTheEndOfThreadsUntilStop(t *testing.T) {
+func TestMinIOKeepsRunningWhenThreadsOfTheTestProcessExit(t *testing.T) {
 	t.Cleanup(Stop)
 	for range 3 { // Start the server several times. The main thread never exits, so a single start on that thread could pass by chance.
 		bucket := New(t, nil)

@@ -72,7 +72,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.AgentIgnoresEpochs, "an agent starts what an overtaken scheduler ordered",
-			Test{"roles/runner", "^TestAgentEnforcesAndPersistsItsEpochWatermark$"},
+			Test{"roles/runner", "^TestAgentRefusesOffersBelowTheHighestEpochSeenEvenAfterARestart$"},
 		},
 		{
 			mutant.SecretRightOfThePlan, "a job gets a secret whose right was taken away",
@@ -112,7 +112,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.GuardMissing, "a coordinator whose epoch is over still starts a build's jobs",
-			Test{"testkit/suites/builds", "^TestRunAndReleaseAreWrittenUnderTheFence$"},
+			Test{"testkit/suites/builds", "^TestBuildWritesItsRunAndReleaseOnlyInFencedTransactions$"},
 		},
 		{
 			mutant.HeaderUnchecked, "a node votes and appends in the name of another",

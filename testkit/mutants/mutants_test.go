@@ -36,7 +36,7 @@ func TestPatchesApply(t *testing.T) {
 	}
 }
 
-func TestPatchMustFitExactlyOnce(t *testing.T) {
+func TestMutantPatchMustMatchTheSourceExactlyOnce(t *testing.T) {
 	root := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(root, "p"), 0o700))
 	for name, text := range map[string]string{"a.go": "one\ntwo\nboth\n", "b.go": "three\nboth\n", "a_test.go": "three\n"} {

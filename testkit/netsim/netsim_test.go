@@ -104,7 +104,7 @@ func TestRandomDelayReordersPackets(t *testing.T) {
 	})
 }
 
-func TestLossFollowsTheSeed(t *testing.T) {
+func TestSeedDeterminesWhichPacketsAreLost(t *testing.T) {
 	lost := func(seed uint64) (out []string) {
 		pair(t, seed, func(t *testing.T, n *netsim.Network, a, b net.PacketConn) {
 			n.Loss(0.3)
@@ -231,7 +231,7 @@ func TestCloseEndsAWaitingRead(t *testing.T) {
 	})
 }
 
-func TestListenRefusesMistakes(t *testing.T) {
+func TestListenPanicsOnAnInvalidOrUsedAddress(t *testing.T) {
 	n := netsim.New(1)
 	c := n.Listen(addrA)
 	defer func() { require.NoError(t, c.Close()) }()

@@ -23,7 +23,7 @@ type verdict struct {
 func (v *verdict) Errorf(string, ...any) { v.failed = true }
 func (v *verdict) FailNow()              { runtime.Goexit() }
 
-func TestSwappedStepsAreRefused(t *testing.T) {
+func TestTraceCheckRejectsRevocationEventsInTheWrongOrder(t *testing.T) {
 	right := []trace.Kind{trace.Grant, trace.Active, trace.LoopStart, trace.Inactive, trace.Cancel, trace.Invalidate, trace.Poison, trace.LoopEnd, trace.Terminated}
 	refused := func(role fsm.Role, kinds []trace.Kind) bool {
 		var events []trace.Event

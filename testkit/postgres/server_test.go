@@ -84,7 +84,7 @@ func TestServerStartsAndStops(t *testing.T) {
 }
 
 // A session that outlives its killed server still holds the data directory, so the next start waits until it has exited.
-func TestStartAfterAKillWaitsForSessions(t *testing.T) {
+func TestRestartOfAKilledPostgresWaitsForItsOldSessionsToExit(t *testing.T) {
 	dir := shortDir(t)
 	ctx := t.Context()
 	s, err := postgres.Start(ctx, postgres.Options{Dir: dir})
@@ -111,7 +111,7 @@ func TestStartAfterAKillWaitsForSessions(t *testing.T) {
 	require.NoError(t, s.Stop(ctx))
 }
 
-func TestLongDirectoryStillHasASocket(t *testing.T) {
+func TestPostgresGetsAUsableSocketEvenInALongDirectoryPath(t *testing.T) {
 	dir := filepath.Join(shortDir(t), strings.Repeat("d", 120))
 	require.NoError(t, os.Chmod(filepath.Dir(dir), 0o711))
 	s, err := postgres.Start(t.Context(), postgres.Options{Dir: dir, Remove: true})
@@ -123,7 +123,7 @@ func TestLongDirectoryStillHasASocket(t *testing.T) {
 }
 
 // A failed start reports its own cause and is not retried, whatever an earlier start has left in the log.
-func TestBrokenStartSaysWhy(t *testing.T) {
+func TestFailedPostgresStartReportsItsCause(t *testing.T) {
 	log := filepath.Join(shortDir(t), "log")
 	require.NoError(t, os.WriteFile(log, []byte("FATAL:  pre-existing shared memory block (key 1) is still in use\n"), 0o644))
 	_, err := postgres.Start(t.Context(), postgres.Options{Dir: shortDir(t), LogFile: log, Extra: []string{"shared_buffers=nonsense"}})

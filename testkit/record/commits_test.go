@@ -30,7 +30,7 @@ func repository(t *testing.T) []string {
 }
 
 // The commit in SinceEnv is included, even if it is the root commit.
-func TestSinceCommitIsIncluded(t *testing.T) {
+func TestRangeOfCountedCommitsIncludesItsFirstCommit(t *testing.T) {
 	all := repository(t)
 	for i := range all {
 		t.Setenv(SinceEnv, all[i])
@@ -41,7 +41,7 @@ func TestSinceCommitIsIncluded(t *testing.T) {
 }
 
 // Ignoring a mistyped commit would make every run count.
-func TestInvalidSinceCommitIsAnError(t *testing.T) {
+func TestInvalidFirstCommitOfTheCountedRangeIsAnError(t *testing.T) {
 	all := repository(t)
 	recorded := recorded(t)
 	for _, since := range []string{"nosuch", all[0][:8] + "x", "HEAD~3", "HEAD..HEAD", "--all", "-1", " "} {
@@ -57,7 +57,7 @@ func TestInvalidSinceCommitIsAnError(t *testing.T) {
 }
 
 // A run is recorded under HEAD, whatever the value of SinceEnv.
-func TestRunIsRecordedUnderHead(t *testing.T) {
+func TestChaosRunIsRecordedUnderTheHeadCommit(t *testing.T) {
 	all := repository(t)
 	require.NoError(t, exec.CommandContext(t.Context(), "git", "checkout", "-q", all[1]).Run())
 	for _, since := range append([]string{""}, all...) { // The newest commit is not an ancestor of HEAD.

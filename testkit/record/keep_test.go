@@ -63,7 +63,7 @@ func recorded(t *testing.T) func() Counts {
 	}
 }
 
-func TestRunThatFailedIsNotAdded(t *testing.T) {
+func TestFailedChaosRunIsNotRecorded(t *testing.T) {
 	all := recorded(t)
 	for _, failed := range []bool{false, true} {
 		r := &run{TB: t}
@@ -130,7 +130,7 @@ func TestBeginRejectsASubtest(t *testing.T) {
 }
 
 // Overlapping periods count once, because the target is an hour of wall-clock time.
-func TestOverlappingScenariosCountOnce(t *testing.T) {
+func TestOverlappingFaultScenariosCountOnceTowardsTheTotalTime(t *testing.T) {
 	at := func(seconds int) time.Time { return time.Unix(1e9, 0).Add(time.Duration(seconds) * time.Second) }
 	for name, c := range map[string]struct {
 		spans [][2]int

@@ -29,7 +29,7 @@ func TestRunReportsTheTargetCountsOfItsFaults(t *testing.T) {
 }
 
 // A target count for a fault that no suite injects could never be reached. Each name must be a string literal in the module, or two of them joined.
-func TestEveryTargetNamesAFaultOfASuite(t *testing.T) {
+func TestEveryTargetCountRefersToAFaultThatASuiteInjects(t *testing.T) {
 	literals := map[string]bool{}
 	require.NoError(t, filepath.WalkDir("../..", func(path string, e fs.DirEntry, err error) error {
 		if err == nil && e.IsDir() && path == filepath.Join("..", "..", "testkit", "record") {

@@ -13,7 +13,7 @@ import (
 // killed is a fault with a target of 20 in the agents suite.
 const killed = "an agent's daemon killed"
 
-func TestRecordAddsUpRuns(t *testing.T) {
+func TestFaultCountsAreSummedOverRecordedRuns(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "new", "record.jsonl")
 	none, err := Read(file)
 	require.NoError(t, err)

@@ -23,7 +23,7 @@ func TestRelativeRecordFilePathIsRefused(t *testing.T) {
 }
 
 // The scripts that run the suites make the path absolute. A fake go command records what it receives.
-func TestFileIsMadeAbsolute(t *testing.T) {
+func TestChaosScriptsMakeTheRecordFilePathAbsolute(t *testing.T) {
 	here, err := os.Getwd()
 	require.NoError(t, err)
 	for _, script := range []string{"chaos", "soak"} {

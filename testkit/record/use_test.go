@@ -88,7 +88,7 @@ func begins(s ast.Stmt, what map[string]bool) (found bool) {
 
 // A suite's test must call Begin first, directly or through a helper, so that all other cleanups run before the counts
 // are saved.
-func TestBeginMustBeTheFirstCallOfATest(t *testing.T) {
+func TestChaosTestsCallRecordBeginBeforeAnythingElse(t *testing.T) {
 	suites := 0
 	for dir, folder := range testFunctions(t) {
 		if dir == filepath.Join("..", "..", "testkit", "record") {
@@ -121,7 +121,7 @@ func TestBeginMustBeTheFirstCallOfATest(t *testing.T) {
 
 // Time counts towards the one-hour target only if the fleet's rows, journals and traces are checked against all
 // invariants.
-func TestTimeCountsOnlyIfInvariantsAreChecked(t *testing.T) {
+func TestChaosTimeIsRecordedOnlyByTestsThatCheckAllInvariants(t *testing.T) {
 	suites := 0
 	for dir, folder := range testFunctions(t) {
 		if dir == filepath.Join("..", "..", "testkit", "record") {

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/linear"
 )
 
-func TestEffectsAreCountedFromLogs(t *testing.T) {
+func TestEffectsOfFaultsAreCountedFromDaemonLogs(t *testing.T) {
 	tally := NewTally()
 	log := slog.New(teeHandler{slog.NewTextHandler(io.Discard, nil), &listener{tally: tally}}).With("on", "node-a").WithGroup("engine")
 	led := func() int { return tally.Counts()[LedEarly] }
@@ -43,7 +43,7 @@ func TestRestartDoesNotCountAsAnUnknownOutcome(t *testing.T) {
 }
 
 // A leadership transfer counts only if it began. It counts as interrupted by a partition only if it was still in progress then.
-func TestTransferCountsOnlyIfItBegan(t *testing.T) {
+func TestLeadershipTransferIsCountedOnlyIfItBegan(t *testing.T) {
 	failed := cluster.ErrNoQuorum.Wrap(nil, "leadership was not handed over")
 	for _, none := range []error{cluster.ErrNotLeader, cluster.ErrEngineClosed, raftnode.ErrStoreStalled.Wrap(nil, "leadership cannot be handed over")} {
 		require.Empty(t, handedOver(none, false), none)

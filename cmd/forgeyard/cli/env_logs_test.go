@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestEnvLogsCountsTheHostsThatAnOldDaemonOmits(t *testing.T) {
+func TestEnvLogsReportsHowManyHostsAnOlderDaemonLeftOut(t *testing.T) {
 	logs := model.Logs{Hosts: []model.HostLog{{Host: "host-1", Text: "2026-03-01T14:02:09.113Z 1.4.0 ready\n"}}, Omitted: 2}
 	endpoints := []string{fleet{"GET /v1/environments/shop/production/logs": logs}.serve(t)}
 

@@ -85,7 +85,7 @@ func TestConfirmationPromptPrintsEachConsequenceOnItsOwnLine(t *testing.T) {
 	}
 }
 
-func TestCertificatesOfAnotherFleetAreRefused(t *testing.T) {
+func TestPKICommandsRefuseToActOnAFleetOfAnotherCA(t *testing.T) {
 	t.Chdir(t.TempDir())
 	other := []string{fleet{"GET /v1/cluster/status": map[string]string{"cluster_id": cluster.NewClusterID().String()}}.serve(t)}
 	for _, line := range []string{"pki init", "pki issue admin lost", "pki rotate start"} {

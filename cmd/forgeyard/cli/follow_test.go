@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-func TestSubmitSendsTheSpecification(t *testing.T) {
+func TestRunSubmitSendsTheRunSpecification(t *testing.T) {
 	var got runner.RunSpec
 	url := fleet{"POST /v1/runs": func(w http.ResponseWriter, r *http.Request) {
 		require.NoError(t, access.ReadJSON(w, r, &got))

@@ -187,7 +187,7 @@ func stubs() Deps {
 }
 
 // Whatever a help text, a hint, a message or the catalogue tells people to type must exist.
-func TestTextsNameCommandsThatExist(t *testing.T) {
+func TestHelpAndErrorTextsMentionOnlyExistingCommands(t *testing.T) {
 	root := New(stubs())
 	var texts []string
 	var walk func(*cobra.Command)

@@ -65,7 +65,7 @@ func TestLongReasonDoesNotHideTheColumnsOfAnUnreachableMember(t *testing.T) {
 	}
 }
 
-func TestStatusListsRolesThatNoMemberOffers(t *testing.T) {
+func TestStatusListsRolesThatNoDaemonIsConfiguredToRun(t *testing.T) {
 	s := healthy()
 	for i := range s.RoleRows {
 		s.RoleRows[i].Unregistered = true

@@ -85,7 +85,7 @@ func TestExecShowsTheLastOutputWhereLogsCannotBeRead(t *testing.T) {
 	require.Contains(t, s.err.String(), "the log of vet cannot be shown: this daemon has no artifact store")
 }
 
-func TestExecSendsTheJob(t *testing.T) {
+func TestRunExecSubmitsTheCommandAsAJob(t *testing.T) {
 	var got runner.RunSpec
 	f := execution(one(runner.JobSucceeded, runner.Succeeded, 0))
 	f["POST /v1/runs"] = func(w http.ResponseWriter, r *http.Request) {

@@ -151,7 +151,7 @@ func TestIncompleteLogIsReported(t *testing.T) {
 	}
 }
 
-func TestLogsWithoutAStoreFailAtOnce(t *testing.T) {
+func TestRunLogsFailsImmediatelyWithoutAnArtifactStore(t *testing.T) {
 	f := plane()
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = runner.ErrNoArtifactStore
 	s := invoke(t, []string{f.serve(t), f.serve(t)}, nil, "run", "logs", failedRun, "vet", "-o", "json")

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-func TestUploadOfIgnoredFilesIsAnnounced(t *testing.T) {
+func TestSourceUploadWarnsAboutFilesThatGitIgnores(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for _, name := range []string{".gitignore", ".env"} {
@@ -31,7 +31,7 @@ func TestUploadOfIgnoredFilesIsAnnounced(t *testing.T) {
 	}
 }
 
-func TestPackingStopsAtTheSourceLimit(t *testing.T) {
+func TestPackingStopsWhenTheSourceExceedsTheSizeLimit(t *testing.T) {
 	limit, chunk := &runcmd.SourceLimit{Left: runner.MaxSource}, make([]byte, 1<<20)
 	for range runner.MaxSource >> 20 {
 		_, err := limit.Write(chunk)

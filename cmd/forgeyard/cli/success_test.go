@@ -31,7 +31,7 @@ func TestAbortFailsIfANodeHasNotConfirmedItsRollback(t *testing.T) {
 	}
 }
 
-func TestUntrustFailsForAMistypedAgent(t *testing.T) {
+func TestAgentsUntrustCommandFailsForAnUnknownAgent(t *testing.T) {
 	daemon := []string{fleet{
 		"POST /v1/agents/release-1/trust": secret.Trust{Agent: "release-1"},
 		"POST /v1/agents/release1/trust":  secret.Trust{Agent: "release1", Unknown: true},
@@ -43,7 +43,7 @@ func TestUntrustFailsForAMistypedAgent(t *testing.T) {
 	require.Zero(t, invoke(t, daemon, nil, "agents", "trust", "release1").code, "an agent may be trusted before it connects")
 }
 
-func TestClusterAddMakesNoTokenForAnExistingFile(t *testing.T) {
+func TestClusterAddCreatesNoJoinTokenIfTheOutputFileExists(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "join-token")
 	require.NoError(t, os.WriteFile(file, nil, 0o600))
 	daemon := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the daemon was called") }))

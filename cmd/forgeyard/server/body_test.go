@@ -89,7 +89,7 @@ func TestBodyMustBeValidUnicode(t *testing.T) {
 }
 
 // A body with a repeated key is refused, because a decoder would merge the values and so turn two commands into one.
-func TestRepeatedKeyIsRefused(t *testing.T) {
+func TestJSONBodyWithADuplicateKeyIsRefused(t *testing.T) {
 	type job struct {
 		Name  string            `json:"name"`
 		Env   map[string]string `json:"env"`
@@ -116,7 +116,7 @@ func TestRepeatedKeyIsRefused(t *testing.T) {
 }
 
 // A null list element is refused, because a decoder would turn it into an empty argument. A null field counts as absent.
-func TestNullElementIsRefused(t *testing.T) {
+func TestJSONBodyWithANullListElementIsRefused(t *testing.T) {
 	read := func(w http.ResponseWriter, r *http.Request) {
 		var got []struct {
 			Argv []string

@@ -276,7 +276,7 @@ func slowly(l *pipeListener, path string, n int, pause time.Duration) (int, erro
 
 // Concurrent uploads are limited, so that one client cannot exhaust memory or connections. A slot is freed when its
 // client leaves.
-func TestUploadsAreBounded(t *testing.T) {
+func TestNumberOfConcurrentUploadsIsLimited(t *testing.T) {
 	inside, leave := make(chan struct{}), make(chan struct{})
 	up := route("POST", "/up", func(w http.ResponseWriter, r *http.Request) {
 		inside <- struct{}{}
@@ -340,7 +340,7 @@ func TestLargeUploadGetsExtraTimeForItsResponse(t *testing.T) {
 }
 
 // A stream may stay silent for long under HTTP/2, where an expired write deadline would end the request even while nothing is being written.
-func TestStreamMayBeSilentUnderHTTP2(t *testing.T) {
+func TestIdleHTTP2StreamIsNotClosedByTheWriteDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := New(Config{Admin: &pipeListener{done: make(chan struct{})}})
 		require.NoError(t, err)

@@ -73,7 +73,7 @@ type broken struct{ slow }
 
 func (b *broken) Collect(chan<- prometheus.Metric) { panic("no database") }
 
-func TestScrapeIsBounded(t *testing.T) {
+func TestSlowCollectorDoesNotBlockAMetricsScrape(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		hung := &slow{desc: prometheus.NewDesc("forgeyard_hung", "x", nil, nil), release: release}

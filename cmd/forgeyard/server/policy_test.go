@@ -26,7 +26,7 @@ func (a recordedAudit) Record(_ context.Context, r cluster.AuditRecord) error {
 	return nil
 }
 
-func TestRoutesEnforceStepUpMaintenanceAndAudit(t *testing.T) {
+func TestRoutesEnforceAdminCredentialsMaintenanceModeAndAuditing(t *testing.T) {
 	c, records := servertest.New(t), make(recordedAudit, 1)
 	done := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { access.Describe(r.Context(), "node-a", "voter -> gone") })
 	l, err := net.Listen("tcp", "127.0.0.1:0")

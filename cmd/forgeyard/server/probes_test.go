@@ -88,7 +88,7 @@ func TestHealthProbesReflectReadinessChecks(t *testing.T) {
 	require.JSONEq(t, `{"apiVersion":"forgeyard.dev/v1","kind":"Version","version":"1.2.3","commit":"","go":""}`, text)
 }
 
-func TestChecksAreCachedAndBounded(t *testing.T) {
+func TestReadinessChecksAreCachedAndTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked int
 		release := make(chan struct{})
@@ -152,7 +152,7 @@ func TestAdminSocketIsPrivate(t *testing.T) {
 	require.Len(t, left, 1)
 }
 
-func TestSickDaemonDeclinesOnlyClientsWithAnAlternative(t *testing.T) {
+func TestSlowDaemonRejectsOnlyClientsThatCanTryAnotherDaemon(t *testing.T) {
 	for _, c := range []struct {
 		sickness, alternative string
 		want                  int

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestProxyImitatesVendorsAndCountsRequests(t *testing.T) {
+func TestProxyImitatesS3VendorLimitsAndCountsRequests(t *testing.T) {
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Seen-Host", r.Host) }))
 	defer backend.Close()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -47,7 +47,7 @@ func TestProxyImitatesVendorsAndCountsRequests(t *testing.T) {
 	assert.Equal(t, Counts{Requests: 1, Writes: 1, Sequential: 1}, p.Counts())
 }
 
-func TestOverlappingRequestsAreOneRoundTrip(t *testing.T) {
+func TestBucketProxyCountsConcurrentRequestsAsOneRoundTrip(t *testing.T) {
 	p := New(t, "127.0.0.1:1", Behavior{})
 	var all sync.WaitGroup
 	var answers []func()

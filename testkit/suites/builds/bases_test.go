@@ -298,7 +298,7 @@ func (g *grove) asSuperuser(sql string) {
 	require.NoError(g.t, err)
 }
 
-func TestSharedSourceTreesSurviveRetentionAndFailover(t *testing.T) {
+func TestBaseSourceArchivesSurviveRetentionAndFailover(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{size: 3}, func(t *testing.T, w *world) {
 		g := newGrove(w)

@@ -91,7 +91,7 @@ func TestForgeOutageIsReportedAndBuildsResumeAfterIt(t *testing.T) {
 	})
 }
 
-func TestLateStatusIsRepaired(t *testing.T) {
+func TestCommitStatusIsResentAfterADelayedOlderOneOverwritesIt(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
@@ -103,7 +103,7 @@ func TestLateStatusIsRepaired(t *testing.T) {
 	})
 }
 
-func TestRateLimitIsRespected(t *testing.T) {
+func TestForgeRateLimitIsRespected(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)

@@ -128,7 +128,7 @@ func file(name, mode, content string) string {
 	return fmt.Sprintf("file %s %s %d %s", name, mode, pushes.CommitTime, content)
 }
 
-func TestTeamWorksWithGitea(t *testing.T) {
+func TestDailyBuildWorkflowWorksAgainstARealGitea(t *testing.T) {
 	t.Parallel()
 	m := newTeam(t, "1h")
 	repo, lib := m.create("shop"), m.create("lib")

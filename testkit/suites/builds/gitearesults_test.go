@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
 )
 
-func TestFailedStagingIsRedAtGitea(t *testing.T) {
+func TestFailedStagingRolloutShowsAsAFailedCommitStatusInGitea(t *testing.T) {
 	t.Parallel()
 	messages := make(chan string, 16)
 	chat := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

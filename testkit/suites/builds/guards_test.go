@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestPlannedBuildCannotUseARevokedRight(t *testing.T) {
+func TestBuildCannotUseARepositoryRightRevokedAfterItWasPlanned(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		waits := w.push(trunk, pushes.Files{buildFile: greedy}) // This build waits, because no agent has secrets.

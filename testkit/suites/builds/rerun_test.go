@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestBuildRerunsOneJobAndNewerBuildCancelsItsGroup(t *testing.T) {
+func TestSingleJobCanBeRerunAndANewerBuildCancelsOlderOnesInItsConcurrencyGroup(t *testing.T) {
 	sample.Long(t)
 	const file = `
 concurrency: {group: ci-$FORGEYARD_REF, cancel: true}

@@ -59,7 +59,7 @@ func (w *world) point(ref, commit string, state model.State) model.Build {
 	return w.reaches(commit, state)
 }
 
-func TestMakeWithACacheBuildsItsOwnCommit(t *testing.T) {
+func TestCachedMakeBuildNeverReusesStaleFilesOfAnotherCommit(t *testing.T) {
 	sample.Costly(t)
 	makeWithACache(t, 12)
 }

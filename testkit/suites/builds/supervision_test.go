@@ -79,7 +79,7 @@ func TestBuildWorkerThatKeepsPanickingBacksOffAndIsReported(t *testing.T) {
 	})
 }
 
-func TestReporterThatPanicsSendsItsStatusLater(t *testing.T) {
+func TestCommitStatusIsSentLaterIfItsReporterPanics(t *testing.T) {
 	sample.Costly(t)
 	var panicked atomic.Bool
 	o := options{outside: func(out *daemon.Outside) {
@@ -110,7 +110,7 @@ func labelOfGoroutine() string {
 	return ""
 }
 
-func TestRunAndReleaseAreWrittenUnderTheFence(t *testing.T) {
+func TestBuildWritesItsRunAndReleaseOnlyInFencedTransactions(t *testing.T) {
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("branch:main")

@@ -168,7 +168,7 @@ func seasoned(t *testing.T) *site {
 	return s
 }
 
-func TestBadStartsAreRefusedAndChangeNothing(t *testing.T) {
+func TestDaemonWithAnInvalidSetupRefusesToStartAndChangesNoFile(t *testing.T) {
 	veteran := seasoned(t)
 	for _, c := range badStarts {
 		t.Run(c.name, func(t *testing.T) {
@@ -188,7 +188,7 @@ func TestBadStartsAreRefusedAndChangeNothing(t *testing.T) {
 }
 
 // The commands that run processes are as strict about their arguments as the others.
-func TestProcessCommandsRefuseWrongArguments(t *testing.T) {
+func TestLongRunningCommandsRefuseWrongArguments(t *testing.T) {
 	exe := product(t)
 	for _, args := range []string{"daemon extra", "daemon --bogus", "agent extra", "dev bogus", "dev kill", "dev kill a b", "dev --port x", "demo extra"} {
 		o := command(t, exe, environment(), strings.Fields(args)...)
@@ -246,7 +246,7 @@ func TestDataDirectoryInUseIsRefused(t *testing.T) {
 }
 
 // A daemon whose database is missing, or is not Forgeyard's, stays in the quorum and reports the problem, because Raft never waits for PostgreSQL.
-func TestUnusableDatabaseStopsRolesOnly(t *testing.T) {
+func TestUnusableDatabaseStopsRolesButNotRaft(t *testing.T) {
 	exe := product(t)
 	for _, c := range []struct {
 		name  string

@@ -69,7 +69,7 @@ func (s *site) tokenFile(t testing.TB, token string) string {
 	return file
 }
 
-func TestBadTokensAreRefused(t *testing.T) {
+func TestInvalidJoinTokensAreRefused(t *testing.T) {
 	db := pgtest.New(t)
 	d := founder(t, db)
 	for _, c := range []struct {

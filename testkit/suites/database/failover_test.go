@@ -131,7 +131,7 @@ func TestOneCommandRecoversFromLostCommitsOrAReplacedDatabase(t *testing.T) {
 	}, patience, 200*time.Millisecond)
 }
 
-func TestOnLossContinueResumesWorkAfterLostCommits(t *testing.T) {
+func TestFleetSetToContinueOnLossResumesWorkAfterPostgresLosesCommits(t *testing.T) {
 	s := start(t, fleet.Options{Dir: newDir(t), Nodes: 1, Env: []string{"FORGEYARD_POSTGRES_ON_LOSS=Continue"}})
 	s.load()
 	_, err := s.FailoverPostgres(t.Context(), true)

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-func TestRepeatedShipWaitsForTheSynchronousStandby(t *testing.T) {
+func TestRepeatedShipCommandWaitsForTheSynchronousStandby(t *testing.T) {
 	s := start(t, fleet.Options{Dir: newDir(t), Nodes: 1})
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()

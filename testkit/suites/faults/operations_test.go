@@ -117,7 +117,7 @@ func TestRunbookReplacesADeadVoter(t *testing.T) {
 }
 
 // This test does not run in parallel, because its client keeps a fixed request rate even on a busy machine.
-func TestPlannedWorkFailsNoRequest(t *testing.T) {
+func TestPlannedMaintenanceCausesNoFailedAPIRequest(t *testing.T) {
 	w := scenario.Start(t, fleet.Options{Hosts: 1, Agents: 1, Env: []string{fleet.CheapJobs}})
 	o := operatorOf(t, w.Fleet)
 	_, err := w.Submit(t.Context(), 0, fleet.ShellRun("first", 1, "true"))

@@ -26,7 +26,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestOnlyDaemonIsLostAndRestored(t *testing.T) {
+func TestSingleDaemonFleetIsRestoredFromItsBackup(t *testing.T) {
 	t.Parallel()
 	s := newBackupSite(t, debianRestic(t))
 	s.init("--daemon 10.0.0.11 --agent 10.0.0.21")
@@ -177,7 +177,7 @@ func restoreUnderKills(s backupSite, command string) string {
 	return s.run(command)
 }
 
-func TestFleetInMaintenanceIsRestoredBesideItsBucket(t *testing.T) {
+func TestFleetInMaintenanceIsRestoredWithItsSurvivingBucket(t *testing.T) {
 	t.Parallel()
 	s := newBackupSite(t, debianRestic(t))
 	s.run("mkdir .aws; { echo [default]; sed -n 's/^AWS[^=]*/\\L&/p' backup.env; } >.aws/credentials")

@@ -20,7 +20,7 @@ import (
 
 const drill = "forgeyard fleet restore shop.recovery --dry-run"
 
-func TestTwoOperatorsTakeTurnsAndChangeTheBackup(t *testing.T) {
+func TestTwoOperatorsCanChangeTheBackupFromSeparateFleetFolders(t *testing.T) {
 	t.Parallel()
 	s := newBackupSite(t, debianRestic(t))
 	s.init("--daemon 10.0.0.11")

@@ -20,7 +20,7 @@ var (
 	quoted       = regexp.MustCompile(`"[^"]*"|'[^']*'`)
 )
 
-func TestShownCommandsExist(t *testing.T) {
+func TestEveryCommandInTheManualExists(t *testing.T) {
 	tree := commandTree()
 	guides, err := filepath.Glob(filepath.Join(root, "docs/*.md"))
 	require.NoError(t, err)

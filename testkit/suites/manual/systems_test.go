@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBothPagesHaveTheSameTableOfSystems(t *testing.T) {
+func TestReadmeAndInstallGuideListTheSameOperatingSystems(t *testing.T) {
 	table := regexp.MustCompile(`(?m)^\| system \| processor \|.*\n(\|.*\n)+`)
 	inReadme := table.FindString(prose(t, filepath.Join(root, "README.md")))
 	require.NotEmpty(t, inReadme)

@@ -34,7 +34,7 @@ func (s *site) awaitBoots(n *fleet.Node, boots int) {
 	})
 }
 
-func TestRestoredDirectoryDoesNotVote(t *testing.T) {
+func TestNodeWithARestoredDataDirectoryDoesNotVote(t *testing.T) {
 	s := start(t)
 	a, b, c := s.Nodes()[0], s.Nodes()[1], s.Nodes()[2]
 	backup := filepath.Join(t.TempDir(), "backup")
@@ -68,7 +68,7 @@ func TestRestoredDirectoryDoesNotVote(t *testing.T) {
 	s.awaitVoters(3)
 }
 
-func TestCopyOfALivingNodeIsRefused(t *testing.T) {
+func TestCloneOfARunningNodeIsRefused(t *testing.T) {
 	s := start(t)
 	c := s.Nodes()[2]
 	s.awaitBoots(c, 1)

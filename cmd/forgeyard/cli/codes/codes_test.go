@@ -44,7 +44,7 @@ func sourceCodes(t *testing.T) map[string]string {
 	return found
 }
 
-func TestEveryCodeHasAnEntryAndEveryEntryACode(t *testing.T) {
+func TestCatalogueListsExactlyTheErrorCodesOfTheSource(t *testing.T) {
 	used := sourceCodes(t)
 	require.Greater(t, len(used), 50, "the scan finds the source")
 	all, err := All()
@@ -74,7 +74,7 @@ func TestCatalogueEntriesAreComplete(t *testing.T) {
 	}
 }
 
-func TestFindLooksUpACodeInAnyCase(t *testing.T) {
+func TestErrorCodeLookupIgnoresCase(t *testing.T) {
 	e, ok, err := Find("fy-quorum-001")
 	require.NoError(t, err)
 	require.True(t, ok)

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestPageNamesTheVersion(t *testing.T) {
+func TestExamplePageShowsTheVersion(t *testing.T) {
 	page := httptest.NewRecorder()
 	handler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/", nil))
 	if !strings.Contains(page.Body.String(), "(version dev)") {

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-func TestFiltersMatchSubstringsAcrossPages(t *testing.T) {
+func TestAuditLogFiltersMatchSubstringsAcrossPages(t *testing.T) {
 	pg := pgtest.New(t)
 	db, err := store.Open(t.Context(), store.Config{Owner: pg.Owner, App: pg.App, Cluster: cluster.NewClusterID(), Name: "test"})
 	require.NoError(t, err)

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestFailedBeforeCommandIsMarkedInItsOwnColumn(t *testing.T) {
+func TestRolloutPageShowsAFailedMigrationInItsOwnColumn(t *testing.T) {
 	r := model.Rollout{
 		State: model.Reverted, Phases: []model.PhaseStart{{Phase: model.Stage}, {Phase: model.Prepare}, {Phase: model.Before}, {Phase: model.Revert}},
 		Receipt: &model.Receipt{Hosts: []model.HostOutcome{{Name: "web1", Outcome: "reverted", Detail: "before: exit status 1"}, {Name: "web2", Outcome: "reverted"}}},

@@ -50,7 +50,7 @@ func TestHomePageOmitsEmptyLists(t *testing.T) {
 	require.Regexp(t, "(?s)shop/production.*Add coupons", render(homePage{Environments: environments, Builds: builds}))
 }
 
-func TestOneServerIsNotWarnedAboutLosingAVoter(t *testing.T) {
+func TestConsoleDoesNotWarnASingleDaemonFleetAboutFaultTolerance(t *testing.T) {
 	s := health.ClusterStatus{Headline: health.Healthy}
 	s.Quorum.VotersTotal = 1
 	require.Equal(t, "The fleet works.", verdict(s))

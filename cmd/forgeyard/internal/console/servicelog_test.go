@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestUntilFieldAcceptsDatesAndTimes(t *testing.T) {
+func TestLogPageAcceptsADateOrATimeAsTheEndOfItsRange(t *testing.T) {
 	for text, want := range map[string]string{
 		"2026-03-01":                "2026-03-01T23:59:59.999Z",
 		" 2026-03-01 14:00 ":        "2026-03-01T14:00:00.000Z",

@@ -27,7 +27,7 @@ func (b heldBack) View() cluster.View {
 	return v
 }
 
-func TestServiceTokenIsReportedBeforeAndAfterItExpires(t *testing.T) {
+func TestDoctorWarnsAboutAServiceTokenBeforeAndAfterItExpires(t *testing.T) {
 	const day = 24 * time.Hour
 	self := cluster.Identity{Cluster: fsm.ClusterID{1}, Node: cluster.NewNodeID(), Incarnation: cluster.NewIncarnationID(), Name: "a"}
 	backend, err := local.Open(local.Config{Dir: t.TempDir(), Name: "test", Protocol: fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}, Now: time.Now, Self: self})

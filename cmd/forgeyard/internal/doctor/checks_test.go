@@ -156,7 +156,7 @@ func TestRoleDiagnosisNamesTheFirstFailedPrecondition(t *testing.T) {
 	}
 }
 
-func TestInspectVerifiesRaftsOwnSnapshot(t *testing.T) {
+func TestDoctorVerifiesTheChecksumOfARealRaftSnapshot(t *testing.T) {
 	dir := t.TempDir()
 	files, err := raft.NewFileSnapshotStore(filepath.Join(dir, "raft"), 2, t.Output())
 	require.NoError(t, err)

@@ -113,7 +113,7 @@ func TestPredictedEffectOfLosingNodesMatchesRaft(t *testing.T) {
 	})
 }
 
-func TestAuditWaitsOnDiskForPostgreSQL(t *testing.T) {
+func TestAuditRecordsAreKeptOnDiskWhilePostgresIsDown(t *testing.T) {
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		super, err := pgx.Connect(t.Context(), db.Super)

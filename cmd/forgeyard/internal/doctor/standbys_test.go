@@ -57,7 +57,7 @@ func TestMissingStandbyIsReported(t *testing.T) {
 	}
 }
 
-func TestOnlyStreamingStandbysCountAfterALoss(t *testing.T) {
+func TestMachineLossPredictionCountsOnlyStreamingStandbys(t *testing.T) {
 	const streaming, stalled, silent = store.ServerStreaming, store.ServerStalled, store.ServerSilent
 	const down, degraded = diagnosis.ImpactDown, diagnosis.ImpactDegraded
 	for name, c := range map[string]struct {

@@ -235,7 +235,7 @@ func TestMembershipAndMaintenanceChangesEachEmitOneEvent(t *testing.T) {
 	})
 }
 
-func TestALostQuorumIsLoggedAndForbidsEveryStop(t *testing.T) {
+func TestLostQuorumIsLoggedAndMakesStoppingADaemonUnsafe(t *testing.T) {
 	watch(t, func(t *testing.T, w *watched) {
 		const lost, back = `the quorum is lost, or this node is cut off from it" on=node-b`, `the quorum is back" on=node-b`
 		require.Zero(t, w.logged(lost))

@@ -210,7 +210,7 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 	})
 }
 
-func TestOutdatedCopyOfTheFolderIsRefused(t *testing.T) {
+func TestOutdatedCopyOfTheFleetFolderIsRefused(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		ctx, other := t.Context(), copyOf(t, dir)
 		require.NoError(t, w.apply(ctx, other))
@@ -242,7 +242,7 @@ func TestOutdatedCopyOfTheFolderIsRefused(t *testing.T) {
 	})
 }
 
-func TestFolderFromBeforeARestoreIsRefused(t *testing.T) {
+func TestFleetFolderFromBeforeARestoreIsRefused(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.backUp(dir)
 		w.lose()
@@ -257,7 +257,7 @@ func TestFolderFromBeforeARestoreIsRefused(t *testing.T) {
 	})
 }
 
-func TestMovedMachineKeepsItsIdentity(t *testing.T) {
+func TestMachineKeepsItsIdentityAfterAnAddressChange(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		node, key, moves := w.machines["a"].Node, w.machines["h"].Files["/etc/forgeyard-host/host.key"], map[string]string{"a": "10.0.0.14", "h": "10.0.0.34"}
 		for from, to := range moves {
@@ -278,7 +278,7 @@ func TestMovedMachineKeepsItsIdentity(t *testing.T) {
 	})
 }
 
-func TestInterruptedRestartNamesTheAgentThatStaysDrained(t *testing.T) {
+func TestInterruptedRestartReportsWhichAgentIsStillDrained(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -294,7 +294,7 @@ func TestInterruptedRestartNamesTheAgentThatStaysDrained(t *testing.T) {
 	})
 }
 
-func TestMachineThatHasMissedARotationGetsANewCertificate(t *testing.T) {
+func TestMachineThatMissedACARotationGetsANewCertificate(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		for name, command := range map[string]func(Installer) error{
 			"renew": func(in Installer) error { return in.Renew(t.Context(), []string{"h"}, false) },

@@ -85,7 +85,7 @@ func requireOrder(t *testing.T, changes []string, want ...string) {
 	}
 }
 
-func TestInterruptedLastBackupHasEveryWriteWhenItIsRepeated(t *testing.T) {
+func TestRepeatingAnInterruptedFinalBackupLosesNoWrite(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		first := true
 		changes := w.interruptEverywhere(func() {
@@ -111,7 +111,7 @@ func TestInterruptedLastBackupHasEveryWriteWhenItIsRepeated(t *testing.T) {
 	})
 }
 
-func TestInterruptedResumeStartsOnlyWhatRanBefore(t *testing.T) {
+func TestCancellingAServerMoveStartsOnlyTheEnvironmentsThatRanBeforeEvenIfInterrupted(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		_, err := w.RequestRollout(t.Context(), "earlier", "blog/live", service.Stop, service.RolloutRequest{})
 		require.NoError(t, err)
@@ -130,7 +130,7 @@ func TestInterruptedResumeStartsOnlyWhatRanBefore(t *testing.T) {
 	})
 }
 
-func TestBrokenBackupRefusesTheMoveWhileTheSitesServe(t *testing.T) {
+func TestFailingBackupAbortsAServerMoveBeforeAnyWebsiteIsStopped(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		departure, err := w.move(dir).Plan(t.Context())
 		require.NoError(t, err)
@@ -142,7 +142,7 @@ func TestBrokenBackupRefusesTheMoveWhileTheSitesServe(t *testing.T) {
 	})
 }
 
-func TestOtherCopyOfTheFolderCannotStartTheOldDaemons(t *testing.T) {
+func TestSecondFleetFolderCannotRestartTheOldDaemonsDuringAServerMove(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		other := copyOf(t, dir)
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
@@ -150,7 +150,7 @@ func TestOtherCopyOfTheFolderCannotStartTheOldDaemons(t *testing.T) {
 	})
 }
 
-func TestOldFolderCannotChangeTheNewServer(t *testing.T) {
+func TestOldFleetFolderCannotChangeTheNewServerAfterAMove(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
 		w.replaceServers(w.savedApps, w.savedCluster)
@@ -163,7 +163,7 @@ func TestOldFolderCannotChangeTheNewServer(t *testing.T) {
 	})
 }
 
-func TestInterruptedRestoreOfDataReplacesNoNewerWrite(t *testing.T) {
+func TestRepeatingAnInterruptedRestoreOverwritesNoNewerData(t *testing.T) {
 	for name, planned := range map[string]bool{"after a move": true, "after a loss": false} {
 		t.Run(name, func(t *testing.T) {
 			withApps(t, func(t *testing.T, w *memory, dir string) {
@@ -199,7 +199,7 @@ func TestInterruptedRestoreOfDataReplacesNoNewerWrite(t *testing.T) {
 	}
 }
 
-func TestFailedRestoreKeepsItsUsersClosedAndSparesOthers(t *testing.T) {
+func TestFailedDatabaseRestoreKeepsOnlyDependentEnvironmentsInMaintenance(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
 		w.replaceServers(w.savedApps, w.savedCluster)
@@ -225,7 +225,7 @@ func TestFailedRestoreKeepsItsUsersClosedAndSparesOthers(t *testing.T) {
 	})
 }
 
-func TestRemoveHereSparesAServerWithoutASuccessor(t *testing.T) {
+func TestFleetRemoveHereRefusesAServerThatHasNotBeenReplaced(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		w.machines[machine.Here] = w.machines["a"]
 		refusal := func() error { _, err := w.move(dir).PlanRetirement(t.Context()); return err }
@@ -245,7 +245,7 @@ func TestRemoveHereSparesAServerWithoutASuccessor(t *testing.T) {
 	})
 }
 
-func TestMoveRefusesMachinesWithOutdatedFiles(t *testing.T) {
+func TestServerMoveRefusesToRestoreOntoMachinesWithOldData(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
 		w.hasData = false
@@ -258,7 +258,7 @@ func TestMoveRefusesMachinesWithOutdatedFiles(t *testing.T) {
 	})
 }
 
-func TestThirdServerStartsWhatTheSecondCouldNot(t *testing.T) {
+func TestSecondRestoreStartsTheEnvironmentsThatAFailedRestoreLeftStopped(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
 		w.replaceServers(w.savedApps, w.savedCluster)
@@ -277,7 +277,7 @@ func TestThirdServerStartsWhatTheSecondCouldNot(t *testing.T) {
 	})
 }
 
-func TestResumeNeedsOnlyAMajorityOfTheDaemons(t *testing.T) {
+func TestCancellingAServerMoveNeedsOnlyAMajorityOfTheDaemons(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
 		delete(w.machines, "c")

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestSecondCommandIsRefused(t *testing.T) {
+func TestConcurrentFleetCommandIsRefused(t *testing.T) {
 	sample.Long(t)
 	site := t.TempDir()
 	for name, script := range map[string]string{"ssh": `shift 4; [ $1 != away ] && DESTDIR=` + site + `/$1 exec sh -c "$2"`, "sudo": `shift; exec "$@"`} {

@@ -203,7 +203,7 @@ func TestRebootStopsAtAMachineThatDoesNotReturn(t *testing.T) {
 	})
 }
 
-func TestRebootOfTheCommandsOwnMachineIsLastAndNotAwaited(t *testing.T) {
+func TestLocalMachineIsRebootedLastWithoutWaitingForIt(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.machines["h"].local = true
 		result, err := w.rebootAll(t.Context(), dir)
@@ -214,7 +214,7 @@ func TestRebootOfTheCommandsOwnMachineIsLastAndNotAwaited(t *testing.T) {
 	})
 }
 
-func TestRebootRefusesOrAsksIfSomethingWouldStop(t *testing.T) {
+func TestRebootThatWouldCauseAnOutageIsRefusedOrNeedsConfirmation(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		ctx := t.Context()
 		reboot := func() error { _, err := w.rebootAll(ctx, dir); return err }

@@ -30,7 +30,7 @@ func TestRestoreUsesAGenerationAboveThatOfSurvivingMachines(t *testing.T) {
 	})
 }
 
-func TestRestoreNotesARetiredAuthority(t *testing.T) {
+func TestRestoreWarnsIfTheSnapshotHasARetiredCA(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		notes := func(dir string) string {
 			r := w.newRestore(dir, nil)

@@ -10,7 +10,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestRestoreSaysWhoMayVisitEachSite(t *testing.T) {
+func TestRestoreReportsTheAccessRuleOfEachWebsite(t *testing.T) {
 	site, private := service.Settings{Domains: []string{"example.org"}}, service.Settings{Listen: ":8080", Access: &service.Access{PasswordSecret: "PASSWORD"}}
 	notes := ruleNotes([]service.Environment{
 		{Name: "db/production", Settings: service.Settings{Listen: "private:5432"}},

@@ -76,7 +76,7 @@ func TestGitLabRecipeWarnsIfTheExistingPipelineLacksTheDeployJob(t *testing.T) {
 	assert.Equal(t, usual, c.Next("."))
 }
 
-func TestJobRunsOnTheServersArchitecture(t *testing.T) {
+func TestGeneratedCIJobRunsOnTheServersCPUArchitecture(t *testing.T) {
 	github, gitlab := plainJob(GitHub), plainJob(GitLab)
 	assert.Equal(t, "ubuntu-latest", jobsOf(t, github)["ship"].RunsOn)
 	assert.Empty(t, jobsOf(t, gitlab)["ship"].Tags, "a tag would exclude the runners of a GitLab of the user's own")
@@ -85,7 +85,7 @@ func TestJobRunsOnTheServersArchitecture(t *testing.T) {
 	assert.Equal(t, []string{"saas-linux-small-arm64"}, jobsOf(t, gitlab)["ship"].Tags)
 }
 
-func TestJobOnTheWrongArchitectureNamesTheRightRunner(t *testing.T) {
+func TestCIJobOnTheWrongCPUArchitectureSuggestsTheRightRunner(t *testing.T) {
 	daemon := httptest.NewServer(http.NotFoundHandler())
 	defer daemon.Close()
 	for _, system := range []CISystem{GitHub, GitLab} {

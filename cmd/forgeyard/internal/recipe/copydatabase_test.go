@@ -87,7 +87,7 @@ func (f *copyFixture) copies(input string, args ...string) {
 	require.True(f.t, f.copied())
 }
 
-func TestCopyKeepsThePasswordOutOfArguments(t *testing.T) {
+func TestDatabaseCopyKeepsThePasswordOutOfProcessArguments(t *testing.T) {
 	f := newCopyFixture(t)
 	f.refuses("standard input must be", "")
 	f.refuses("write @ as %40", f.url("se@cret"))
@@ -100,7 +100,7 @@ func TestCopyKeepsThePasswordOutOfArguments(t *testing.T) {
 	assert.NotContains(t, string(read(t, f.dir, "record.arguments")), "r$et")
 }
 
-func TestFailedCopyLeavesNothing(t *testing.T) {
+func TestFailedDatabaseCopyLeavesTheTargetUnchanged(t *testing.T) {
 	f := newCopyFixture(t)
 	require.NoError(t, f.exec(f.source, "CREATE TABLE public.taken ()"))
 	require.NoError(t, f.exec(f.target, "CREATE TABLE public.taken ()"))
@@ -108,7 +108,7 @@ func TestFailedCopyLeavesNothing(t *testing.T) {
 	f.refuses(`"missing" does not exist`, f.url("secret"), "--database", "missing")
 }
 
-func TestCopyRefusesAnOlderServer(t *testing.T) {
+func TestDatabaseCopyRefusesAnOlderTargetServer(t *testing.T) {
 	f := newCopyFixture(t)
 	// The tests have only one server, so fake another version with a function that the target's search path finds first.
 	require.NoError(t, f.exec(f.target, `CREATE FUNCTION public.current_setting(text) RETURNS text LANGUAGE sql RETURN '140000';
@@ -117,7 +117,7 @@ func TestCopyRefusesAnOlderServer(t *testing.T) {
 	f.copies(f.url("secret"), "--allow-older-server")
 }
 
-func TestCopyRefusesAnotherCollation(t *testing.T) {
+func TestDatabaseCopyRefusesATargetWithADifferentCollation(t *testing.T) {
 	f := newCopyFixture(t)
 	require.NoError(t, f.exec(f.source, "DROP DATABASE "+f.target.Name))
 	require.NoError(t, f.exec(f.source, "CREATE DATABASE "+f.target.Name+" TEMPLATE template0 LOCALE 'C.UTF-8'"))

@@ -45,7 +45,7 @@ func read(t *testing.T, dir, name string) []byte {
 	return content
 }
 
-func TestPatroniRefusesBadInput(t *testing.T) {
+func TestPatroniRecipeRefusesBadInput(t *testing.T) {
 	require.NoError(t, shop().Check())
 	for want, change := range map[string]func(*Patroni){
 		`--name: "" is not`:                   func(p *Patroni) { p.Name = "" },
@@ -71,7 +71,7 @@ func TestPatroniRefusesBadInput(t *testing.T) {
 	}
 }
 
-func TestPatroniWritesValidFiles(t *testing.T) {
+func TestPatroniRecipeWritesValidFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range write(t, dir, shop())[Written] {
 		content := read(t, dir, name)
@@ -107,7 +107,7 @@ func TestPatroniWritesValidFiles(t *testing.T) {
 	assert.Regexp(t, `^postgres://shop:\w{26}@10.0.0.11:5440,10.0.0.12:5440,100.64.0.13:5440/shop\?`, string(url))
 }
 
-func TestSecretsStayOutOfGit(t *testing.T) {
+func TestRecipeSecretsAreIgnoredByGit(t *testing.T) {
 	dir := t.TempDir()
 	written := write(t, dir, shop())[Written]
 	git := exec.Command("sh", "-c", "git init -q && git add . && git ls-files")
@@ -170,7 +170,7 @@ func TestRenewedCertificateHasTheSameAuthority(t *testing.T) {
 	}
 }
 
-func TestLostSecretsAreNotReplaced(t *testing.T) {
+func TestPatroniRecipeFailsInsteadOfRegeneratingLostSecrets(t *testing.T) {
 	for name, damage := range map[string]func(secrets string) error{
 		"a checkout of Git":   os.RemoveAll,
 		"no passwords":        func(secrets string) error { return os.Remove(filepath.Join(secrets, "passwords.env")) },
@@ -190,7 +190,7 @@ func TestLostSecretsAreNotReplaced(t *testing.T) {
 	}
 }
 
-func TestFolderThatIsAFileIsRefused(t *testing.T) {
+func TestRecipeRefusesAnOutputFolderThatIsAFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "patroni")
 	require.NoError(t, os.WriteFile(file, nil, 0o644))
 	for _, r := range []Recipe{shop(), CopyDatabase{}} {

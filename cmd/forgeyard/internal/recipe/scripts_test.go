@@ -42,7 +42,7 @@ func (f scriptFolder) run(code string) (string, error) {
 // file "calls", and stores each secret in a file named after it.
 const installPostgres = `forgeyard() { echo "$*" >>calls; [ "$1 $2" != "secret set" ] || cat >"$3"; }; bash install.sh`
 
-func TestPostgresURLHasTheUsersOwnPassword(t *testing.T) {
+func TestPostgresRecipePutsAUserSuppliedPasswordIntoTheURL(t *testing.T) {
 	const punctuation = ` !"#$%&'()*+,-./:;<=>?@[\]^_` + "`{|}~"
 	for file, want := range map[string]string{
 		"k7@Rw/2#xq9\n":        "k7@Rw/2#xq9",
@@ -64,7 +64,7 @@ func TestPostgresURLHasTheUsersOwnPassword(t *testing.T) {
 	}
 }
 
-func TestPostgresRefusesAnUnusablePasswordFirst(t *testing.T) {
+func TestPostgresRecipeScriptRefusesAnInvalidPasswordBeforeChangingAnything(t *testing.T) {
 	for _, file := range []string{"", "\r\n", "two\nlines\n", "grüße\n", "s\x00e\x00c\x00"} {
 		f := newScriptFolder(t, plainPostgres())
 		f.put("secrets/password", file)
@@ -75,7 +75,7 @@ func TestPostgresRefusesAnUnusablePasswordFirst(t *testing.T) {
 	}
 }
 
-func TestPatroniRefusesPasswordsThatNeedEscaping(t *testing.T) {
+func TestPatroniRecipeRefusesPasswordsThatNeedEscaping(t *testing.T) {
 	f := newScriptFolder(t, shop())
 	const others = "SUPERUSER_PASSWORD=a\r\nREPLICATION_PASSWORD=b\r\nAPI_PASSWORD=c\r\n"
 	f.put("secrets/passwords.env", others+"APPLICATION_PASSWORD=~own-1_2.3\r\n")
@@ -94,7 +94,7 @@ func TestPatroniRefusesPasswordsThatNeedEscaping(t *testing.T) {
 	}
 }
 
-func TestPatroniChecksEveryMachineBeforeItChangesOne(t *testing.T) {
+func TestPatroniRecipeChecksAllMachinesBeforeChangingAny(t *testing.T) {
 	// The last machine is unsuitable, so install.sh must send only queries and checks to any machine, and no changes.
 	const ssh = `ssh() { case "$*" in
 	*'/check.sh 100.64.0.13 '*) cat >/dev/null; return 1 ;;
@@ -111,7 +111,7 @@ func TestPatroniChecksEveryMachineBeforeItChangesOne(t *testing.T) {
 	}
 }
 
-func TestPatroniRefusesOtherSystemsAndVersions(t *testing.T) {
+func TestPatroniRecipeRefusesUnsupportedSystemsAndVersions(t *testing.T) {
 	const debian13 = "PRETTY_NAME=\"Debian GNU/Linux 13 (trixie)\"\nID=debian\nVERSION_ID=\"13\"\n"
 	// Only Debian has apt-cache and dpkg. TestDebian12 and TestPatroniRecipe of testkit/suites/hosts use the real ones.
 	const check = `apt-cache() { if [ "$2" = patroni ]; then cat ../policy; else echo '  Candidate: 17.6-1'; fi; }

@@ -76,7 +76,7 @@ func TestCommentedOutAppExamplesAreValidWhenUncommented(t *testing.T) {
 	}
 }
 
-func TestPostgresFilesAreValidAndKeepTheirPassword(t *testing.T) {
+func TestPostgresRecipeWritesValidFilesAndKeepsAnExistingPassword(t *testing.T) {
 	for _, repository := range []string{"", bucket} {
 		p, dir := plainPostgres(), t.TempDir()
 		p.Repository = repository
@@ -96,7 +96,7 @@ func TestPostgresFilesAreValidAndKeepTheirPassword(t *testing.T) {
 	}
 }
 
-func TestJobsAreYAMLWithAValidScript(t *testing.T) {
+func TestGeneratedCIJobsAreValidYAMLWithAValidScript(t *testing.T) {
 	for system, file := range map[CISystem]string{GitHub: ".github/workflows/ship.yml", GitLab: ".gitlab-ci.yml"} {
 		c, dir := plainJob(system), t.TempDir()
 		c.Servers, c.Branch, c.Settings = []string{"a.example.org", "fd00::1"}, "1.0", "live.yaml"

@@ -104,7 +104,7 @@ func TestEachStagingCopyGetsAndKeepsItsOwnPorts(t *testing.T) {
 	}
 }
 
-func TestProxyToADatabaseIsNotCopied(t *testing.T) {
+func TestStagingRecipeDoesNotCopyADatabaseProxyEnvironment(t *testing.T) {
 	f := enterProject(t)
 	write(t, "patroni", shop())
 	f.put("production.yaml", "{name: shop/production, hosts: [web], listen: 80, uses: {db: patroni/production}}")
@@ -115,7 +115,7 @@ func TestProxyToADatabaseIsNotCopied(t *testing.T) {
 	assert.Contains(t, told, "for: DATABASE_URL, SECRET_KEY_BASE, MAIL_KEY")
 }
 
-func TestStagingRefusesBadInput(t *testing.T) {
+func TestStagingRecipeRefusesBadInput(t *testing.T) {
 	for want, change := range map[string]func(scriptFolder, *StagingRequest){
 		"--from: name the":            func(_ scriptFolder, in *StagingRequest) { in.From = nil },
 		"no such file":                func(_ scriptFolder, in *StagingRequest) { in.From = []string{"live.yaml"} },
@@ -138,7 +138,7 @@ func TestStagingRefusesBadInput(t *testing.T) {
 	}
 }
 
-func TestRefillScriptChangesNothingIfItsFilesNameProduction(t *testing.T) {
+func TestStagingRefillScriptChangesNothingIfItsFilesReferToProduction(t *testing.T) {
 	// This fake forgeyard simulates a fleet with the three original environments, and records every command that would change something.
 	const fleet = `forgeyard() { case "$1 $2" in
 	"env list") printf 'environment/%s/production\n' shop db redis ;;
@@ -202,7 +202,7 @@ func TestRedisIsAddedToEveryYAMLFormOfTheUsesField(t *testing.T) {
 	}
 }
 
-func TestAppIsBackedUpFirstOnlyIfItsDatabaseHasABackup(t *testing.T) {
+func TestAppRecipeEnablesABackupBeforeRolloutsOnlyIfTheDatabaseHasABackup(t *testing.T) {
 	enterProject(t)
 	for database, want := range map[string]int{"db/production": 1, "redis/production": 0, "db/elsewhere": 0} {
 		a, dir := plainApp(), t.TempDir()

@@ -55,7 +55,7 @@ func TestNewHostsWithoutAPrivateAddressGetALocalOne(t *testing.T) {
 	require.Equal(t, map[string]string{"chosen.example": "10.1.0.1", "one.example": localAddress, "two.example": localAddress}, f.privateAddresses)
 }
 
-func TestDomainsAddressFollowsTheKeepersFlags(t *testing.T) {
+func TestHostsHTTPAddressIsDerivedFromTheKeepersFlags(t *testing.T) {
 	for want, flags := range map[string][]string{
 		"127.0.0.1 80":   nil,
 		"10.0.0.31 8080": {"--log-size", "1GiB", "--users", "--http-port", "8080", "--container-args", "--memory 2g", "--bind=10.0.0.31"},

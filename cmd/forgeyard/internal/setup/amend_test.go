@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestAmendAddsOnlyMissingSettings(t *testing.T) {
+func TestRepeatedInitAddsOnlyMissingSettings(t *testing.T) {
 	const own = `    notify: (receivers: [Slack(name: "team", url: "https://chat.example.org/own")]),` + "\n"
 	for name, c := range map[string]struct{ edit, receiver string }{
 		"as init wrote them": {"", "chat"},
@@ -51,7 +51,7 @@ func TestAmendAddsOnlyMissingSettings(t *testing.T) {
 	}
 }
 
-func TestAmendRenamesTheConsoleAndKeepsItsAddresses(t *testing.T) {
+func TestRepeatedInitRenamesTheConsoleAndKeepsItsAllowedAddresses(t *testing.T) {
 	const name = `name: "new.example.org"`
 	for before, want := range map[string]string{
 		"(\n    cluster: (name: \"shop\"),\n)":                             "(\n    console: (" + name + "),\n    cluster: (name: \"shop\"),\n)",

@@ -51,7 +51,7 @@ func TestCertificateLifetimesFollowTheSetting(t *testing.T) {
 	}
 }
 
-func TestCertificateIsDueAfterHalfOfItsLife(t *testing.T) {
+func TestCertificateIsDueForRenewalAfterHalfOfItsLifetime(t *testing.T) {
 	on := func(n int) time.Time { return time.Unix(0, 0).AddDate(0, 0, n) }
 	for _, c := range []struct {
 		now, authority int
@@ -61,7 +61,7 @@ func TestCertificateIsDueAfterHalfOfItsLife(t *testing.T) {
 	}
 }
 
-func TestEveryRenewedCertificateCanBeRevokedByItsHolder(t *testing.T) {
+func TestRenewalRecordsOldAndNewCertificatesSoThatAllCanBeRevoked(t *testing.T) {
 	f := writeFolder(t, "daemons: [a]\nagents: [b]", true)
 	unrecorded, err := pki.Renew(pkiDir(f.Dir), f.Certificates().File("b", Agent), pki.Validity{}) // Renew without a record, as earlier releases did.
 	require.NoError(t, err)

@@ -28,7 +28,7 @@ func requireGolden(t *testing.T, name, have string) {
 	require.Equal(t, string(want), have)
 }
 
-func TestFolderMatchesGoldenFiles(t *testing.T) {
+func TestGeneratedFleetFolderMatchesGoldenFiles(t *testing.T) {
 	f := writeFolder(t, "daemons: [10.0.0.11]\nagents: [ci.example.org]\ndeploy_hosts: [10.0.0.11]\n", true)
 	require.NoError(t, f.SecretKeys().Enable())
 	require.NoError(t, f.Tickets().Refound())

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBalancersChangeWithoutARestart(t *testing.T) {
+func TestLoadBalancerSettingsChangeWithoutRestartingTheKeeper(t *testing.T) {
 	const machines = "daemons: [a]\ndeploy_hosts: [b]\n"
 	f := writeFolder(t, machines, true)
 	reopen := func(settings string) (manifest []File, unit []byte, err error) {

@@ -24,7 +24,7 @@ func someRecovery(t testing.TB) Recovery {
 	}}
 }
 
-func TestRecoveryFileSurvivesChangedSpaces(t *testing.T) {
+func TestRecoveryFileStaysReadableAfterWhitespaceChanges(t *testing.T) {
 	r := someRecovery(t)
 	text := string(r.text())
 	for _, changed := range []string{
@@ -84,7 +84,7 @@ func TestArchiveOpensOnlyWithItsKey(t *testing.T) {
 	require.True(t, Fleet{Dir: out}.Backup().Descends(archive.Digest))
 }
 
-func TestRenameChangesEveryMentionOfAMachine(t *testing.T) {
+func TestRenamingAMachineUpdatesEveryMentionInFleetYAML(t *testing.T) {
 	f := Fleet{Dir: t.TempDir()}
 	const text = "daemons: [old] # ours\nagents: [old]\ntrusted_agents: [old]\ndeploy_hosts: [old]\nagent_flags: {old: [--slots, \"1\"]}\n" +
 		"docker_access: [old-trusted]\nprivate_addresses: {old: local}\n"

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-func TestDrillNamesWhatItLeftBehind(t *testing.T) {
+func TestRestoreDrillReportsWhatItCouldNotDropFromPostgres(t *testing.T) {
 	drill, dropErr := Database{Name: "forgeyard_drill_1"}, errors.New("connection refused")
 	for name, loadErr := range map[string]error{
 		"loaded":      nil,

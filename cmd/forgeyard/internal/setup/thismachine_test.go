@@ -24,7 +24,7 @@ func TestOwnNATAddressIsReachedOverLoopback(t *testing.T) {
 	}
 }
 
-func TestHostAsksItsOwnDaemonFirst(t *testing.T) {
+func TestHostConnectsToTheDaemonOnItsOwnMachineFirst(t *testing.T) {
 	f := writeFolder(t, "daemons: [a.example.org, 10.0.0.12]\ndeploy_hosts: [a.example.org, 10.0.0.12, b.example.org]\n", true)
 	const daemons = "a.example.org:7444,10.0.0.12:7444 "
 	// A daemon that is configured by IP address listens only on that address, and not on loopback.

@@ -188,7 +188,7 @@ func TestOnlyTheStoresOwnerCollectsGarbage(t *testing.T) {
 }
 
 // A store that the previous release wrote has no ownership note, and that release's daemons do not answer questions.
-func TestRecoveredCopyCannotDeleteFromAStoreOfThePreviousRelease(t *testing.T) {
+func TestRecoveredClusterCannotDeleteFromAStoreThatAnOlderForgeyardWrote(t *testing.T) {
 	t.Parallel()
 	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "cluster"), []byte(id.String()+"\n"), 0o600))
@@ -199,7 +199,7 @@ func TestRecoveredCopyCannotDeleteFromAStoreOfThePreviousRelease(t *testing.T) {
 	require.NoError(t, newSite(t, id, "file://"+dir, false).open().Owns(ctx), "the upgraded site names itself")
 }
 
-func TestEmptyStoreIsClaimedOnlyOnce(t *testing.T) {
+func TestDatabaseTakesOwnershipOfAnEmptyArtifactStoreOnlyOnce(t *testing.T) {
 	for name, history := range map[string]string{
 		"this release":         "UPDATE coordination.content_store SET had_store = true",
 		"the previous release": `INSERT INTO forge.releases (project, version, files, created_by) VALUES ('app', '1', '[{}]', 'test')`,

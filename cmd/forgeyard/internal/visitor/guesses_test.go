@@ -36,7 +36,7 @@ func (v *visitors) guess(address string) (verified int) {
 	return verified
 }
 
-func TestEachVisitorHasItsOwnLimit(t *testing.T) {
+func TestEachVisitorHasItsOwnLimitOnWrongTokens(t *testing.T) {
 	v := &visitors{now: time.Now()}
 	require.Equal(t, Burst, v.guess("203.0.113.7"))
 	require.False(t, v.try("203.0.113.7", "valid"), "a right guess must look like a wrong one")
@@ -48,7 +48,7 @@ func TestEachVisitorHasItsOwnLimit(t *testing.T) {
 	require.Equal(t, 1, v.guess("203.0.113.7"))
 }
 
-func TestOrdinaryUseIsNeverLimited(t *testing.T) {
+func TestOrdinaryTokenUseIsNeverRateLimited(t *testing.T) {
 	v := &visitors{now: time.Now()}
 	for i := range 100 {
 		require.True(t, v.try("203.0.113.7", fmt.Sprint("valid", i)), "each job has a new token")

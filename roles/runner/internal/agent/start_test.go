@@ -136,7 +136,7 @@ func TestJobStartsIfTheJournalIsCompactedDuringItsSync(t *testing.T) {
 }
 
 // An empty log needs no upload if the daemon accepts the attempt's completion.
-func TestLogIsShippedOnlyIfNeeded(t *testing.T) {
+func TestEmptyLogIsUploadedOnlyIfTheCompletionWasNotAccepted(t *testing.T) {
 	for name, c := range map[string]struct {
 		output          string
 		accepted        bool

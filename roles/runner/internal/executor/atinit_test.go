@@ -29,6 +29,6 @@ func TestSupervisorRunsFromInitWithoutReachingMain(t *testing.T) {
 }
 
 // The supervisor has its own copy of the constant, because importing package model would delay its initialization.
-func TestSupervisorUsesTheShellOfScripts(t *testing.T) {
+func TestSupervisorAndJobScriptsUseTheSameShell(t *testing.T) {
 	require.Equal(t, model.Shell, supervisor.Shell)
 }

@@ -75,7 +75,7 @@ func TestConsecutiveTasksShareASupervisor(t *testing.T) {
 }
 
 // A supervisor is not reused after a task has changed its limits or priority.
-func TestModifiedSupervisorIsNotReused(t *testing.T) {
+func TestSupervisorIsNotReusedAfterAJobChangesItsLimitsOrPriority(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	defer p.Close()
 	const inherited = "ulimit -a; nice; ionice; chrt -p $$ | cut -d: -f2; cat /proc/self/oom_score_adj; grep Cpus_allowed: /proc/self/status; ls /proc/self/fd"
@@ -126,7 +126,7 @@ func TestTaskGetsANewSupervisorIfTheIdleOneWasModified(t *testing.T) {
 }
 
 // A task that arrives during a long one should find an idle supervisor.
-func TestNextSupervisorStartsWhileTheTaskRuns(t *testing.T) {
+func TestSpareSupervisorIsStartedWhileAJobIsRunning(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	defer p.Close()
 	ctx, cancel := context.WithCancel(t.Context())

@@ -83,7 +83,7 @@ func lay(t *testing.T, files map[string][]byte) (dir string) {
 
 // A truncated journal, as after a crash, yields the state at the time of its last complete line. Later leases expire,
 // because no daemon lets another process start them.
-func TestDamagedFilesAreDetectedOrHarmless(t *testing.T) {
+func TestDamagedJournalFilesAreDetectedOrHarmless(t *testing.T) {
 	const flips, cuts = 100, 50
 	whole := journalFiles(t)
 	known := []journalState{{map[fsm.Role]Watermark{}, map[string]bool{}, map[string]Entry{}}} // the state after each line

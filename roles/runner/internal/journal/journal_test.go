@@ -17,7 +17,7 @@ import (
 
 // Compaction archives closed leases. It keeps the watermark and the leases that can still be offered, even across a
 // restart.
-func TestJournalIsBounded(t *testing.T) {
+func TestCompactionLimitsTheSizeOfTheJournal(t *testing.T) {
 	dir := t.TempDir()
 	j, err := Open(dir, 30)
 	require.NoError(t, err)

@@ -15,7 +15,7 @@ import (
 
 var timing = wire.Timing{}.WithDefaults()
 
-func TestUnusableGreetingIsRefused(t *testing.T) {
+func TestAgentRefusesAnInvalidWelcomeMessage(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer wire.Message
 		want   string

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-func TestPathOrPatternIsLocated(t *testing.T) {
+func TestOutputPathMatchesAnExactNameOrAGlobPattern(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.CopyFS(dir, fstest.MapFS{"a.xml": {}, "[a].xml": {}, "out/b.xml": {}, "out/deep/c.xml": {}}))
 	require.NoError(t, os.Symlink("..", filepath.Join(dir, "up")))

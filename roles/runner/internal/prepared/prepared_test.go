@@ -49,7 +49,7 @@ func sealed(t *testing.T) (*Seal, string, sourcebase.Header) {
 	return seal, dir, h
 }
 
-func TestClaimedTreeKeepsOnlyPathsThatTheCommitKeeps(t *testing.T) {
+func TestReusedSourceTreeLosesTheFilesThatTheCommitDeleted(t *testing.T) {
 	for removed, want := range map[string]string{
 		"":                        "a a/b a/b/file a/other empty lib lib/file link",
 		"a/b/file never/packed":   "a a/other empty lib lib/file link",
@@ -80,7 +80,7 @@ func TestClaimedTreeKeepsOnlyPathsThatTheCommitKeeps(t *testing.T) {
 	}
 }
 
-func TestClaimDetectsAnyChangeToAPreparedTree(t *testing.T) {
+func TestTamperingWithAPreparedSourceTreeIsDetected(t *testing.T) {
 	for name, change := range map[string]func(dir string) error{
 		"content":       func(dir string) error { return os.WriteFile(dir+"/a/other", []byte("test"), 0) },
 		"length":        func(dir string) error { return os.Truncate(dir+"/a/other", 5) },
@@ -102,7 +102,7 @@ func TestClaimDetectsAnyChangeToAPreparedTree(t *testing.T) {
 	}
 }
 
-func TestUnpackRefusesABaseWithTheWrongDigest(t *testing.T) {
+func TestUnpackRefusesABaseArchiveWithTheWrongDigest(t *testing.T) {
 	_, err := Unpack(t.Context(), bytes.NewReader(base(t)), artifact.Digest{1}, filepath.Join(t.TempDir(), "tree"), artifact.Limits{})
 	require.ErrorContains(t, err, "expected digest")
 }

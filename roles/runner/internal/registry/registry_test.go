@@ -142,7 +142,7 @@ func TestRegistryValidatesBlobUploads(t *testing.T) {
 	j.expect("401", "GET", "/v2/a/b/blobs/"+d, "")
 }
 
-func TestAnImageIsCompleteOrRefused(t *testing.T) {
+func TestRegistryRefusesAManifestWhoseBlobsAreMissing(t *testing.T) {
 	j := newJob(t)
 	has := func(text string) { j.store.blobs.Store(digest.FromString(text), []byte(text)) }
 	image := `{"schemaVersion": 2, "config": ` + describe("config") + `, "layers": [` + describe("layer") + `]}`
@@ -183,7 +183,7 @@ func TestLayerThatFailsToDownloadMustBePushedAgain(t *testing.T) {
 	j.expect("200 layer", "GET", "/v2/a/blobs/"+d.String(), "")
 }
 
-func TestRepositoriesKeepTheirOwnTags(t *testing.T) {
+func TestRegistryKeepsTheTagsOfEachRepositorySeparate(t *testing.T) {
 	j := newJob(t)
 	for _, name := range []string{"web", "worker"} {
 		j.store.blobs.Store(digest.FromString(name), []byte(name))

@@ -78,7 +78,7 @@ func newImpatientJob(t *testing.T, store Store) job {
 	return job{Session: session, t: t, client: &http.Client{Transport: transport}}
 }
 
-func TestPushDoesNotWaitForTheStore(t *testing.T) {
+func TestImagePushDoesNotWaitForASlowArtifactStore(t *testing.T) {
 	for name, c := range map[string]struct {
 		fleet   *slowFleet
 		failure string // the error expected when the job finishes
@@ -145,7 +145,7 @@ func (s tricklingStore) Get(_ context.Context, _ digest.Digest, w io.Writer) err
 	return s.verdict
 }
 
-func TestDownloadIsStreamed(t *testing.T) {
+func TestRegistryStreamsABlobWhileItIsStillDownloading(t *testing.T) {
 	for name, c := range map[string]struct {
 		ranged            string
 		bytes             int

@@ -34,7 +34,7 @@ func (c *counting) Batch(ctx context.Context, _ func(*pgx.Batch)) error {
 }
 
 // A count that hangs blocks no caller beyond its deadline, and the waiting callers share its error.
-func TestQuotaWaitsNoLongerThanItsClient(t *testing.T) {
+func TestQueueLimitCheckRespectsTheCallersDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := &counting{}
 		q := newQuota(db, QueueLimits{})
@@ -74,7 +74,7 @@ func TestQuotaWaitsNoLongerThanItsClient(t *testing.T) {
 	})
 }
 
-func TestQuotaDoesNotCacheACallersCancellation(t *testing.T) {
+func TestQueueLimitCheckDoesNotCacheACallersCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := &counting{}
 		db.hangs.Store(true)

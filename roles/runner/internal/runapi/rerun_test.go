@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-func TestRerunOfACancelledJobRepeatsItsCancelledNeeds(t *testing.T) {
+func TestRerunOfACancelledJobRepeatsItsCancelledDependencies(t *testing.T) {
 	jobs := []model.JobSpec{{Name: "build"}, {Name: "test", Needs: []string{"build"}}, {Name: "ship", Needs: []string{"test"}}}
 	results := []result{{Name: "build", State: model.JobSucceeded}, {Name: "test", State: model.JobCancelled}, {Name: "ship", State: model.JobCancelled}}
 	repeated, err := repeatedJobs(jobs, results, model.Rerun{RerunRequest: model.RerunRequest{Jobs: []string{"ship"}}})

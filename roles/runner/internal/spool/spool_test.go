@@ -32,7 +32,7 @@ func TestLoggingResumesAfterAFullDisk(t *testing.T) {
 }
 
 // If not even the notice fits, it is written later, before the next output or at the end.
-func TestGapNoticeIsDeferredOnAFullDisk(t *testing.T) {
+func TestNoticeOfDroppedOutputIsWrittenLaterIfTheDiskIsFull(t *testing.T) {
 	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
 	s := New(space.dir, "l1", 0, space)
 	require.NoError(t, s.Create())
@@ -58,7 +58,7 @@ func TestGapNoticeIsDeferredOnAFullDisk(t *testing.T) {
 }
 
 // The notice about missing output may exceed the log's limit.
-func TestGapNoticeMayExceedTheLogLimit(t *testing.T) {
+func TestNoticeOfDroppedOutputMayExceedTheLogLimit(t *testing.T) {
 	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
 	s := New(space.dir, "l1", 10, space)
 	for _, free := range []int64{0, 1 << 60, 0} {

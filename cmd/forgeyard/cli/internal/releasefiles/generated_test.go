@@ -60,7 +60,7 @@ func TestPortAndHealthAreAddedOnlyIfTheServiceFileOmitsThem(t *testing.T) {
 	}
 }
 
-func TestOlderFleetGetsNoNewHealthField(t *testing.T) {
+func TestShipOmitsAHealthCheckFieldThatAnOlderFleetDoesNotSupport(t *testing.T) {
 	s := Shipment{To: &Uploader{}}
 	require.Zero(t, s.chooseHealth(service.Health{}, true))
 	require.Contains(t, s.Notes[0], "feature version 10")
@@ -73,7 +73,7 @@ func TestShippingTheLiveServiceFileWithoutAnImageIsRefused(t *testing.T) {
 	require.ErrorContains(t, s.Gather(t.Context(), nil, Sources{Service: file}, service.Settings{}), "no image to ship")
 }
 
-func TestArchiveIsReadInPlace(t *testing.T) {
+func TestImageArchiveIsReadWithoutATemporaryCopy(t *testing.T) {
 	s, err := gather(t, project(t), Sources{Image: "shop.tar"})
 	require.NoError(t, err)
 	_, name, _ := strings.Cut(blobName("layer"), "/")

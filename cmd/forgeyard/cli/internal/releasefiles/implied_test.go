@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-func TestOnlyAnImageOlderThanTheLiveOneCountsAsReplaced(t *testing.T) {
+func TestShipTreatsAnImageAsOutdatedOnlyIfTheLiveImageIsNewer(t *testing.T) {
 	shipped := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 	before, after := shipped.Add(-time.Hour), shipped.Add(time.Hour)
 	deployed := []model.DeployedImage{{ID: "rolled back"}, {ID: "live", Version: "2", Since: shipped, Live: true}, {ID: "first"}}

@@ -115,7 +115,7 @@ func TestImageIsFoundThroughFlagsOrTheServiceFile(t *testing.T) {
 	}
 }
 
-func TestMistakesAreRefusedBeforeAnUpload(t *testing.T) {
+func TestShipRefusesInvalidInputBeforeUploadingAnything(t *testing.T) {
 	files, layout := project(t), Sources{Image: "layout"}
 	for want, c := range map[string]struct {
 		files tree
@@ -159,7 +159,7 @@ func forAMD64(manifest string) string {
 	return `{"platform": {"os": "linux", "architecture": "amd64"}, ` + descriptor(manifest)[1:]
 }
 
-func TestImageWithoutServiceFileRunsOnItsOnlyPort(t *testing.T) {
+func TestImageWithoutAServiceFileUsesItsOnlyExposedPort(t *testing.T) {
 	for name, c := range map[string]struct {
 		exposed string
 		port    int

@@ -51,7 +51,7 @@ func TestDotenvFileIsParsedInAnyEncoding(t *testing.T) {
 	}
 }
 
-func TestDotenvWarnsOfWhatOtherToolsExpand(t *testing.T) {
+func TestDotenvParserWarnsAboutValuesThatAShellWouldExpand(t *testing.T) {
 	for value, form := range map[string]string{
 		`db://$HOST/x`: "$NAME", `"db://$HOST"`: "$NAME", `${HOST:-x}`: "${…}", `$(cat key)`: "$(…)", `pa$$word`: "$$", "\"a\n$B\"": "$NAME", `"a\\$B"`: "$NAME",
 		`'$HOST'`: "", `"\$HOST"`: "", `5$`: "", `a # $HOST`: "", `"a" # "$HOST"`: "",

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestConfirmationPromptCountsAStoppingHostAsDisconnected(t *testing.T) {
+func TestHostThatIsShuttingDownCountsAsDisconnected(t *testing.T) {
 	e := model.Environment{Hosts: []model.HostStatus{{Name: "a", Present: true}, {Name: "b", Present: true, Stopping: true}, {Name: "c"}}}
 	connected, absent := splitByPresence(e, []string{"a", "b", "c"})
 	require.Equal(t, []string{"a"}, connected)

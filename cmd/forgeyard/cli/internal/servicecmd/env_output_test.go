@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestOneDateForSinceAndUntilMeansThatDay(t *testing.T) {
+func TestSameDateInSinceAndUntilSelectsThatWholeDay(t *testing.T) {
 	now := time.Date(2026, 3, 5, 12, 0, 0, 0, time.FixedZone("", 3600))
 	for _, c := range []struct{ since, until, want string }{
 		{"2026-03-01", "2026-03-01", "2026-03-01T22:59:59.999Z"},
@@ -42,7 +42,7 @@ func TestOutputOfAFailedRevisionIsQuotedWithoutColourCodes(t *testing.T) {
 	require.Equal(t, "\nthe candidate's last lines:\n  ERROR\tno database\n  bye", got)
 }
 
-func TestTransferToASlowReaderStopsWhenItsConfirmationIsDue(t *testing.T) {
+func TestExecOutputTransferToASlowReaderEndsInTimeToAcknowledgeTheOutput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		written := 0
 		write := untilConfirmationIsDue(func(model.Chunk) error { written++; <-time.After(4 * time.Second); return nil })

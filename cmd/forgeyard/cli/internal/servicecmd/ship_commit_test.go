@@ -60,7 +60,7 @@ func TestGitHubJobTriggeredByAnotherWorkflowRecordsTheCommitItBuilt(t *testing.T
 	}
 }
 
-func TestJobRecordsTheCommitOfItsWorkspace(t *testing.T) {
+func TestShipInACIJobRecordsTheCheckedOutCommit(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(t.TempDir())
 	git := func(args ...string) string {

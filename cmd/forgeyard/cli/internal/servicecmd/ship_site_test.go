@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-func TestShipReportsTheStatusOfTheSite(t *testing.T) {
+func TestShipReportsTheHTTPStatusOfTheDeployedWebsite(t *testing.T) {
 	for _, c := range []struct {
 		status        int // the site's HTTP status; 0 means that its port is closed
 		maintenance   bool

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAdviceRepeatsTheEndpointOfAnotherFleet(t *testing.T) {
+func TestSuggestedCommandsKeepTheEndpointFlagOfANonDefaultFleet(t *testing.T) {
 	const advice = "run: forgeyard env stop shop/production; see forgeyard explain"
 	for variable, want := range map[string]string{
 		"https://10.0.0.1:7480":                       "run: forgeyard --endpoint 'https://10.0.0.2:7480' env stop shop/production; see forgeyard explain",

@@ -41,7 +41,7 @@ func writeFiles(t *testing.T, files map[string]string) (root string) {
 	return root
 }
 
-func TestUninstallNamesWhatItLeavesOnAHost(t *testing.T) {
+func TestUninstallListsWhatRemainsOnTheHost(t *testing.T) {
 	root := writeFiles(t, map[string]string{
 		"/bin/systemctl": "#!/bin/sh", "/var/lib/forgeyard-host/volume": "rows", "/etc/machine-id": "4f2a\n",
 		"/etc/systemd/system/forgeyard-keeper.service": "ExecStartPre=-/usr/bin/env ip address replace 198.18.0.1/32 dev lo scope host",
@@ -54,7 +54,7 @@ func TestUninstallNamesWhatItLeavesOnAHost(t *testing.T) {
 	require.FileExists(t, root+"/var/lib/forgeyard-host/volume")
 }
 
-func TestOnlyACopyOfAnEarlierBinaryIsReplacedByALink(t *testing.T) {
+func TestCommandInPathBecomesASymlinkOnlyIfItIsAnOlderForgeyardBinary(t *testing.T) {
 	const command, current = "/usr/local/bin/forgeyard", "#!/bin/sh\necho '  \"latest_feature\": 42'"
 	for content, want := range map[string]struct{ content, output string }{
 		"first": {current, "now a link"}, "previous": {current, "now a link"}, current: {current, "^$"}, "a wrapper": {"a wrapper", "^warning"},

@@ -46,7 +46,7 @@ func newServer() Hosts {
 	return Hosts{Volumes: none, VolumesNow: none, Empty: []string{"empty"}}
 }
 
-func TestLostHomesAreListedWithDatabasesFirst(t *testing.T) {
+func TestLostVolumesAreRestoredForDatabasesBeforeApplications(t *testing.T) {
 	volumes := map[string][]string{"empty": {"kept-disk"}, "survivor": {"fine"}, "new": {"moved-disk"}}
 	hosts := Hosts{Volumes: volumes, VolumesNow: volumes, Successors: map[string]string{"old": "new"}, Empty: []string{"empty", "new"}}
 	r := Recover([]service.Environment{
@@ -68,7 +68,7 @@ func TestLostHomesAreListedWithDatabasesFirst(t *testing.T) {
 	require.Equal(t, []string{"cache"}, r.Revivals[1].After)
 }
 
-func TestRecoveryStartsWhatRanBefore(t *testing.T) {
+func TestRecoveryStartsTheEnvironmentsThatWereRunningBefore(t *testing.T) {
 	db, cache, copied := at("db", "empty"), withoutBackup(at("cache", "empty")), withoutBackup(at("db-copy", "empty"))
 	app, staging := withoutVolumes(at("app", "", "db", "cache")), withoutVolumes(at("staging", "", "db-copy"))
 	archive := stopped(at("archive", "empty"))
@@ -114,7 +114,7 @@ func TestDatabaseStopsAfterEveryApplication(t *testing.T) {
 	require.Equal(t, []Turn{{Environment: "a"}, {Environment: "b", After: []string{"a"}}}, StopOrder([]service.Environment{at("a", "", "b"), at("b", "", "a")}))
 }
 
-func TestLastBackupIsRefusedUnlessEveryStopCanBeConfirmed(t *testing.T) {
+func TestFinalBackupIsRefusedUnlessHostsCanConfirmThatTheirServicesStopped(t *testing.T) {
 	shipping, away := at("shop", "empty"), at("shop", "empty")
 	shipping.Latest, away.Hosts[0].Present = &service.Rollout{Action: service.Deploy, State: service.Running}, false
 	for want, e := range map[string]service.Environment{"has a rollout in progress": shipping, "survivor is absent": away} {
@@ -131,7 +131,7 @@ func TestLastBackupIsRefusedUnlessEveryStopCanBeConfirmed(t *testing.T) {
 	require.ErrorContains(t, CheckStillStopped([]service.Environment{shop, at("blog", "")}, map[string]string{"shop": "stop"}), "started blog meanwhile")
 }
 
-func TestOnlyAReplacedMachineIsRetired(t *testing.T) {
+func TestOldServerIsUninstalledOnlyAfterItHasBeenReplaced(t *testing.T) {
 	for _, c := range []struct {
 		facts RetirementFacts
 		want  string
