@@ -121,13 +121,13 @@ func Command(build string) *cobra.Command {
 	f := cmd.Flags()
 	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:7444"}, "addresses at which daemons accept agents, tried in random order")
 	f.StringVar(&cfg.Dir, "dir", "/var/lib/forgeyard-agent", "the agent's own directory")
-	f.IntVar(&cfg.Slots, "slots", 1, "jobs that run at a time")
-	f.StringSliceVar(&cfg.Labels, "label", nil, "labels that jobs may ask for")
-	f.StringVar(&cfg.SecretsDir, "secrets-dir", "", "`directory` with one file for each secret that jobs may name")
+	f.IntVar(&cfg.Slots, "slots", 1, "maximum number of jobs that run at the same time")
+	f.StringSliceVar(&cfg.Labels, "label", nil, "labels of this agent, which jobs can require")
+	f.StringVar(&cfg.SecretsDir, "secrets-dir", "", "`directory` with one file for each secret that jobs may request")
 	f.DurationVar(&cfg.Grace, "grace", 30*time.Second, "how long running jobs may continue after the agent is told to stop")
-	f.IntVar(&limits.Processes, "max-processes", 1024, "processes that one job may have at a time")
-	f.Var((*size)(&limits.Disk), "max-disk", "bytes that one job may have in its directories, its caches included")
-	f.Var(&cacheSpace, "max-cache", "bytes of caches that are kept between jobs; 0 keeps none")
+	f.IntVar(&limits.Processes, "max-processes", 1024, "maximum number of processes of one job")
+	f.Var((*size)(&limits.Disk), "max-disk", "maximum disk space of one job in bytes, including its caches")
+	f.Var(&cacheSpace, "max-cache", "maximum size in bytes of the caches kept between jobs; 0 disables caching")
 	f.Var((*size)(&limits.DiskFree), "min-disk-free",
 		"free bytes to keep on the disk of --dir; with less, the largest jobs are killed, and with less than half, logs pause")
 	containers.declare(cmd)
@@ -144,7 +144,7 @@ func withSetupHint(err error) error {
 		return err
 	}
 	return unread.Wrap(unread.Err, "an agent needs a certificate, its key and the authority's certificate").
-		Hinted("write them where ca.key is: forgeyard pki issue agent NAME; then name them here with --cert, --key and --ca, and daemons with --endpoints")
+		Hinted("create them where ca.key is: forgeyard pki issue agent NAME; then name them here with --cert, --key and --ca, and daemons with --endpoints")
 }
 
 // idle is how long a daemon may be silent before an agent disconnects. If all agents are connected to a daemon that has

@@ -18,7 +18,7 @@ const superviseName = "supervise"
 func supervise() *cobra.Command {
 	return &cobra.Command{
 		Use: superviseName, Hidden: true, Args: cobra.NoArgs,
-		Short: "Run one job's processes for an agent (started by it)",
+		Short: "Run one job's processes (started only by an agent)",
 		RunE:  func(*cobra.Command, []string) error { return runner.Supervise() },
 	}
 }

@@ -61,7 +61,7 @@ func (a *app) configCheckCommand() *cobra.Command {
 			}})
 		},
 	}
-	c.Flags().BoolVar(&syntaxOnly, "syntax-only", false, "do not read the files that it names: for another machine's configuration")
+	c.Flags().BoolVar(&syntaxOnly, "syntax-only", false, "skip the files that the configuration refers to, as when it is for another machine")
 	return c
 }
 

@@ -161,7 +161,7 @@ func (f *fleetApp) overwriteFlag(c *cobra.Command) *cobra.Command {
 
 func (f *fleetApp) planCommand() *cobra.Command {
 	return f.overwriteFlag(&cobra.Command{
-		Use: "plan [MACHINE…]", Short: "Show how the machines differ from the folder", Args: shell.Args(0, -1, "[MACHINE…]"),
+		Use: "plan [MACHINE…]", Short: "Show how the machines differ from the fleet's folder", Args: shell.Args(0, -1, "[MACHINE…]"),
 		Long: "Show the files that apply would change and the units that it would restart. It changes no machine, and exits 5 if apply would refuse.",
 		RunE: func(c *cobra.Command, named []string) error {
 			in, hosts, err := f.open(named)
@@ -279,7 +279,7 @@ func (f *fleetApp) addCommand() *cobra.Command {
 		Use: "add daemon|agent|deploy-host MACHINE…", Short: "Add machines to fleet.yaml, and apply it",
 		Args: shell.Args(2, -1, "daemon|agent|deploy-host MACHINE…"),
 		Long: "Add machines to fleet.yaml, and apply the folder to the whole fleet. " +
-			"A new daemon changes what the others and the agents connect to, so they restart one at a time.",
+			"A new daemon changes the address lists of the other daemons and the agents, so they restart one at a time.",
 		Example: "  forgeyard fleet add agent 10.0.0.22 10.0.0.23", ValidArgs: kinds,
 		RunE: func(c *cobra.Command, given []string) error {
 			kind := slices.Index(kinds, given[0])
@@ -344,6 +344,6 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 				"; to see when they expire: "+f.onThisFleet("forgeyard pki status"))
 		},
 	}
-	c.Flags().BoolVar(&secrets, "secrets", false, "instead, replace the key of stored secrets, and encrypt them again")
+	c.Flags().BoolVar(&secrets, "secrets", false, "rotate the encryption key of stored secrets instead of renewing certificates")
 	return c
 }

@@ -96,7 +96,7 @@ func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
 	if move.Snapshot() != "" {
 		danger := cmp.Or(successor, "a new server may be restoring this fleet") +
 			"; whatever is written there is missing here, and both servers would run the workers and the backups"
-		if err := f.confirm(ctx, yes, danger, "Is any new server switched off, and may its writes be lost?"); err != nil {
+		if err := f.confirm(ctx, yes, danger, "Is the new server, if there is one, switched off, and may its writes be lost?"); err != nil {
 			return err
 		}
 	}

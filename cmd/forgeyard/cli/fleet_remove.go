@@ -17,7 +17,7 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 		Use: "remove MACHINE | remove --all | remove --here", Short: "Take a machine out of the fleet, and uninstall it", Args: shell.Args(0, 1, "MACHINE"),
 		Long: "Take a machine out of the cluster, revoke its certificates, and delete Forgeyard's units, users, keys and data there. " +
 			"The database, the artifact store and the data of services stay. " +
-			"--here uninstalls an old server after a move, wherever its name leads by now, and contacts no other machine of the fleet.",
+			"--here uninstalls an old server after a move, even if its name now points to the new server, and contacts no other machine of the fleet.",
 		Example: "  forgeyard fleet remove 10.0.0.22 --yes\n  forgeyard fleet remove 10.0.0.13 --lost --yes",
 		RunE: func(c *cobra.Command, named []string) error {
 			if here && len(named) > 0 {

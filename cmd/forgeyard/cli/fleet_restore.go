@@ -45,7 +45,7 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	var o restoreFlags
 	c := &cobra.Command{
 		Use: "restore RECOVERY-FILE", Short: "Bring a lost fleet back from its backup", Args: shell.Args(1, 1, "RECOVERY-FILE"),
-		Long: "Restore the folder, the database and the artifact store, install the machines that are empty, and connect those that have survived. " +
+		Long: "Restore the fleet's folder, database and artifact store. Install Forgeyard on new machines, and reconnect the surviving ones. " +
 			"With --data it also restores every environment that has a backup, and starts the others on empty volumes; " +
 			"it never replaces files that a host has. Without --data it prints those steps. " +
 			"It refuses a database that is not empty, and a fleet that still runs. This machine needs restic, pg_restore, and room for the snapshot.",
@@ -94,10 +94,10 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	flags.StringVar(&o.secrets, "secrets", "", ".env `file` with new keys for the bucket")
 	flags.StringVar(&o.repository, "repository", "", "new `address` of the repository")
 	flags.StringVar(&o.Binary, "binary", "", "`file` with the Linux binary for the machines (default: that of the snapshot)")
-	flags.StringVar(&o.confirm, "confirm", "", "the cluster's `name`, instead of typing it")
+	flags.StringVar(&o.confirm, "confirm", "", "confirm with the cluster's `name` instead of typing it at the prompt")
 	flags.BoolVar(&o.dryRun, "dry-run", false, "only plan, and verify the whole snapshot; with --postgres, also load it into a scratch database")
-	flags.BoolVar(&o.folderOnly, "folder-only", false, "only write the folder, for a fleet that still runs")
-	flags.BoolVar(&o.Data, "data", false, "also restore the environments' backups in dependency order (uses), and wait until all are healthy")
+	flags.BoolVar(&o.folderOnly, "folder-only", false, "restore only the fleet's folder, for a fleet that is still running")
+	flags.BoolVar(&o.Data, "data", false, "also restore the environments' data, dependencies first, and wait until all are healthy")
 	c.MarkFlagsMutuallyExclusive("dry-run", "folder-only")
 	c.MarkFlagsMutuallyExclusive("data", "folder-only")
 	c.MarkFlagsMutuallyExclusive("cas", "folder-only")

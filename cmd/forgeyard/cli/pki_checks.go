@@ -41,7 +41,7 @@ func (a *app) checkCluster(ctx context.Context, want fsm.ClusterID) error {
 	if err == nil && !status.ClusterID.IsZero() && status.ClusterID != want {
 		return fleetchoice.ErrAmbiguous.Because("the files belong to cluster %s, but this command calls cluster %s at %s; nothing was changed",
 			want, status.ClusterID, strings.Join(a.EndpointNames(), ", ")).
-			Hinted("load the file env of the right fleet's folder, or give --endpoint")
+			Hinted("source the file `env` in the right fleet's folder, or give --endpoint")
 	}
 	return err
 }

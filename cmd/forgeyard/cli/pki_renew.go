@@ -221,7 +221,7 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 	}
 	c.Flags().StringVar(&dir, "dir", "pki", "directory of the authority, to find a holder's certificates")
 	c.Flags().StringVar(&serial, "serial", "", "the certificate's serial, as pki status -o wide shows it")
-	c.Flags().StringVar(&req.Reason, "reason", "", "why, for the audit log")
+	c.Flags().StringVar(&req.Reason, "reason", "", "the reason, which is recorded in the audit log")
 	c.Flags().BoolVar(&req.DryRun, "dry-run", false, "show what would happen and change nothing")
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	return c

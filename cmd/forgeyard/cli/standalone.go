@@ -83,7 +83,7 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 	}
 	databaseFlags(c.Flags(), &db)
 	c.Flags().StringVar(&dir, "dir", "~/.local/share/forgeyard", "`directory` for keys, settings and data")
-	c.Flags().IntVar(&slots, "slots", min(runtime.NumCPU(), 4), "jobs that run at a time")
+	c.Flags().IntVar(&slots, "slots", min(runtime.NumCPU(), 4), "maximum number of jobs that run at the same time")
 	if deps.HostKeep != nil && deps.HostRun != nil {
 		c.Flags().BoolVar(&asHost, "host", false, "also run services here, as the host named local; jobs can then read their secrets")
 	}

@@ -39,7 +39,7 @@ func addCommand() *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&observer, "observer", false, "join without a log or a vote")
+	cmd.Flags().BoolVar(&observer, "observer", false, "join as an observer, which has no Raft log and no vote")
 	return cmd
 }
 

@@ -42,7 +42,7 @@ func KeepCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "keep", Short: "Run this machine's services and their public ports", Args: cobra.NoArgs,
 		Long: "Starts, probes and restarts the services that are deployed to this machine, and owns their public ports. " +
-			"It needs no daemon; `forgeyard host run` brings it new orders. " +
+			"It needs no daemon; `forgeyard host run` tells it what to run. " +
 			"On SIGINT or SIGTERM it waits up to 30 s for a balancer that checks this host to remove it, and then drains and stops the services. " +
 			"On SIGUSR2 it executes its binary anew once no rollout, watch or command runs, and no service notices.",
 		Example: "  forgeyard host keep --dir ~/host --bind 10.0.0.31",
@@ -79,13 +79,14 @@ func KeepCommand() *cobra.Command {
 		"whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none (default private, and over HTTPS only for the address)")
 	f.StringVar(&cfg.ProxyProtocol, "proxy-protocol", "",
 		"`list` of the addresses and CIDR ranges of balancers that may use the PROXY protocol; --trusted-proxies then defaults to none")
-	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "", "`command` that runs images, with its global options (default: last used, podman or docker)")
+	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "",
+		"`command` that runs images, with its global options (default: the one used last, or else podman or docker)")
 	f.StringVar(&cfg.ContainerArgs, "container-args", "", "further `options` of its run command, such as \"--memory 2g\"")
 	f.StringVar(&cfg.Images, "images", "", "`list` of the environments that may run images, such as shop/production,blog/* or none (default: all)")
 	f.StringVar(&cfg.LogSize, "log-size", "", "`size` limit for each environment's output, and for its request log (default 100MiB)")
-	f.Uint16Var(&cfg.HTTPPort, "http-port", 80, "`port` for domains, their redirects and their challenges")
-	f.Uint16Var(&cfg.HTTPSPort, "https-port", 443, "`port` for domains with a certificate")
-	f.StringVar(&cfg.LinkUser, "link-user", "", "`account` of forgeyard host run, if it is not this one")
+	f.Uint16Var(&cfg.HTTPPort, "http-port", 80, "HTTP `port` for domains, redirects to HTTPS and ACME challenges")
+	f.Uint16Var(&cfg.HTTPSPort, "https-port", 443, "HTTPS `port` for domains with a certificate")
+	f.StringVar(&cfg.LinkUser, "link-user", "", "user `account` of forgeyard host run, if it differs from this process's")
 	return cmd
 }
 
@@ -93,7 +94,7 @@ func KeepCommand() *cobra.Command {
 func UserCommand() *cobra.Command {
 	var change host.UserChange
 	cmd := &cobra.Command{
-		Use: "user PROJECT/NAME", Short: "Show or change who runs an environment on this machine", Args: cobra.ExactArgs(1),
+		Use: "user PROJECT/NAME", Short: "Show or change the user that runs an environment here", Args: cobra.ExactArgs(1),
 		Long: "Run it as root on the host. A change converts the owners of the environment's data and volumes, so stop the environment first. " +
 			"If the command is interrupted, the environment does not start until you have repeated it.",
 		Example: "  forgeyard host user shop/production --namespace",
@@ -148,7 +149,7 @@ func RunCommand(build string) *cobra.Command {
 	var dir, cert, key, ca string
 	cmd := &cobra.Command{
 		Use: "run", Short: "Connect this machine's keeper to the fleet", Args: cobra.NoArgs,
-		Long: "Passes orders and downloads from a daemon to `forgeyard host keep`, and its reports back. It stores nothing, " +
+		Long: "Passes each environment's desired state and files from a daemon to `forgeyard host keep`, and returns its reports. It stores nothing, " +
 			"and stopping it never affects a service. It needs a certificate from `forgeyard pki issue host`.",
 		Example: "  forgeyard host run --dir ~/host --endpoints 10.0.0.11:7444,10.0.0.12:7444",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -189,7 +190,7 @@ func loadIdentity(cert, key, ca string) (*pki.Identity, error) {
 	identity, err := pki.Load(cert, key, ca)
 	if unread := (*pki.Error)(nil); errors.As(err, &unread) && errors.Is(err, fs.ErrNotExist) {
 		return nil, unread.Wrap(unread.Err, "a host needs a certificate, its key and the authority's certificate").
-			Hinted("write them where ca.key is: forgeyard pki issue host NAME; then name them here with --cert, --key and --ca, and daemons with --endpoints")
+			Hinted("create them where ca.key is: forgeyard pki issue host NAME; then name them here with --cert, --key and --ca, and daemons with --endpoints")
 	} else if err != nil {
 		return nil, err
 	}

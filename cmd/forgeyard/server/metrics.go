@@ -126,7 +126,7 @@ func (m *Metrics) settle(ctx context.Context) error {
 			select {
 			case <-run.ended:
 			case <-ctx.Done():
-				return fmt.Errorf("a collector of metrics does not end: %w", ctx.Err())
+				return fmt.Errorf("a metrics collector is hanging: %w", ctx.Err())
 			}
 		}
 	}

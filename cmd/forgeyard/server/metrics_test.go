@@ -103,7 +103,7 @@ func TestSlowCollectorDoesNotBlockAMetricsScrape(t *testing.T) {
 		require.EqualValues(t, 1, hung.asked.Load(), "one that hangs is not asked again")
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
-		require.ErrorContains(t, m.settle(gone), "does not end")
+		require.ErrorContains(t, m.settle(gone), "is hanging")
 		close(release)
 		require.NoError(t, m.settle(t.Context()))
 		names = scrape()

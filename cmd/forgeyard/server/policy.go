@@ -48,7 +48,7 @@ func permitted(w http.ResponseWriter, r *http.Request, route access.Route, calle
 	case !caller.MaySomewhere(p):
 		return errDenied.Because("%s lacks the permission %s", caller, p)
 	case route.Scope == nil:
-		return errDenied.Because("%s has %s only for some names, and this concerns the whole fleet", caller, p)
+		return errDenied.Because("%s has %s only for some resources, but this request concerns the whole fleet", caller, p)
 	case route.Scope.Name == nil:
 		return nil
 	}

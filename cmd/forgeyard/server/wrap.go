@@ -29,7 +29,7 @@ var (
 		Hint: "use the command line, or the console of this daemon",
 	}
 	errContentType = &access.Fault{
-		Status: http.StatusUnsupportedMediaType, Code: "FY-API-011", Message: "the body is not of the type that this path takes",
+		Status: http.StatusUnsupportedMediaType, Code: "FY-API-011", Message: "the request body has a content type that this path does not accept",
 		Hint: "send Content-Type: application/json; an upload sends application/octet-stream",
 	}
 	errHeader = &access.Fault{

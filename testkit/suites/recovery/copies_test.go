@@ -46,7 +46,7 @@ func TestNodeWithARestoredDataDirectoryDoesNotVote(t *testing.T) {
 
 	s.copyDir(backup, c.DataDir())
 	c.Proxy().Cut()
-	require.Regexp(t, `(?s)restored from a backup.*node \w+ has seen start 2.*FY-STORE-009`, s.exits(c))
+	require.Regexp(t, `(?s)restored from a backup.*node \w+ has seen boot count 2.*FY-STORE-009`, s.exits(c))
 	require.NoError(t, s.Partition(c.Name, false))
 	require.Contains(t, s.exits(c), "FY-STORE-009", "it remembers, although it reaches no witness")
 
@@ -57,7 +57,7 @@ func TestNodeWithARestoredDataDirectoryDoesNotVote(t *testing.T) {
 	require.NoError(t, a.Resume(s.ctx()))
 	epoch := s.number("SELECT max(epoch) FROM coordination.fence")
 	s.copyDir(backup, c.DataDir())
-	require.Contains(t, s.exits(c), "PostgreSQL has seen start 2")
+	require.Contains(t, s.exits(c), "PostgreSQL has seen boot count 2")
 	require.Equal(t, epoch, s.number("SELECT max(epoch) FROM coordination.fence"))
 
 	require.NoError(t, b.Resume(s.ctx()))

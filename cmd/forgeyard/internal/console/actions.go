@@ -22,11 +22,12 @@ import (
 )
 
 var errCSRF = &access.Fault{
-	Status: http.StatusForbidden, Code: "FY-AUTH-031", Message: "the form is not from this session", Hint: "load the page again and repeat the action",
+	Status: http.StatusForbidden, Code: "FY-AUTH-031", Message: "the form was not loaded in this sign-in session",
+	Hint: "load the page again and repeat the action",
 }
 
 var errMoved = &access.Fault{
-	Status: http.StatusConflict, Code: "FY-API-030", Message: "what you confirmed has changed since the console asked",
+	Status: http.StatusConflict, Code: "FY-API-030", Message: "the state has changed since the confirmation page was shown",
 	Hint: "go back, look again, and repeat the action if you still want it",
 }
 

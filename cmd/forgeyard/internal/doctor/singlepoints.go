@@ -24,7 +24,7 @@ func singlePoints(in Input) (found []health.Finding) {
 	}
 	var postgres, store string
 	if in.Database.Error == "" && in.Locations.Standbys.Count == 0 {
-		postgres = "it shows no standby; a managed server may have one all the same"
+		postgres = "it reports no standby, although a managed server may have a hidden one"
 	}
 	if in.Settings.StoreDir != "" && in.Locations.Store != "" {
 		store = "it is a directory on " + in.Locations.Store

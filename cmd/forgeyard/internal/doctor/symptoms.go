@@ -129,7 +129,7 @@ func (e *Examiner) storeSymptoms(ctx context.Context) []health.Finding {
 	case !errors.As(err, &fault):
 	case errors.Is(fault, storesite.ErrOtherSite):
 		return []health.Finding{{
-			Code: health.CodeStoreSite, Severity: health.SeverityFailure, Summary: "the artifact store is not this site's",
+			Code: health.CodeStoreSite, Severity: health.SeverityFailure, Summary: "the artifact store does not belong to this fleet",
 			Evidence: fault.Message, Fix: fault.Hint,
 		}}
 	case strings.HasPrefix(fault.Code, "FY-CAS-"): // This error is about the artifact store, not the database.

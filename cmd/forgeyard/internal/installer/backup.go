@@ -40,7 +40,7 @@ func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
 // archive packs the folder. It fails if the daemons' copy may have changes that this folder lacks.
 func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.FolderArchive, error) {
 	if state.Repository != "" && !b.Overwrite && !b.files().Descends(state.FolderDigest) {
-		return model.FolderArchive{}, plan.ErrBlocked.Because("the backup has the folder of another copy, so %s may be outdated", b.Installer.Folder.Dir).
+		return model.FolderArchive{}, plan.ErrBlocked.Because("the backup holds another copy of the folder, so %s may be outdated", b.Installer.Folder.Dir).
 			Hinted("work with the other copy; if this one is right, add --overwrite to forgeyard fleet backup")
 	}
 	return b.files().Archive(r)

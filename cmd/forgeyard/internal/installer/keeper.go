@@ -30,7 +30,7 @@ func (u units) upgradeKeeper(ctx context.Context, host string) error {
 	case state == "unable" && u.in.RestartKeepers:
 		return u.restartKeeper(ctx, host)
 	case state == "unable":
-		u.in.Note("%s: the keeper stays as it is, because one of the two releases cannot hand services over; "+
+		u.in.Note("%s: the keeper stays as it is, because the old or the new Forgeyard version cannot hand running services over; "+
 			"--restart-keepers replaces it, which interrupts this host's services", host)
 		return nil
 	}

@@ -72,7 +72,8 @@ func (m *Move) depart(ctx context.Context) (d plan.Departure, err error) {
 		return d, err
 	}
 	if state.Repository == "" {
-		return d, plan.ErrBlocked.Because("the fleet has no backup of itself, and moves by way of one").Hinted("set it up; see: forgeyard fleet backup --help")
+		return d, plan.ErrBlocked.Because("the fleet has no backup of itself, which a move to another server needs").
+			Hinted("set it up; see: forgeyard fleet backup --help")
 	}
 	err = m.in.withEnvironments(func(s environments) error {
 		now, err := persist(ctx, s.api.Maintenance)
@@ -282,7 +283,7 @@ func (m *Move) Successor(ctx context.Context) (string, error) {
 // CheckBegun returns an error if no final backup has begun, so that there is nothing to undo.
 func (m *Move) CheckBegun() error {
 	if m.last == nil {
-		return plan.ErrBlocked.Because("the folder %s has no last backup to take back", m.in.Folder.Dir).
+		return plan.ErrBlocked.Because("the folder %s has no final backup (--last) to undo", m.in.Folder.Dir).
 			Hinted("run the command with the folder in which forgeyard fleet backup --last has run")
 	}
 	return nil
@@ -309,7 +310,7 @@ func (m *Move) Resume(ctx context.Context) error {
 		return err
 	}
 	if _, err := m.backUpFleet(ctx); err != nil && ctx.Err() == nil {
-		m.in.Note("warning: the fleet's backup has failed, so a restore may still take this fleet for one that has stopped: %s", explain(err))
+		m.in.Note("warning: the fleet's backup has failed, so a restore may still assume that this fleet has stopped: %s", explain(err))
 	}
 	var failure error
 	var left plan.Recovery

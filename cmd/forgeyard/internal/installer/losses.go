@@ -32,7 +32,7 @@ type Restored struct {
 func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
 	switch lost, err := callWithoutTimeout(ctx, r.in, r.in.Folder.Hosts, API.LostReleases); {
 	case err != nil:
-		outcome.Notes = append(outcome.Notes, fmt.Sprintf("the files of releases cannot be looked for (%v); see: forgeyard cluster doctor", err))
+		outcome.Notes = append(outcome.Notes, fmt.Sprintf("cannot check whether the releases' files exist (%v); see: forgeyard cluster doctor", err))
 	case lost.Count > 0:
 		outcome.Notes = append(outcome.Notes,
 			fmt.Sprintf("releases whose files have gone from the artifact store: %d (%s); ship them again", lost.Count, strings.Join(lost.Newest, ", ")))
@@ -110,7 +110,7 @@ func (r *Restore) revive(ctx context.Context) error {
 	r.outcome.Revived = slices.Sorted(slices.Values(r.progress.Revived))
 	if failure != nil {
 		return plan.ErrRestore.Because("not all environments are back: %s", explain(failure)).
-			Hinted("fix the cause, and repeat the command; it leaves alone what runs. To finish by hand, repeat it without --data")
+			Hinted("fix the cause, and repeat the command; it skips the environments that already run. To finish by hand, repeat it without --data")
 	}
 	r.in.Note("the environments are back after %s", time.Since(began).Round(100*time.Millisecond))
 	if err := r.in.Folder.Backup().ForgetLast(); err != nil {

@@ -92,7 +92,7 @@ func (r *Restore) checkBucket(ctx context.Context) error {
 
 // checkLiveReleases fails if a file of a live application release, which the restored fleet needs at once, is neither in the snapshot nor in the bucket.
 func (r *Restore) checkLiveReleases(ctx context.Context) (notes []string, err error) {
-	const unchecked = "the files of the live releases were not looked for in the bucket: "
+	const unchecked = "the bucket was not checked for the files of the live releases: "
 	switch {
 	case !r.hasBucket() || r.snapshot.HasStore():
 		return nil, nil

@@ -132,7 +132,7 @@ func (r *Restore) explain(ctx context.Context, err error) error {
 		return ctx.Err()
 	case errors.Is(err, fleetbackup.ErrForked):
 		return plan.ErrRestore.Because("%v", err).
-			Hinted("choose one with --snapshot ID; if the real fleet still runs, end the fork: forgeyard fleet backup --accept")
+			Hinted("choose one with --snapshot ID; if the real fleet still runs, mark its snapshots as the valid ones: forgeyard fleet backup --accept")
 	case r.snapshot.Others != "":
 		return plan.ErrRestore.Because("%v", err).Hinted("fix the cause, or name one of these with --snapshot: %s", r.snapshot.Others)
 	}

@@ -25,7 +25,7 @@ import (
 
 var errFolder = &cluster.Error{
 	Kind: cluster.StorageFailure, Code: "FY-FLEET-001", Message: "the fleet's folder cannot be used",
-	Hint: "correct what is named; --dir names the folder that forgeyard init wrote",
+	Hint: "fix the reported problem; --dir names the folder that forgeyard init wrote",
 }
 
 // Role is a function of a machine, such as daemon or agent. Its value is the key of the corresponding list in fleet.yaml.

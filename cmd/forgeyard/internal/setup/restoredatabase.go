@@ -159,7 +159,7 @@ func (d Database) Rehearse(ctx context.Context, dir string, s fleetbackup.Snapsh
 // leftBehind returns an error that lists what a restore drill could not drop. It quotes loadErr instead of wrapping it, because
 // the CLI prints only one error of a chain, and would print just "interrupted" if the load was cancelled.
 func (d Database) leftBehind(roles []string, loadErr, dropErr error) error {
-	message := "the drill has not cleaned up"
+	message := "the restore drill could not clean up"
 	if loadErr != nil {
 		message = fmt.Sprintf("the drill has failed (%v), and has not cleaned up", loadErr)
 	}

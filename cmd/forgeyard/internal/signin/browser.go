@@ -174,7 +174,7 @@ func (s *Sessions) start(w http.ResponseWriter, r *http.Request) {
 		State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Redirect: s.origin(r) + callbackPath, Next: r.URL.Query().Get("next"),
 	}
 	if f.Next != "" && !isConsolePage(f.Next) {
-		s.refuse(w, "", access.ErrBadRequest.Because("a sign-in leads only to a page of this console"))
+		s.refuse(w, "", access.ErrBadRequest.Because("a sign-in can redirect only to a page of this console"))
 		return
 	}
 	var err error

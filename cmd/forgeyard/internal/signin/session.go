@@ -189,7 +189,7 @@ func (s *Sessions) routes() []access.Route {
 	ended := access.JSONOf[model.SessionRevocation]()
 	return []access.Route{
 		{Method: http.MethodGet, Pattern: "/v1/login", Handler: access.JSON(s.loginPage), Doc: &access.Doc{
-			Summary: "Where a browser signs the command line in", Response: access.JSONOf[model.LoginPage](),
+			Summary: "Sign in with a browser on behalf of the command line", Response: access.JSONOf[model.LoginPage](),
 		}},
 		{Method: http.MethodPost, Pattern: "/v1/login", Handler: access.JSON(s.login), Doc: &access.Doc{
 			Summary: "Trade the code of a sign-in for a token", Request: access.JSONOf[model.LoginRequest](), Response: access.JSONOf[model.Login](),

@@ -96,7 +96,7 @@ func (k *Keeper) Routes() []access.Route {
 			Method: http.MethodPost, Pattern: Path, Permission: access.ClusterRecover, StepUp: true,
 			Audit: "cluster.recover_store", Handler: http.HandlerFunc(k.serve),
 			Doc: &access.Doc{
-				Summary: "Make the artifact store this site's", Request: access.JSONOf[model.StoreRecoveryRequest](),
+				Summary: "Make this fleet the artifact store's owner", Request: access.JSONOf[model.StoreRecoveryRequest](),
 				Response: access.JSONOf[model.StoreRecovery](),
 			},
 		},

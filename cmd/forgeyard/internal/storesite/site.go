@@ -29,8 +29,8 @@ const (
 
 // ErrOtherSite means that another copy of the cluster owns or uses the artifact store, so this one must not delete anything in it.
 var ErrOtherSite = &cluster.Error{
-	Kind: cluster.MembershipConflict, Code: "FY-CAS-020", Message: "the artifact store is not this site's alone, so nothing is deleted in it",
-	Hint: "if this is a copy of a site, stop it and give it a store of its own; if it is the only site: forgeyard cluster recover store",
+	Kind: cluster.MembershipConflict, Code: "FY-CAS-020", Message: "another copy of this cluster may use the artifact store, so nothing is deleted in it",
+	Hint: "if this fleet is a restored copy, stop it and give it a store of its own; if there is no other copy: forgeyard cluster recover store",
 }
 
 // record is the content of the note "site", which names the store's owner. Its zero value means that the store has no such note.
@@ -160,9 +160,9 @@ func (k *Keeper) Owns(ctx context.Context) error {
 	case own.mayClaim && found.Highest < own.Generation:
 		return k.name(ctx, k.notes, own.StoreSite, found)
 	case found.Generation == 0:
-		return ErrOtherSite.Because("the artifact store names no site, and this site is %s; nothing is deleted in it", own.StoreSite)
+		return ErrOtherSite.Because("the artifact store records no owner, and this fleet is %s; nothing is deleted in it", own.StoreSite)
 	}
-	return ErrOtherSite.Because("the artifact store names %s, and this site is %s; nothing is deleted in it", found.StoreSite, own.StoreSite)
+	return ErrOtherSite.Because("the artifact store belongs to %s, and this fleet is %s; nothing is deleted in it", found.StoreSite, own.StoreSite)
 }
 
 func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own model.StoreSite, found record) error {
@@ -198,7 +198,7 @@ func (k *Keeper) MayDelete(ctx context.Context) error {
 		return err
 	}
 	if user != "" {
-		return ErrOtherSite.Because("%s of another site uses the artifact store too; nothing is deleted in it", user)
+		return ErrOtherSite.Because("%s of another copy of this cluster uses the artifact store too; nothing is deleted in it", user)
 	}
 	now := time.Now()
 	k.alone.Store(&now)

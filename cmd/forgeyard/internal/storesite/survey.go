@@ -23,8 +23,8 @@ const maxGeneration = 1 << 53
 
 var (
 	errInUse = &cluster.Error{
-		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-008", Message: "another site uses the artifact store; nothing was changed",
-		Hint: "for a drill, give this site its own cas.url and publishers; to replace the other site, stop it, or add --take-store",
+		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-008", Message: "another copy of this cluster uses the artifact store; nothing was changed",
+		Hint: "for a drill, give this fleet its own cas.url and publishers; to replace the other copy, stop it, or add --take-store",
 	}
 	errGeneration = &cluster.Error{
 		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-009", Message: "the generation cannot be used; nothing was changed",
@@ -71,7 +71,8 @@ func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time
 			fmt.Sprintf("the artifact store cannot be read (%v). Once it can, or to begin an empty one: forgeyard cluster recover store", err))
 	case s.URL != "" && out.Site.Generation == 0:
 		out.Notes = append(out.Notes,
-			"the artifact store names no site, so a site of an earlier release may use it. If none does, afterwards: forgeyard cluster recover store")
+			"the artifact store records no owner, so a fleet with an older Forgeyard may still use it. "+
+				"If none does, run after the recovery: forgeyard cluster recover store")
 	}
 	silent := map[string]bool{}
 	for _, p := range found {
@@ -80,7 +81,7 @@ func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time
 		} else if p.Err != nil && !silent[p.Publisher] {
 			silent[p.Publisher] = true
 			out.Notes = append(out.Notes,
-				fmt.Sprintf("publisher %s cannot be read (%v). If it has seen a later generation, name one above it with --generation", p.Publisher, p.Err))
+				fmt.Sprintf("publisher %s cannot be read (%v). If it has seen a later generation, give a higher one with --generation", p.Publisher, p.Err))
 		}
 	}
 	return out
@@ -106,7 +107,7 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 	out = model.StoreSurvey{Site: found.StoreSite, Highest: found.Highest}
 	switch {
 	case isBucket(s.URL) && patience < Patience:
-		out.Notes = []string{fmt.Sprintf("the recovery itself will wait %s to learn whether another site uses the bucket", bucketPatience)}
+		out.Notes = []string{fmt.Sprintf("the recovery itself will wait %s to learn whether another copy of this cluster uses the bucket", bucketPatience)}
 		return out, nil
 	case isBucket(s.URL):
 		patience = bucketPatience
@@ -127,9 +128,9 @@ func Refusal(s model.StoreSurvey, c model.StoreChoices) error {
 	case c.TakeStore:
 		return nil
 	case s.InUseBy != "":
-		return errInUse.Because("the artifact store is in use: %s of another site answered through it; nothing was changed", s.InUseBy)
+		return errInUse.Because("the artifact store is in use: %s of another copy of this cluster answered through it; nothing was changed", s.InUseBy)
 	case s.Unanswered != nil && !errors.Is(s.Unanswered, errInUse):
-		return errInUse.Wrap(s.Unanswered, "whether another site uses the artifact store could not be asked; nothing was changed")
+		return errInUse.Wrap(s.Unanswered, "could not check whether another copy of this cluster uses the artifact store; nothing was changed")
 	}
 	return s.Unanswered
 }

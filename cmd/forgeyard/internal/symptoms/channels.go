@@ -65,8 +65,8 @@ func compare(name string, p pointers.Pointer, v fsm.View) (f health.Finding, wro
 		f.Severity, f.Subject, f.Summary = health.SeverityNote, p.Publisher, "the pointers at "+p.Publisher+" could not be compared with their channels"
 		f.Evidence, f.Fix = p.Err.Error(), "check the publisher: forgeyard config show"
 	case got.Cluster == v.ClusterID.String() && got.Generation > v.Generation:
-		f.Evidence = fmt.Sprintf("generation %d wrote the pointer, and this site is in generation %d, so it cannot promote there", got.Generation, v.Generation)
-		f.Fix = "stop the other site, if one runs; then: forgeyard cluster recover database --generation " + fmt.Sprint(uint64(got.Generation+1))
+		f.Evidence = fmt.Sprintf("generation %d wrote the pointer, so this fleet, in generation %d, cannot promote there", got.Generation, v.Generation)
+		f.Fix = "stop any other copy of this cluster; then: forgeyard cluster recover database --generation " + fmt.Sprint(uint64(got.Generation+1))
 	case got.Version == want.Version && (got.Promotion == want.Promotion || got.Promotion == want.Latest):
 		return f, false
 	// The publisher was added after the last promotion.

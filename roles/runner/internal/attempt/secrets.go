@@ -18,7 +18,7 @@ func readSecrets(dir string, names []string) (map[string]string, error) {
 	values := map[string]string{}
 	for _, name := range names {
 		if !model.ValidSecretName(name) {
-			return nil, errors.New("the job names a secret with an invalid name")
+			return nil, errors.New("the job requests a secret with an invalid name")
 		}
 		value, err := "", fs.ErrNotExist
 		if dir != "" {

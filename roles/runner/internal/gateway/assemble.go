@@ -63,7 +63,7 @@ func (s *Sessions) assembled(ctx context.Context, o *wire.Offer) bool {
 		})
 		if err != nil && ctx.Err() == nil {
 			actors.EntryOf(ctx).Failed(err)
-			s.log.Warn("a source was not assembled for an agent of an earlier release", "source", source, "err", err)
+			s.log.Warn("the full source archive could not be assembled for an agent with an older Forgeyard", "source", source, "err", err)
 			_ = backoff.Sleep(ctx, assemblyBackoff)
 		}
 		a.mu.Lock()

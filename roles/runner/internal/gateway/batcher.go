@@ -130,7 +130,7 @@ func (s *Sessions) apply(ctx context.Context, batch []inbound) error {
 		transfers.carried(w.logged)
 	}
 	for _, l := range w.reply() {
-		l.disconnect(&protocolError{what: "the agent has a newer link"})
+		l.disconnect(&protocolError{what: "the agent has a newer connection"})
 	}
 	if w.freed {
 		s.cfg.Wake()

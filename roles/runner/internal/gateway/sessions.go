@@ -285,7 +285,7 @@ func (s *Sessions) register(ctx context.Context, l *session, h wire.Hello) (wire
 	s.live[l.agent] = l
 	s.mu.Unlock()
 	if old != nil {
-		old.disconnect(errors.New("the agent opened a newer link"))
+		old.disconnect(errors.New("the agent opened a newer connection"))
 	}
 	return welcome, nil
 }

@@ -23,7 +23,7 @@ const (
 	maxResumable = 64
 )
 
-var errUploadAbandoned = errors.New("the upload was not continued")
+var errUploadAbandoned = errors.New("the agent did not resume the interrupted upload")
 
 // uploadKey identifies an upload within a lease. Its output name is empty if the blob belongs to a container image.
 type uploadKey struct{ lease, output, digest string }

@@ -111,7 +111,7 @@ func fetchIndex(ctx context.Context, fleet Fleet, in wire.Input, file string) (v
 	}
 	var index v1.Index
 	if err := json.Unmarshal(text, &index); err != nil || len(index.Manifests) != 1 {
-		return v1.Descriptor{}, errors.New("its index does not name one image")
+		return v1.Descriptor{}, errors.New("the image index does not list exactly one image")
 	}
 	return index.Manifests[0], nil
 }

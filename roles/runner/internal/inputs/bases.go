@@ -60,7 +60,7 @@ func (u unpacking) unpackSource(ctx context.Context) (artifact.Contents, error) 
 	}
 	if err != nil {
 		if !errors.Is(err, errNotPrepared) && ctx.Err() == nil {
-			u.cfg.Logger.Warn("a prepared tree cannot be used, so the source is unpacked again", "lease", u.lease, "err", err)
+			u.cfg.Logger.Warn("a source tree that was unpacked in advance cannot be used, so the source is unpacked again", "lease", u.lease, "err", err)
 		}
 		if err = errors.Join(workspace.RemoveAll(u.w.Path(freshTree)), workspace.RemoveAll(u.w.Path(changedTree))); err == nil {
 			had, err = u.unpackOnKeptBase(ctx)
@@ -126,7 +126,7 @@ func (u unpacking) unpackOnKeptBase(ctx context.Context) (artifact.Contents, err
 	had, err := u.withChanges(unpack)
 	if err != nil && !fetched && ctx.Err() == nil {
 		// Retry after any error: a damaged cached base can cause any failure before its digest has been checked.
-		u.cfg.Logger.Warn("a source cannot be unpacked on its cached base; fetching the base again", "lease", u.lease, "err", err)
+		u.cfg.Logger.Warn("a source's changes cannot be applied to its cached base archive; fetching that archive again", "lease", u.lease, "err", err)
 		renew = true
 		return u.withChanges(unpack)
 	}

@@ -74,7 +74,7 @@ func (u *Unpacker) prepareNext(ctx context.Context) (more bool) {
 	tree, found := u.preparations.next(interrupt)
 	if found {
 		if err := u.prepare(ctx, tree); err != nil && ctx.Err() == nil {
-			u.cfg.Logger.Debug("a tree was not prepared, so the next job unpacks its own", "base", tree.base, "err", err)
+			u.cfg.Logger.Debug("a source tree could not be unpacked in advance, so the next job unpacks its own", "base", tree.base, "err", err)
 		}
 	}
 	return found && ctx.Err() == nil
@@ -89,7 +89,7 @@ func (u *Unpacker) prepare(ctx context.Context, tree wantedTree) error {
 	if made, err := u.cfg.Store.MakeRoomForTree(tree.base, tree.bytes, stage); !made {
 		return err
 	}
-	base, err := u.cfg.Store.Open(ctx, baseKey(tree.base), stage, false, func(string) error { return errors.New("its base is no longer kept") })
+	base, err := u.cfg.Store.Open(ctx, baseKey(tree.base), stage, false, func(string) error { return errors.New("the base archive is no longer cached") })
 	if err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ func (s *Seal) decompress(base io.Reader, plain io.Writer) error {
 		return err
 	}
 	if artifact.Digest(hash.Sum(nil)) != s.base {
-		return errors.New("the base does not have the expected digest")
+		return errors.New("the base source archive does not have the expected digest")
 	}
 	return buffered.Flush()
 }
@@ -71,7 +71,7 @@ func (s *Seal) decompress(base io.Reader, plain io.Writer) error {
 const clockTick = 10 * time.Millisecond
 
 // ErrChanged means that a prepared tree no longer matches its checksum.
-var ErrChanged = errors.New("the prepared tree has been changed")
+var ErrChanged = errors.New("the source tree that was unpacked in advance has been modified")
 
 // Claim verifies the tree in dir, deletes the files that the header h lists as removed, and sets the times of the others. It describes the remaining
 // contents. After an error the tree must be discarded.

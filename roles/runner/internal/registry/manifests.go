@@ -235,7 +235,8 @@ func (s *manifestSet) putManifest(r request) error {
 }
 
 func (s *manifestSet) getManifest(r request) error {
-	unknown := &refusal{http.StatusNotFound, "MANIFEST_UNKNOWN", fmt.Sprintf("this job has not pushed and does not need the image %.140q", r.reference)}
+	unknown := &refusal{http.StatusNotFound, "MANIFEST_UNKNOWN",
+		fmt.Sprintf("the image %.140q was pushed neither by this job nor by a job that it needs", r.reference)}
 	image, needed := s.resolve(r.repositoryName(), r.reference)
 	d, err := parseDigest(cmp.Or(image.Digest.String(), r.reference))
 	if err != nil || r.Method == http.MethodHead && !needed && !s.complete(r.Context(), d) {

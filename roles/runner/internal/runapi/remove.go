@@ -28,7 +28,7 @@ func (a *API) removeRoute() access.Route {
 	return access.Route{
 		Method: http.MethodPost, Pattern: "/v1/agents/{id}/remove", Permission: access.ClusterManage,
 		Audit: "agent.remove", Handler: access.JSON(a.removeAgent),
-		Doc: &access.Doc{Summary: "Forget an agent that is away", Request: access.JSONOf[model.AgentRequest](), Response: access.JSONOf[model.AgentDocument]()},
+		Doc: &access.Doc{Summary: "Remove a disconnected agent", Request: access.JSONOf[model.AgentRequest](), Response: access.JSONOf[model.AgentDocument]()},
 	}
 }
 

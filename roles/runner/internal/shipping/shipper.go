@@ -64,7 +64,7 @@ func (sh *Shipper) NewLog(lease string, limit int64) *spool.Spool {
 func (sh *Shipper) FinishEmpty(lease string) {
 	s := spool.New(sh.cfg.Dir, lease, 0, sh.cfg.Space)
 	if err := s.Create(); err != nil {
-		sh.cfg.Logger.Warn("an empty log could not be kept for the next process", "err", err)
+		sh.cfg.Logger.Warn("an empty log could not be saved for upload after the agent's restart", "err", err)
 	}
 	s.End()
 	sh.begin(lease, s)

@@ -92,7 +92,7 @@ func receiveSecrets(ctx context.Context, stream Stream, stall time.Duration) (ma
 			values[f.Secret.Name] = string(f.Secret.Value)
 		}
 	}
-	return nil, &finalError{errors.New("the daemon sends more secrets than a job can name")}
+	return nil, &finalError{errors.New("the daemon sent more secrets than a job can request")}
 }
 
 // progressReader calls tick whenever something was read.

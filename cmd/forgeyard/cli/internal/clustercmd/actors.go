@@ -35,7 +35,7 @@ func (a *app) actorsCommand() *cobra.Command {
 	}
 	c.Flags().BoolVar(&tree, "tree", false, "draw a tree instead of a table")
 	c.Flags().IntVar(&depth, "depth", -1, "levels below the root; -1 is all")
-	c.Flags().StringVar(&path, "path", "", "only this actor and what is under it")
+	c.Flags().StringVar(&path, "path", "", "show only this actor and its descendants")
 	return c
 }
 

@@ -35,9 +35,9 @@ func (a *app) auditCommand() *cobra.Command {
 		},
 	}
 	f := list.Flags()
-	f.StringVar(&actor, "actor", "", "only where the actor contains this")
-	f.StringVar(&action, "action", "", "only where the action contains this")
-	f.StringVar(&target, "target", "", "only where the target contains this")
+	f.StringVar(&actor, "actor", "", "only entries whose actor contains this text")
+	f.StringVar(&action, "action", "", "only entries whose action contains this text")
+	f.StringVar(&target, "target", "", "only entries whose target contains this text")
 	f.DurationVar(&since, "since", 0, "only this far back, such as 24h")
 	f.IntVar(&limit, "limit", 50, "maximum number of entries, up to 1000")
 	f.Int64Var(&before, "before", 0, "only entries below this number, for the next page")

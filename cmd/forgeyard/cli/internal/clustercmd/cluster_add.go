@@ -53,7 +53,7 @@ func (a *app) addCommand() *cobra.Command {
 	c.Flags().StringVar(&file, "out", "", "write the join token to this new `file` (0600) instead of showing it")
 	c.Flags().StringVar(&file, "token-file", "", "same as --out; it replaces the global flag of this name")
 	c.Flags().StringVar(&a.Shown.TokenFile, "api-token-file", "", "`file` with an API token, as the global --token-file elsewhere")
-	c.Flags().BoolVar(&observer, "observer", false, "join without a log or a vote, to serve the API only")
+	c.Flags().BoolVar(&observer, "observer", false, "join as an observer, which has no Raft log and no vote, and only serves the API")
 	c.Flags().DurationVar(&ttl, "ttl", membership.DefaultTokenTTL, "how long the token is valid, at most "+membership.MaxTokenTTL.String())
 	return c
 }

@@ -44,7 +44,7 @@ func (a *app) changeCommand(c *cobra.Command, f *fleetChange) *cobra.Command {
 		return a.change(c.Context(), f)
 	}
 	c.Flags().BoolVar(&f.req.DryRun, "dry-run", false, "show what would happen and change nothing; exit 5 if it would be refused")
-	c.Flags().StringVar(&f.req.Reason, "reason", "", "why, for the audit log")
+	c.Flags().StringVar(&f.req.Reason, "reason", "", "the reason, which is recorded in the audit log")
 	return c
 }
 
@@ -189,7 +189,7 @@ func (a *app) undrainCommand() *cobra.Command {
 		Use: "undrain NODE", Short: "Let a drained node lead and own roles again", Args: shell.Args(1, 1, "NODE"),
 		Long: "Let a drained node lead and own roles again. Nothing moves back by itself.",
 	}
-	c.Flags().Bool("yes", false, "accepted for symmetry with drain; undrain never asks")
+	c.Flags().Bool("yes", false, "has no effect, because undrain never asks for confirmation")
 	return a.changeCommand(c, &fleetChange{send: (*client.Client).UndrainMember, would: "undrain %s", done: "undrained %s", already: "%s is not drained"})
 }
 
@@ -223,8 +223,8 @@ func (a *app) removeCommand() *cobra.Command {
 		PreRun:  a.StepUp,
 	}, f)
 	c.Flags().BoolVar(&f.req.Force, "force", false, "the voter is lost and cannot be drained")
-	c.Flags().StringVar(&f.req.Confirm, "confirm", "", "the node's `name`, instead of typing it")
-	c.Flags().Bool("yes", false, "not enough for a removal: use --confirm")
+	c.Flags().StringVar(&f.req.Confirm, "confirm", "", "confirm with the node's `name` instead of typing it at the prompt")
+	c.Flags().Bool("yes", false, "does not confirm a removal; use --confirm instead")
 	return c
 }
 

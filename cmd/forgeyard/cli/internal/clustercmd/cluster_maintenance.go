@@ -83,7 +83,7 @@ func (a *app) maintenanceCommand() *cobra.Command {
 		c.Long += fmt.Sprintf("\n\n%s: %s.", s.word, s.effect)
 		c.ValidArgs = append(c.ValidArgs, s.word)
 	}
-	c.Flags().StringVar(&req.Reason, "reason", "", "why; required for every state but normal")
+	c.Flags().StringVar(&req.Reason, "reason", "", "the reason; required for every state but normal")
 	c.Flags().DurationVar(&duration, "for", 0, "return to normal after this long")
 	c.Flags().BoolVar(&req.DryRun, "dry-run", false, "show what would happen and change nothing")
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask")

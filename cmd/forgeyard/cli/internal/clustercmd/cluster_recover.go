@@ -27,7 +27,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "database", Short: "Accept a PostgreSQL server that lacks commits or is another system", Args: shell.NoArguments, PreRun: a.StepUp,
 		Long: "Accept the database as it is, under a new generation: after a lossy failover, a restore, a move or pg_upgrade.\n" +
-			"Running jobs are stopped and run again, and so do jobs that finished in the lost time. No business row changes.\n" +
+			"Running jobs are stopped and run again, and so do jobs that finished in the lost time. No user data changes.\n" +
 			"This needs a quorum, the administration socket or an admin certificate, and the cluster's id typed.",
 		Example: "  forgeyard cluster recover database --dry-run\n  forgeyard cluster recover database --confirm 01JDVW5Z3M8Q4T6XKB2N7R9CFH",
 		RunE: func(c *cobra.Command, _ []string) (err error) {
@@ -57,7 +57,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 			return a.Print(databaseRecoveryResult(plan))
 		},
 	}
-	c.Flags().StringVar(&confirm, "confirm", "", "the cluster's `id`, instead of typing it")
+	c.Flags().StringVar(&confirm, "confirm", "", "confirm with the cluster's `id` instead of typing it at the prompt")
 	registerChoices(c, &choices)
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the plan and change nothing")
 	return c

@@ -46,7 +46,7 @@ func (a *app) recoverQuorumCommand() *cobra.Command {
 		Use: "quorum", Short: "Make this stopped node the only voter after the quorum is lost", Args: shell.NoArguments,
 		Long: "Begin a new Raft history on this node, when most voters are permanently lost. Stop every daemon first; PostgreSQL must run.\n" +
 			"The state comes from this node's store, an exported snapshot, or PostgreSQL alone. Every other member is removed\n" +
-			"and must join again. Running jobs are stopped and run again. No business row changes, and no file is deleted.",
+			"and must join again. Running jobs are stopped and run again. No user data changes, and no file is deleted.",
 		Example: "  forgeyard cluster recover quorum --config forgeyard.ron --dry-run\n  forgeyard cluster " +
 			"recover quorum --config forgeyard.ron --from-database",
 		RunE: func(c *cobra.Command, _ []string) error { return a.recoverQuorum(c.Context(), flags, from) },

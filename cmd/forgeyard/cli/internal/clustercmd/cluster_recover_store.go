@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-const takeStoreUsage = "take the artifact store although another site may use it; that site's blobs are then deleted as garbage"
+const takeStoreUsage = "take over the artifact store although another copy of this cluster may use it; that copy's files are then deleted as garbage"
 
 func registerChoices(c *cobra.Command, choices *model.StoreChoices) {
 	c.Flags().Uint64Var((*uint64)(&choices.Generation), "generation", 0,
@@ -23,9 +23,9 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 	var req model.StoreRecoveryRequest
 	var dryRun bool
 	c := &cobra.Command{
-		Use: "store", Short: "Make the artifact store this site's, or begin an empty one", Args: shell.NoArguments, PreRun: a.StepUp,
-		Long: "Write this site's database and generation into the artifact store, which lets it collect garbage there.\n" +
-			"A place without a marker becomes a new, empty store: first make sure that the real one is not just unmounted.\n" +
+		Use: "store", Short: "Take ownership of the artifact store, or create an empty one", Args: shell.NoArguments, PreRun: a.StepUp,
+		Long: "Record this fleet's database and generation as the artifact store's owner, which lets the fleet collect garbage there.\n" +
+			"A location without a store's marker file becomes a new, empty store: first make sure that the real one is not just unmounted.\n" +
 			"This needs the administration socket or an admin certificate, and the cluster's id typed. Running jobs continue.",
 		Example: "  forgeyard cluster recover store --dry-run\n  forgeyard cluster recover store --confirm 01JDVW5Z3M8Q4T6XKB2N7R9CFH",
 		RunE: func(c *cobra.Command, _ []string) (err error) {
@@ -44,7 +44,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 				if err := storesite.Refusal(plan.Store, model.StoreChoices{TakeStore: req.TakeStore}); err != nil || dryRun {
 					return err
 				}
-				if req.Confirm, err = a.AskForName(ctx, "blobs that this site's database does not name will be deleted", plan.ClusterID.String()); err != nil {
+				if req.Confirm, err = a.AskForName(ctx, "stored files that this fleet does not refer to will be deleted", plan.ClusterID.String()); err != nil {
 					return err
 				}
 			}
@@ -54,7 +54,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 			return a.Print(storeRecoveryResult(plan))
 		},
 	}
-	c.Flags().StringVar(&req.Confirm, "confirm", "", "the cluster's `id`, instead of typing it")
+	c.Flags().StringVar(&req.Confirm, "confirm", "", "confirm with the cluster's `id` instead of typing it at the prompt")
 	c.Flags().BoolVar(&req.TakeStore, "take-store", false, takeStoreUsage)
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the plan and change nothing")
 	return c
@@ -64,11 +64,11 @@ func storeRecoveryResult(plan model.StoreRecovery) shell.Result {
 	return shell.Result{Doc: plan, Names: []string{"cluster/" + plan.ClusterID.String()}, Draw: func(p *shell.Painter) {
 		switch {
 		case plan.Done:
-			p.Line("%s: the artifact store is this site's", p.Good("recovered"))
+			p.Line("%s: the artifact store now belongs to this fleet", p.Good("recovered"))
 		case plan.Needed:
-			p.Line("%s: the artifact store becomes this site's", p.Warn("plan"))
+			p.Line("%s: the artifact store will belong to this fleet", p.Warn("plan"))
 		default:
-			p.Line("%s", p.Good("the artifact store is this site's already"))
+			p.Line("%s", p.Good("the artifact store already belongs to this fleet"))
 		}
 		drawPlanRow(p, "cluster", plan.ClusterID.String())
 		drawPlanRow(p, "this site", plan.Site.String())

@@ -37,7 +37,7 @@ func (a *app) migrateCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{
 		Use: "migrate", Short: "Finish the schema changes of an upgrade",
 		Long: "A daemon expands the schema when it starts. Backfills run by themselves once every member has the new build. " +
-			"Contract steps drop what older builds need, so they also wait for migrate up.",
+			"Contract steps drop parts of the schema that older builds need, so they run only after migrate up.",
 		Example: "  forgeyard migrate plan\n  forgeyard migrate up --yes",
 	})
 	c.AddCommand(&cobra.Command{

@@ -126,9 +126,9 @@ func (a *app) buildCheckCommand() *cobra.Command {
 			return a.Print(checkResult(path, file, change))
 		},
 	}
-	c.Flags().StringVar(&branch, "branch", "", "as a push to this branch")
-	c.Flags().StringVar(&tag, "tag", "", "as a push of this tag")
-	c.Flags().StringVar(&target, "pull-request", "", "as a pull request into this branch")
+	c.Flags().StringVar(&branch, "branch", "", "check as if this branch were pushed")
+	c.Flags().StringVar(&tag, "tag", "", "check as if this tag were pushed")
+	c.Flags().StringVar(&target, "pull-request", "", "check as if for a pull request into this branch")
 	c.Flags().StringVar(&base, "since", "", "apply filters of paths to the changes since this branch or commit (default: every path has changed)")
 	c.MarkFlagsMutuallyExclusive("branch", "tag", "pull-request")
 	return c
@@ -160,7 +160,7 @@ func scheduleWarnings(file model.File, own model.Ref) (warnings []string) {
 	for _, branch := range []string{"main", "master", cmp.Or(own.Branch(), "main")} {
 		for _, r := range file.Select(model.Change{Event: model.ScheduleEvent, Ref: model.BranchRef(branch)}).Releases {
 			text := fmt.Sprintf("each schedule releases %s again, also a commit that was rolled back; "+
-				"give the entry only: {events: [push]}, or name schedule there",
+				"add `only: {events: [push]}` to the release entry, or list schedule among its events",
 				strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))
 			if len(r.Only.Events) == 0 && !slices.Contains(warnings, text) {
 				warnings = append(warnings, text)

@@ -13,7 +13,7 @@ import (
 // buildLogsCommand adapts a new instance of the `run logs` command, so that it takes a build instead of a run.
 func (a *app) buildLogsCommand(c *cobra.Command) *cobra.Command {
 	showRun := c.RunE
-	c.Use, c.Short, c.Args, c.ValidArgsFunction = "logs BUILD [JOB]", "Show what the jobs of a build write", shell.Args(1, 2, "BUILD [JOB]"), nil
+	c.Use, c.Short, c.Args, c.ValidArgsFunction = "logs BUILD [JOB]", "Show the logs of a build's jobs", shell.Args(1, 2, "BUILD [JOB]"), nil
 	c.Long = "Show the output of a build's jobs, or of one, as `forgeyard run logs` does. -f first waits until the build has a run."
 	c.Example = "  forgeyard build logs acme/shop#12\n  forgeyard build logs -f acme/shop#12 test"
 	c.RunE = func(c *cobra.Command, given []string) error {

@@ -51,7 +51,7 @@ func (a *app) deployRollbackCommand() *cobra.Command {
 			if force {
 				a.StepUp(c, nil)
 				send = (*client.Client).ForceRollback
-				if err := a.Confirm(c.Context(), yes, "a forced rollback asks no node, and one that cannot load the revision stays unready",
+				if err := a.Confirm(c.Context(), yes, "a forced rollback checks no node, and a node that cannot load the revision stays unready",
 					"Force it?"); err != nil {
 					return err
 				}

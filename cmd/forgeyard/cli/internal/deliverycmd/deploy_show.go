@@ -117,7 +117,7 @@ func (a *app) deployListCommand() *cobra.Command {
 		},
 	}
 	c.Flags().IntVar(&limit, "limit", 20, "maximum number of deployments to show, up to 200")
-	c.Flags().StringVar(&after, "after", "", "continue an earlier listing, as its last line says")
+	c.Flags().StringVar(&after, "after", "", "show the next page; the previous page's last line gives the value")
 	return c
 }
 
@@ -216,7 +216,7 @@ func drawReceipt(p *shell.Painter, r deploy.Receipt) {
 	if r.RollbackVerified != nil {
 		p.Line("  rollback   verified on every node: %s", shell.YesNo(r.RollbackVerified))
 	}
-	took := shell.Span(r.CompletedAt.Sub(r.StartedAt).Milliseconds()) + " from claim to decision"
+	took := shell.Span(r.CompletedAt.Sub(r.StartedAt).Milliseconds()) + " from start to outcome"
 	if r.PushToLiveMS != nil {
 		took = shell.Span(*r.PushToLiveMS) + " from request to live, " + took
 	}

@@ -68,7 +68,7 @@ func (a *app) channelSetCommand() *cobra.Command {
 	c.Flags().StringSliceVar(&publishers, "publish", nil, `publisher of the daemons' configuration; repeat it for more, or give "" for none`)
 	c.Flags().IntVar(&approvals, "approvals", 0, "how many other people must approve each promotion")
 	c.Flags().StringVar(&after, "after", "", "promote a version only after it has passed its watch in this `environment`; \"\" removes that gate")
-	c.Flags().BoolVar(&global, "global", false, "promote only while no other global channel does")
+	c.Flags().BoolVar(&global, "global", false, "promote only while no other global channel has a promotion in progress")
 	return c
 }
 

@@ -127,7 +127,8 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 	})
 	c.Flags().StringVar(&channel, "to", "", "the channel")
 	c.Flags().StringVar(&expect, "expect", "", `refuse unless the channel has this version now; "" means no release`)
-	c.Flags().StringVar(&overwrite, "overwrite-pointer", "", "replace a publisher's pointer that names this promotion, which the database does not have")
+	c.Flags().StringVar(&overwrite, "overwrite-pointer", "",
+		"overwrite a publisher's pointer that was written by this promotion, which is unknown to the database")
 	return c
 }
 
@@ -169,7 +170,7 @@ func (a *app) releaseRejectCommand() *cobra.Command {
 	}
 	c := a.promotionVerb(&promotionFlags{}, "reject", "PROMOTION", request, "Reject a promotion that waits for approval",
 		"Reject a promotion that waits for approval. One rejection cancels it, and the channel keeps its release.")
-	c.Flags().StringVar(&in.Reason, "reason", "", "why; the requester sees it")
+	c.Flags().StringVar(&in.Reason, "reason", "", "the reason, which the requester sees")
 	return c
 }
 
@@ -194,7 +195,7 @@ func (a *app) releaseRollbackCommand() *cobra.Command {
 		}, err
 	}
 	return f.add(a.promotionVerb(f, "rollback", "PROJECT/CHANNEL", request, "Promote the channel's previous release",
-		"Promote the channel's previous release. After a promotion that failed with some pointers moved, "+
+		"Promote the channel's previous release. After a failed promotion that has already updated some publishers, "+
 			"it publishes the\nchannel's current release again. It needs the channel's approvals like any promotion."))
 }
 

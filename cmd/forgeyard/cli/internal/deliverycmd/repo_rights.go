@@ -29,7 +29,7 @@ func (f *rightsFlags) add(c *cobra.Command) {
 		"REFS or REFS=NAME,…: their builds may use all or these secrets; repeat it for more (at first: default-branch)")
 	flags.StringSliceVar(&f.submodules, "submodule", nil, "a repository of the same forge that may be fetched as a submodule; repeat it for more")
 	flags.StringSliceVar(&f.labels, "label", nil, "a label that is added to every job; repeat it for more")
-	flags.StringVar(&f.queue, "queue", "", "the queue of its runs")
+	flags.StringVar(&f.queue, "queue", "", "the queue for the repository's runs")
 	flags.StringVar(&f.pool, "pool", "", "the pool of agents that runs its builds")
 	flags.StringVar(&f.forkPool, "fork-pool", "", "the pool of agents that runs the pull requests of forks; without one they are not built")
 	flags.BoolVar(&f.requireTrusted, "require-trusted", false,

@@ -155,6 +155,6 @@ func (a *app) agentActCommand(act, short string, needsReason bool, send shell.Me
 			}})
 		},
 	}
-	c.Flags().StringVar(&reason, "reason", "", "why, for the audit log")
+	c.Flags().StringVar(&reason, "reason", "", "the reason, which is recorded in the audit log")
 	return c
 }

@@ -12,7 +12,7 @@ import (
 
 func (a *app) agentPoolCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "pool AGENT POOL", Short: "Give an agent only the jobs of a pool", Args: shell.Args(2, 2, "AGENT POOL"), ValidArgsFunction: a.completeAgent,
+		Use: "pool AGENT POOL", Short: "Restrict an agent to the jobs of one pool", Args: shell.Args(2, 2, "AGENT POOL"), ValidArgsFunction: a.completeAgent,
 		Long: "Put an agent into a pool. It then takes only that pool's jobs, and no other agent takes those. \"\" takes it out.\n" +
 			"AGENT is the id in its certificate. Set the pool before the agent first connects, and it never runs another job.",
 		Example: "  forgeyard agents pool sandbox-1 forks\n  forgeyard repo set acme/shop --fork-pool forks",

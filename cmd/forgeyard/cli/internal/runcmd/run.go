@@ -19,8 +19,8 @@ import (
 
 func (a *app) runCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{
-		Use: "run", Short: "Submit runs and see how they go",
-		Long: "Submit runs and see how they go. RUN is the id of a run, a unique beginning of it, or the name of a run that\nno other recent one has.",
+		Use: "run", Short: "Submit runs and follow their progress",
+		Long: "Submit runs and follow their progress. RUN is the id of a run, a unique beginning of it, or the name of a run that\nno other recent one has.",
 	})
 	c.AddCommand(a.submitCommand(), a.execCommand(), a.runListCommand(), a.runShowCommand(), a.logsCommand(),
 		a.runCancelCommand(), a.rerunCommand(), a.artifactsCommand(), a.whyCommand())

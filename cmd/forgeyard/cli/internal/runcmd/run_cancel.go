@@ -13,7 +13,7 @@ func (a *app) runCancelCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "cancel RUN [JOB]", Short: "Cancel a run, or one of its jobs", Args: shell.Args(1, 2, "RUN [JOB]"),
 		Long: "Cancel a run, or one of its jobs. Waiting jobs are cancelled at once; " +
-			"what runs is asked to stop, and killed\nwhen it does not. Asking twice does no harm.",
+			"running jobs are asked to stop, and killed\nif they do not. Repeating the command does no harm.",
 		ValidArgsFunction: a.completeRunJob,
 		RunE: func(c *cobra.Command, given []string) error {
 			id, err := a.RunID(c.Context(), given[0])

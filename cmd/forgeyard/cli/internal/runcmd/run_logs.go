@@ -19,7 +19,7 @@ func (a *app) logsCommand() *cobra.Command {
 	var follow bool
 	var attempt, tail int
 	c := &cobra.Command{
-		Use: "logs RUN [JOB]", Short: "Show what the jobs of a run write", Args: shell.Args(1, 2, "RUN [JOB]"),
+		Use: "logs RUN [JOB]", Short: "Show the logs of a run's jobs", Args: shell.Args(1, 2, "RUN [JOB]"),
 		Long: "Show the output of a run's jobs, or of one: of the newest attempt of each. With several jobs each line begins with\n" +
 			"the name of its job. -f follows until the jobs have ended, from daemon to daemon: no line is lost and none comes\n" +
 			"twice. In a pipe the log of one job comes byte for byte; on a terminal, all control sequences except colours are removed.",

@@ -171,7 +171,7 @@ func (a *app) spec(c *cobra.Command, f runFlags, given []string) (spec runner.Ru
 	default:
 		for _, name := range []string{"name", "label", "secret", "image", "cache", "job-timeout", "attempts", "priority"} {
 			if c.Flags().Changed(name) {
-				return spec, shell.Usagef("write it into the file", "--%s describes a command after --, not a file", name)
+				return spec, shell.Usagef("put this option into the run's file", "--%s describes a command after --, not a file", name)
 			}
 		}
 		if len(given) != 1 {

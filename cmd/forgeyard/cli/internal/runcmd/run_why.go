@@ -213,7 +213,7 @@ func fixes(j scheduler.JobWhy) []string {
 				add("it runs only in a pool: forgeyard agents pool AGENT %s", pool)
 			}
 			if slices.Contains(features, model.NoSecretsLabel) {
-				add("its build has no right to secrets: it needs an agent without --secrets-dir that is not trusted")
+				add("the job's build may not use secrets: it needs an agent without --secrets-dir that is not trusted")
 			}
 			if slices.Contains(features, model.TrustedLabel) {
 				add("the job needs a trusted agent: forgeyard fleet add agent MACHINE --trusted, or forgeyard agents trust AGENT")

@@ -37,7 +37,7 @@ func (s *storing) flags(c *cobra.Command) *cobra.Command {
 
 func (s *storing) check() error {
 	if s.restart && s.scope.Repository != "" {
-		return shell.Usagef("leave it out: the next job gets the new value", "--restart needs --env")
+		return shell.Usagef("leave the flag out: the next job gets the new value", "--restart needs --env")
 	}
 	return requireScope(s.scope)
 }
@@ -157,7 +157,7 @@ func (a *app) read(ctx context.Context, file string) ([]byte, error) {
 		return nil, shell.Usagef("name a file that you can read, or - for standard input", "%s", err.Error())
 	case len(raw) > maxInput:
 		return nil, model.ErrInvalid.Because("the input has more than %d bytes", maxInput).
-			Hinted("a value has at most %d bytes; split a file of many", model.MaxValue)
+			Hinted("a value has at most %d bytes; split a file with many values into several", model.MaxValue)
 	}
 	return raw, nil
 }

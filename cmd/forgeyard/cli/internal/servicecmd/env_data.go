@@ -61,7 +61,8 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 		}),
 	}
 	c.Flags().BoolVar(&create, "init", false, "create the repository first, unless it exists")
-	c.Flags().BoolVar(&accept, "accept", false, "first accept a much smaller snapshot, a failed check, or this fleet's history after a fork")
+	c.Flags().BoolVar(&accept, "accept", false,
+		"first accept a much smaller snapshot or a failed check, or prefer this fleet's snapshots to those of another copy")
 	c.Flags().BoolVar(&list, "list", false, "only list the snapshots")
 	c.Flags().BoolVar(&check, "check", false, "only check the repository and free unused space, as happens once a week")
 	c.Flags().BoolVar(&detach, "detach", false, "do not wait for the result")
@@ -212,10 +213,10 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			return a.printRollout(c, r, !flags.detach, model.Live)
 		}),
 	}
-	c.Flags().StringVar(&in.To, "to", "", "restore on this `host`, which becomes the home (default: the home)")
+	c.Flags().StringVar(&in.To, "to", "", "restore on this `host`, which then holds the data (default: the host that holds it now)")
 	c.Flags().StringVar(&in.From, "from", "", "take the backup of this `environment`")
 	c.Flags().StringVar(&in.Version, "version", "", "start this release (default: the one that is live or was live last, or else that of --from)")
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a home which is absent is switched off")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a disconnected host with the old data is switched off")
 	flags.add(c)
 	return c
 }
@@ -239,7 +240,7 @@ func (a *app) envMoveCommand() *cobra.Command {
 			return a.printRollout(c, r, !flags.detach, model.Live)
 		}),
 	}
-	c.Flags().StringVar(&in.To, "to", "", "the `host` that becomes the home")
+	c.Flags().StringVar(&in.To, "to", "", "the `host` that will hold the environment's data (its home)")
 	flags.add(c)
 	return c
 }
@@ -247,7 +248,7 @@ func (a *app) envMoveCommand() *cobra.Command {
 func (a *app) envHomeCommand() *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
-		Use: "home ENV HOST", Short: "Make a host the home, and copy nothing", Args: shell.Args(2, 2, "ENV HOST"),
+		Use: "home ENV HOST", Short: "Make a host the environment's home, without copying its data", Args: shell.Args(2, 2, "ENV HOST"),
 		Long: "Let a host run the service on the volumes that it has, which may be empty or outdated. The old home stops first, and keeps its volumes. " +
 			"To take the data along, use forgeyard env move or forgeyard env restore.",
 		Example: "  forgeyard env home db/production 10.0.0.32",
@@ -273,7 +274,7 @@ func (a *app) envHomeCommand() *cobra.Command {
 			return a.Print(environmentResult(e))
 		}),
 	}
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a home which is absent is switched off")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a disconnected host with the old data is switched off")
 	return c
 }
 

@@ -40,7 +40,7 @@ func (a *app) envPlanCommand() *cobra.Command {
 			return err
 		}),
 	}
-	c.Flags().IntVar(&absent, "absent", 0, "so many absent hosts may be left out")
+	c.Flags().IntVar(&absent, "absent", 0, "the number of absent hosts that may be left out")
 	return c
 }
 

@@ -47,7 +47,7 @@ func (a *app) envLogsCommand() *cobra.Command {
 			case err != nil:
 				return err
 			case search.Lines < 1:
-				return shell.Usagef("for all lines of a time, use --since", "--lines must be at least 1")
+				return shell.Usagef("to see all lines of a period, use --since", "--lines must be at least 1")
 			case follow && until != "":
 				return shell.Usagef("leave one of them out", "--follow shows new lines, and --until ends before them")
 			case since != "" && !counted:

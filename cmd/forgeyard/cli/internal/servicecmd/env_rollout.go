@@ -71,7 +71,8 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 	}
 	if action == model.Deploy || action == model.Restart {
 		c.Flags().IntVar(&absent, "absent", 0, absentUsage)
-		c.Flags().BoolVar(&watched, "wait-for-watch", false, "like --wait, but also wait for the end of the watch, and exit with 1 if it fails")
+		c.Flags().BoolVar(&watched, "wait-for-watch", false,
+			"like --wait, but also wait for the end of the post-rollout watch period, and exit with 1 if it fails")
 	}
 	return c
 }
@@ -99,7 +100,7 @@ func (a *app) envRollbackCommand() *cobra.Command {
 
 func (a *app) envRestartCommand() *cobra.Command {
 	return a.rolloutCommand(model.Restart, &cobra.Command{
-		Use: "restart ENV", Short: "Start the live revision anew, as after a changed secret", Args: shell.Args(1, 1, "ENV"),
+		Use: "restart ENV", Short: "Restart the live revision, as after changing a secret", Args: shell.Args(1, 1, "ENV"),
 	}, &model.RolloutRequest{})
 }
 

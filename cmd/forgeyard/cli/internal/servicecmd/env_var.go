@@ -25,7 +25,7 @@ type SecretReader func(ctx context.Context, a *shell.App, name string) (string, 
 func (a *app) envVarCommand(readSecret SecretReader) *cobra.Command {
 	c := shell.Group(&cobra.Command{
 		Use: "var", Aliases: []string{"vars"}, Short: "Set, unset and list the variables of a service",
-		Long: "These variables are stored apart from the environment's file, and win over it.",
+		Long: "These variables are stored separately from the environment's file, and override its values.",
 	})
 	c.AddCommand(a.varSetCommand(readSecret), a.varUnsetCommand(), a.varListCommand())
 	return c
@@ -41,9 +41,10 @@ type variableChanger struct {
 
 func (v *variableChanger) flags(c *cobra.Command) *cobra.Command {
 	c.Flags().UintVar(&v.absent, "absent", 0, absentUsage)
-	c.Flags().BoolVar(&v.watched, "wait-for-watch", false, "also wait for the end of the watch, and exit with 1 if it fails")
+	c.Flags().BoolVar(&v.watched, "wait-for-watch", false, "also wait for the end of the post-rollout watch period, and exit with 1 if it fails")
 	c.Flags().BoolVarP(&v.in.DiscardUnkept, "yes", "y", false, discardUsage)
-	c.Flags().BoolVar(&v.in.EndWatch, "end-watch", false, "do not wait for the previous rollout's watch; that rollout is then never rolled back automatically")
+	c.Flags().BoolVar(&v.in.EndWatch, "end-watch", false,
+		"do not wait for the end of the previous rollout's watch period; that rollout is then never rolled back automatically")
 	return c
 }
 

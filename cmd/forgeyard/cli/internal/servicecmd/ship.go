@@ -48,7 +48,7 @@ func (a *app) shipCommand() *cobra.Command {
 	var commit, settingsFile string
 	origins := []string{string(releasefiles.Podman), string(releasefiles.Docker), string(releasefiles.Registry)}
 	c := &cobra.Command{
-		Use: "ship ENV", Short: "Release an image or files, deploy them, and wait for the watch", Args: shell.Args(1, -1, "ENV"),
+		Use: "ship ENV", Short: "Deploy an image or files, and check that they stay healthy", Args: shell.Args(1, -1, "ENV"),
 		Long: "Create a release of service.yaml and an image or files, and deploy it. " +
 			"If the environment follows a channel, promote the release to that channel. " +
 			"The exit code is 0 only if this version went live and passed its watch. --timeout limits the whole command.\n\n" +
@@ -57,7 +57,7 @@ func (a *app) shipCommand() *cobra.Command {
 			"It keeps each protection (" + fieldsOf(servicefile.Protections()) + ") that the file does not set to none.\n\n" +
 			"Repeating the command with the same content makes no second release, and joins the rollout that exists. " +
 			"A commit that was rolled back is refused, and so is a pipeline that a newer one has overtaken, " +
-			"and an old image that only service.yaml names. " +
+			"and an outdated image that comes from service.yaml instead of --image. " +
 			"For a CI system, create a token with: forgeyard token create NAME --ship ENV",
 		Example: "  forgeyard ship shop/production --image shop:latest    # of Podman or Docker\n" +
 			"  forgeyard ship shop/production --image shop.tar --domain shop.example.org\n" +
@@ -118,7 +118,7 @@ func (a *app) shipCommand() *cobra.Command {
 	f := c.Flags()
 	s.flags = f
 	f.StringVar(&sources.Image, "image", "", "an archive, an OCI layout, an image of Podman or Docker, or a name that begins with its registry")
-	f.StringVar((*string)(&sources.From), "from", "", "where the image is, if its name does not tell: "+strings.Join(origins, "|"))
+	f.StringVar((*string)(&sources.From), "from", "", "where to find the image, if its name is ambiguous: "+strings.Join(origins, "|"))
 	f.BoolVar(&sources.Pull, "pull", false, "fetch a registry's image with this machine's Docker or Podman and its login, and upload it")
 	f.BoolVar(&s.keepImage, "keep-image", false, "release a changed service.yaml with the image that is live")
 	f.StringArrayVar(&sources.Files, "file", nil, "add a file or a directory's contents: PATH[=NAME]; repeat it for more")

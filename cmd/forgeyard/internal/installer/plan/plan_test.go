@@ -105,7 +105,7 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 		"due certificates": {apply, func(f *fleet) { f.Admin.Due = true; f.h.Certificates[0].Due = true },
 			"renew-certificates, renew-certificates h, install-certificates h, trust a"},
 		"a colleague's change":         {apply, func(f *fleet) { f.h.State.Version.ID = "x" }, "^this folder lacks a change that h.*--use-this-folder$"},
-		"a change by the last release": {apply, func(f *fleet) { f.b.OtherBackup = true }, "^the fleet's backup has the folder of another copy"},
+		"a change by the last release": {apply, func(f *fleet) { f.b.OtherBackup = true }, "^the fleet's backup holds another copy of the fleet's folder"},
 		"an override":                  {apply, func(f *fleet) { f.h.State.Version.ID = "x"; f.UseThisFolder = true }, "^new-version, record-version a"},
 		"a move":                       {move, func(f *fleet) { f.h.changeInFolder() }, "restart-keeper h$"},
 		"a move beside a dead machine": {func(f Facts) Plan {

@@ -90,7 +90,7 @@ func (r Reboot) Outages() (outages []Outage, err error) {
 		outages = append(outages, Outage{"the daemon", "it is the only voter, so no job starts and nothing is deployed"})
 	}
 	if e == nil {
-		return append(outages, Outage{unexamined, "the daemons run an earlier release, which checks only the quorum"}), nil
+		return append(outages, Outage{unexamined, "the daemons run an older Forgeyard, which can predict only the effect on the quorum"}), nil
 	}
 	if e.Unexamined != "" {
 		outages = append(outages, Outage{unexamined, "the environments cannot be examined: " + e.Unexamined})

@@ -20,7 +20,7 @@ type Renewal struct {
 	certificate setup.Certificate
 }
 
-const skippedRenewal = "its certificates are due, but are not renewed while its ca.crt differs from the folder's; run: forgeyard fleet renew"
+const skippedRenewal = "its certificates are due for renewal, but are not renewed while its ca.crt differs from the folder's; run: forgeyard fleet renew"
 
 // planRenewals adds the certificates that are due for renewal to the machine's plan. The plan's file changes must have been computed already.
 func (h *HostPlan) planRenewals() {

@@ -39,7 +39,7 @@ func (f Facts) Outdated() error {
 	// Earlier releases and the `forgeyard pki` commands record no folder version. Their changes are detected through the copy
 	// of the folder that they upload for the backup.
 	if slices.ContainsFunc(f.Daemons, func(m Machine) bool { return m.OtherBackup }) {
-		return ErrOutdated.Because("the fleet's backup has the folder of another copy, whose changes this one lacks; nothing was changed")
+		return ErrOutdated.Because("the fleet's backup holds another copy of the fleet's folder, whose changes this one lacks; nothing was changed")
 	}
 	return nil
 }

@@ -104,7 +104,7 @@ func (w *Witness) judge(witness string, known store.NodeProgress) {
 	case known.Founded > w.start.Founded:
 		w.stop(errRefounded.Because("the quorum was recovered in generation %d, and this node is from before that", known.Founded))
 	case behind(w.start, known):
-		evidence := fmt.Sprintf("it holds start %d, term %d, entry %d, and %s has seen start %d, term %d, entry %d",
+		evidence := fmt.Sprintf("the directory has boot count %d, term %d, entry %d, but %s has seen boot count %d, term %d, entry %d",
 			w.start.Boots, w.start.Term, w.start.Index, witness, known.Boots, known.Term, known.Index)
 		if w.stopped.Swap(true) {
 			return

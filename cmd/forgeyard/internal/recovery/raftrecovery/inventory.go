@@ -90,7 +90,7 @@ func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) 
 	}
 	publishers, err := pointers.Open(s.cfg.Release.Publishers, nil)
 	p.Store = storesite.Surveyor{Cluster: p.ClusterID, URL: s.cfg.CAS.URL, Publishers: publishers}.Survey(ctx, p.Database, storesite.Patience)
-	p.note(err != nil, fmt.Sprintf("the publishers were not asked (%v). If they have seen a later generation, name one above it with --generation", err))
+	p.note(err != nil, fmt.Sprintf("the publishers could not be checked (%v). If they have seen a later generation, give a higher one with --generation", err))
 	return max(highest, p.Database.HighestEpoch), nil
 }
 

@@ -117,7 +117,7 @@ func (s *Stopped) Plan(ctx context.Context, from Source) (p Plan, err error) {
 		"Builds, pools, rollouts, scheduled tasks and the renewal of certificates stop until you run, once the daemon is up: forgeyard cluster activate")
 	p.note(from.Snapshot != "", "maintenance and certificate revocations are those of the snapshot: repeat later changes")
 	p.note((from.Database || from.Snapshot != "") && own.Index > v.Index,
-		fmt.Sprintf("this node's own store is newer (entry %d); name no source to use it", own.Index))
+		fmt.Sprintf("this node's own store is newer (entry %d); to use it, give neither --snapshot nor --from-database", own.Index))
 	p.note(v.Initialised() && v.Feature < fsm.Feature2, "feature version 2 becomes active, so older builds cannot join")
 	p.note(v.Initialised() && v.Maintenance != fsm.Normal, fmt.Sprintf("the cluster stays in maintenance (%s)", v.Maintenance))
 	p.note(p.Database.Problem != "", "the database is accepted as it is, although "+p.Database.Problem)
