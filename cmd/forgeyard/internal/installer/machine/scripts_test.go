@@ -49,8 +49,8 @@ func TestUninstallListsWhatRemainsOnTheHost(t *testing.T) {
 	t.Setenv("PATH", root+"/bin:"+os.Getenv("PATH"))
 	require.Empty(t, runIn(t, root, Uninstall, "", "agents"), "the host still runs")
 	said := runIn(t, root, Uninstall, "", "deploy_hosts")
-	require.Contains(t, said, ": grep -qx 4f2a /etc/machine-id && sudo ip address delete 198.18.0.1/32 dev lo\n")
-	require.Contains(t, said, ": grep -qx 4f2a /etc/machine-id && sudo rm -r --one-file-system /var/lib/forgeyard-host\n")
+	require.Contains(t, said, ": grep -qx 4f2a /etc/machine-id && test ! -e /opt/forgeyard/owner && sudo ip address delete 198.18.0.1/32 dev lo\n")
+	require.Contains(t, said, ": grep -qx 4f2a /etc/machine-id && test ! -e /opt/forgeyard/owner && sudo rm -r --one-file-system /var/lib/forgeyard-host\n")
 	require.FileExists(t, root+"/var/lib/forgeyard-host/volume")
 }
 

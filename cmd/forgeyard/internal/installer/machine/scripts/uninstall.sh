@@ -60,9 +60,10 @@ else
 fi
 case $units in *forgeyard-keeper.service*) ;; *) exit 0 ;; esac
 # kept WHAT COMMAND: the operator may be on a host that still serves, so the command does nothing on any other machine.
+# Machines from one disk image may share their id, so it also does nothing where Forgeyard is installed.
 kept() {
 	id=$(cat "$root/etc/machine-id" 2>/dev/null) || true
-	echo "kept $1${id:+; to remove that, run on that machine: grep -qx $id /etc/machine-id && $2}"
+	echo "kept $1${id:+; to remove that, run on that machine: grep -qx $id /etc/machine-id && test ! -e /opt/forgeyard/owner && $2}"
 }
 [ -z "$address" ] || kept "the private address until the next reboot" "sudo ip address delete $address dev lo"
 runtime=$(grep -sxE 'docker|podman' "$root/var/lib/forgeyard-host/container-runtime") || true
