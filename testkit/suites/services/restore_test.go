@@ -308,3 +308,30 @@ func TestRestoreEndsWithAllOldOrAllNewDataWhateverFails(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoredApplicationStartsOnlyAfterTheRestoreOfItsDatabase(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(strings.Replace(dumping, "take=2s", "take=20s", 1))
+		w.withBackup()
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		w.label(w.Hosts[1].Name, model.LabelRequest{Add: []string{"user"}})
+		user := model.Settings{Name: "shop/user", Hosts: []string{"user"}, Listen: "private:5433", Uses: map[string]string{"db": production}}
+		w.via.Call(http.MethodPost, "/v1/environments", user, nil)
+
+		database := w.restore(model.RestoreRequest{})
+		var application model.Rollout
+		w.via.Call(http.MethodPost, "/v1/environments/shop/user/restore", model.RestoreRequest{From: production}, &application)
+		w.Await("both restores end", func() bool {
+			w.via.Call(http.MethodGet, "/v1/rollouts/"+database.ID, nil, &database)
+			w.via.Call(http.MethodGet, "/v1/rollouts/"+application.ID, nil, &application)
+			return database.State.Final() && application.State.Final()
+		})
+		require.Equal(t, []model.State{model.Live, model.Live}, []model.State{database.State, application.State}, application.Reason)
+		began := map[model.Phase]time.Time{}
+		for _, p := range application.Phases {
+			began[p.Phase] = p.At
+		}
+		require.True(t, began[model.Fetch].Before(*database.FinishedAt), "the download does not wait")
+		require.False(t, began[model.Apply].Before(*database.FinishedAt))
+	})
+}

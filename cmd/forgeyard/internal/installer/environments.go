@@ -139,23 +139,24 @@ func isHealthy(e service.Environment) bool {
 	return e.HealthState() == service.Healthy && len(e.Hosts) > 0 || e.HealthState() == service.Degraded && slices.ContainsFunc(e.Hosts, serves)
 }
 
-// roll requests a rollout, and waits until it is live.
-func (s environments) roll(ctx context.Context, request func(ctx context.Context, key string) (service.Rollout, error)) (service.Rollout, error) {
+// act requests a rollout, and waits until it is live.
+func (s environments) act(ctx context.Context, name string, action service.Action) error {
 	key := rand.Text()
-	r, err := persist(ctx, func(ctx context.Context) (service.Rollout, error) { return request(ctx, key) })
-	if err == nil {
-		r, err = s.awaitRollout(ctx, r.ID)
-	}
-	if err == nil && r.State != service.Live {
-		err = fmt.Errorf("the %s has ended as %s: %s", r.Action, r.State, r.Reason)
-	}
-	return r, err
-}
-
-func (s environments) act(ctx context.Context, name string, action service.Action) (service.Rollout, error) {
-	return s.roll(ctx, func(ctx context.Context, key string) (service.Rollout, error) {
+	r, err := persist(ctx, func(ctx context.Context) (service.Rollout, error) {
 		return s.api.RequestRollout(ctx, key, name, action, service.RolloutRequest{})
 	})
+	if err != nil {
+		return err
+	}
+	return s.awaitLive(ctx, r.ID)
+}
+
+func (s environments) awaitLive(ctx context.Context, rollout string) error {
+	r, err := s.awaitRollout(ctx, rollout)
+	if err == nil && r.State != service.Live {
+		return fmt.Errorf("the %s has ended as %s: %s", r.Action, r.State, r.Reason)
+	}
+	return err
 }
 
 func (s environments) awaitRollout(ctx context.Context, id string) (service.Rollout, error) {

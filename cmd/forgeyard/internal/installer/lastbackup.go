@@ -235,7 +235,7 @@ func (s environments) closeAndStop(ctx context.Context, name string, closes bool
 	e, err := persist(ctx, s.reader(name))
 	if err == nil && !plan.IsStopped(e) {
 		s.note("%s: stopping", name)
-		_, err = s.act(ctx, name, service.Stop)
+		err = s.act(ctx, name, service.Stop)
 	}
 	if err != nil {
 		return "", err

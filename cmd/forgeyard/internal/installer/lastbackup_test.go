@@ -176,7 +176,7 @@ func TestRepeatingAnInterruptedRestoreOverwritesNoNewerData(t *testing.T) {
 				}
 				snapshot, apps, cluster := w.snapshot, w.savedApps, w.savedCluster
 				var outcome Restored
-				w.countFrom = "back up" // TestInterruptedRestoreFinishesWhenItIsRepeated covers the earlier steps.
+				w.countFrom = "revoke node a" // TestInterruptedRestoreFinishesWhenItIsRepeated covers the earlier steps.
 				changes := w.interruptEverywhere(func() {
 					w.replaceServers(apps, cluster)
 					w.snapshot, w.folder = snapshot, nil
@@ -191,7 +191,10 @@ func TestRepeatingAnInterruptedRestoreOverwritesNoNewerData(t *testing.T) {
 					require.Empty(t, outcome.Commands)
 					require.GreaterOrEqual(t, w.writes["db/live"], w.backedUp["db/live"])
 				})
-				requireOrder(t, changes, "back up", "restore db/live", "restore shop/live", "snapshot")
+				requireOrder(t, changes, "restore db/live", "restore shop/live")
+				if planned {
+					requireOrder(t, changes, "back up", "restore db/live", "open shop/live", "snapshot")
+				}
 				requireOrder(t, changes, "empty cache/live", "restore shop/live")
 				require.Contains(t, outcome.Notes, "cache/live had no backup, so its volumes are lost, and it starts on empty ones")
 			})

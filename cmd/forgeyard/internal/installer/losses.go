@@ -99,10 +99,14 @@ func (r *Restore) revive(ctx context.Context) error {
 			s.note("warning: %s", note)
 		}
 		r.outcome.Notes = append(r.outcome.Notes, recovery.Emptied...)
-		return s.revive(ctx, recovery.Revivals, func(name string) error {
+		failure := s.revive(ctx, recovery.Revivals, func(name string) error {
 			r.progress.Revived = append(r.progress.Revived, name)
 			return r.in.Folder.Backup().SaveProgress(r.progress)
 		})
+		if failure != nil { // The list of what is left to do must not include a restore that is still running.
+			_, _ = s.settle(ctx)
+		}
+		return failure
 	})
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -113,6 +117,10 @@ func (r *Restore) revive(ctx context.Context) error {
 			Hinted("fix the cause, and repeat the command; it skips the environments that already run. To finish by hand, repeat it without --data")
 	}
 	r.in.Note("the environments are back after %s", time.Since(began).Round(100*time.Millisecond))
+	if r.progress.Move == nil {
+		return nil
+	}
+	// In the first snapshot after a move, everything is still stopped.
 	if err := r.in.Folder.Backup().ForgetLast(); err != nil {
 		return err
 	}

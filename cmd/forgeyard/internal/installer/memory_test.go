@@ -220,7 +220,10 @@ func (*memory) Close() {}
 
 func (*memory) Ready(context.Context) (text client.Text, _ error) { return text, nil }
 
-func (*memory) Versions(context.Context) (model.Versions, error) {
+func (w *memory) Versions(context.Context) (model.Versions, error) {
+	if w.apps != nil {
+		return model.Versions{Active: fsm.Feature10}, nil
+	}
 	return model.Versions{Active: fsm.Feature8}, nil
 }
 

@@ -34,7 +34,7 @@ func (r *Restore) Run(ctx context.Context, report func(Restored) error) error {
 	}
 	r.outcome = Restored{Snapshot: r.progress.Snapshot, Commands: []string{}, Moved: r.progress.Move != nil && r.progress.Move.Complete}
 	others := r.in.Folder.Machines()[len(r.in.Folder.Hosts):]
-	failure := r.in.runSteps(ctx, plan.RestoreSteps(r.began, others, r.progress.Replaced), r.do)
+	failure := r.in.runSteps(ctx, plan.RestoreSteps(r.began, others, r.progress.Replaced, r.progress.Move != nil), r.do)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()

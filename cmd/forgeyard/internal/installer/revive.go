@@ -4,12 +4,14 @@ package installer
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
+	"github.com/forgeyard/forgeyard/fsm"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -38,9 +40,10 @@ func (s environments) revive(ctx context.Context, revivals []plan.Revival, done 
 		turns = append(turns, r.Turn)
 	}
 	var mu sync.Mutex
+	begun := s.beginRestores(ctx, revivals)
 	return inTurns(ctx, turns, func(i int) error {
 		r := revivals[i]
-		if err := s.reviveOne(ctx, r); err != nil {
+		if err := s.reviveOne(ctx, r, begun[r.Environment]); err != nil {
 			return s.withWarning(ctx, r.Environment, err)
 		}
 		s.note("%s: healthy", r.Environment)
@@ -50,12 +53,40 @@ func (s environments) revive(ctx context.Context, revivals []plan.Revival, done 
 	})
 }
 
-func (s environments) reviveOne(ctx context.Context, r plan.Revival) error {
+// beginRestores requests the restores that wait only for other restores, and returns their ids. An application then downloads its
+// files while its database loads. From feature version 10 on, the coordinator delays the application's start until the database is back.
+func (s environments) beginRestores(ctx context.Context, revivals []plan.Revival) map[string]string {
+	begun := map[string]string{}
+	if versions, err := persist(ctx, s.api.Versions); err != nil || versions.Active < fsm.Feature10 {
+		return begun
+	}
+	for _, r := range revivals {
+		waits := slices.ContainsFunc(r.After, func(used string) bool { return begun[used] == "" })
+		if waits || r.Obstacle != "" || !slices.Contains(r.Actions, plan.RestoreVolumes) {
+			continue
+		}
+		if rollout, err := s.requestRestore(ctx, r); err == nil { // After a failure, the environment's turn tries again.
+			begun[r.Environment] = rollout.ID
+		}
+	}
+	return begun
+}
+
+func (s environments) requestRestore(ctx context.Context, r plan.Revival) (service.Rollout, error) {
+	s.note("%s: restoring its newest backup", r.Environment)
+	key := rand.Text()
+	return persist(ctx, func(ctx context.Context) (service.Rollout, error) {
+		return s.api.RestoreEnvironment(ctx, key, r.Environment, service.RestoreRequest{To: r.Host, OldHomeIsOff: r.NewHome})
+	})
+}
+
+// reviveOne takes a revival's actions. The parameter restore is the id of its restore, if that has been requested already.
+func (s environments) reviveOne(ctx context.Context, r plan.Revival, restore string) error {
 	if r.Obstacle != "" {
 		return errors.New(r.Obstacle)
 	}
 	for _, action := range r.Actions {
-		if err := s.take(ctx, r, action); err != nil {
+		if err := s.take(ctx, r, action, restore); err != nil {
 			return err
 		}
 	}
@@ -66,29 +97,32 @@ func (s environments) reviveOne(ctx context.Context, r plan.Revival) error {
 }
 
 // take performs one action on an environment. It does not handle plan.Open, which must wait until the service is healthy.
-func (s environments) take(ctx context.Context, r plan.Revival, action plan.RevivalAction) (err error) {
+func (s environments) take(ctx context.Context, r plan.Revival, action plan.RevivalAction, restore string) (err error) {
 	name := r.Environment
 	switch action {
 	case plan.RestoreVolumes:
-		s.note("%s: restoring its newest backup", name)
-		_, err = s.roll(ctx, func(ctx context.Context, key string) (service.Rollout, error) {
-			return s.api.RestoreEnvironment(ctx, key, name, service.RestoreRequest{To: r.Host, OldHomeIsOff: r.NewHome})
-		})
+		rollout := service.Rollout{ID: restore}
+		if restore == "" {
+			rollout, err = s.requestRestore(ctx, r)
+		}
+		if err == nil {
+			err = s.awaitLive(ctx, rollout.ID)
+		}
 	case plan.EmptyVolumes:
 		s.note("%s: taking empty volumes", name)
 		err = s.takeEmptyVolumes(ctx, r)
 	case plan.Start:
 		s.note("%s: starting", name)
-		_, err = s.act(ctx, name, service.Rollback)
+		err = s.act(ctx, name, service.Rollback)
 	case plan.Migrate:
 		s.note("%s: deploying its version again, because its database is empty", name)
-		_, err = s.act(ctx, name, service.Deploy)
+		err = s.act(ctx, name, service.Deploy)
 	case plan.Retry:
 		var e service.Environment
 		// Restart an unhealthy service now, because its host might wait minutes before it tries again.
 		if e, err = persist(ctx, s.reader(name)); err == nil && !isHealthy(e) {
 			s.note("%s: restarting", name)
-			_, err = s.act(ctx, name, service.Restart)
+			err = s.act(ctx, name, service.Restart)
 		}
 	}
 	return err

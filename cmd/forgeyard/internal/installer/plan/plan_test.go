@@ -192,9 +192,9 @@ func TestRestoreAndDrillPlansRefuseUnsafeStates(t *testing.T) {
 }
 
 func TestRepeatedRestorePlansOnlyTheRemainingSteps(t *testing.T) {
-	require.Equal(t, "[read-store place-folder restore-data]", fmt.Sprint(RestoreSteps(setup.NotBegun, nil, nil)[:3]))
+	require.Equal(t, "[read-store place-folder restore-data]", fmt.Sprint(RestoreSteps(setup.NotBegun, nil, nil, false)[:3]))
 	require.Equal(t, "[allow-changes revoke-lost connect h connect agent succeed old resume-backups revive list-losses]",
-		fmt.Sprint(RestoreSteps(setup.DaemonsRun, []string{"agent", "h"}, map[string]string{"old": "h"})))
+		fmt.Sprint(RestoreSteps(setup.DaemonsRun, []string{"agent", "h"}, map[string]string{"old": "h"}, true)))
 
 	f := newFleet()
 	f.b.State.Files[NodeKeyPath] = "of the lost fleet"

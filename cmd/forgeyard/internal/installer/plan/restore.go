@@ -144,7 +144,8 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 
 // RestoreSteps lists the steps that remain once a restore has reached the given phase. The parameter others lists the machines without a daemon, in the order
 // of fleet.yaml.
-func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string) (steps []Step) {
+// The parameter moves is true in a planned move.
+func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string, moves bool) (steps []Step) {
 	if phase < setup.DaemonsRun {
 		steps = append(steps, Step{Kind: ReadStore})
 		if phase == setup.NotBegun {
@@ -162,8 +163,13 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 	for _, host := range slices.Sorted(maps.Keys(replaced)) {
 		add(Succeed, host)
 	}
-	add(ResumeBackups, "") // The new snapshot tells the old server that it has been replaced, so it must be taken before any site accepts a write.
-	add(Revive, "")
+	if moves { // The new snapshot tells the old server that it has a successor, so it precedes the first write of a site.
+		add(ResumeBackups, "")
+		add(Revive, "")
+	} else { // A backup would compete with the restores for the processors.
+		add(Revive, "")
+		add(ResumeBackups, "")
+	}
 	add(ListLosses, "")
 	return steps
 }

@@ -92,6 +92,8 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 		return
 	case r.Progress.Phase == model.BackUp && p.awaitBackups(r):
 		return
+	case r.Progress.Phase == model.Fetch && r.Action == model.Restore && p.snapshot.AwaitsUsedRestore(r): // The service could not start yet.
+		return
 	default:
 		p.next(r)
 		if p.passedAhead(r) {

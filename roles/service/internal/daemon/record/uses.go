@@ -29,6 +29,7 @@ type UsedEnvironment struct {
 	Name, Home, Listen string
 	Selector           []string
 	TCP, IsCopy        bool
+	Restore            int64 // Restore is the ordinal of the environment's unfinished restore, or 0.
 }
 
 // usedSQL selects the facts that determine the addresses of used environments. For an environment that runs nothing it takes them from the
@@ -40,7 +41,8 @@ SELECT e.name, coalesce(e.home->>'host', ''),
          SELECT a.revision FROM forge.host_reports h JOIN forge.rollouts a ON a.id = h.report->>'decision' AND a.environment = e.name
           WHERE h.environment = e.name AND h.host = e.home->>'host' AND a.action <> 'stop'), r.revision) ELSE r.revision END->>'listen', ''),
        coalesce(r.selector, ARRAY(SELECT jsonb_path_query(e.settings, '$.hosts[*] ? (@ != null)') #>> '{}')),
-       coalesce(r.revision->'service'->>'protocol' = 'tcp', false), e.settings ? 'copy_of'
+       coalesce(r.revision->'service'->>'protocol' = 'tcp', false), e.settings ? 'copy_of',
+       coalesce((SELECT min(o.ordinal) FROM forge.rollouts o WHERE o.finished_at IS NULL AND o.environment = e.name AND o.restore->>'action' = 'restore'), 0)
   FROM forge.environments e LEFT JOIN forge.rollouts r ON r.id = e.live AND r.action <> 'stop'
  WHERE NOT e.deleted AND (e.home ? 'host' OR split_part(e.name, '/', 1) IN (SELECT split_part(unnest($1::text[]), '/', 1))) ORDER BY e.name`
 
@@ -61,6 +63,17 @@ func (s *Snapshot) readUsed(batch func(func(*pgx.Batch)) error) error {
 		return nil
 	}
 	return batch(func(b *pgx.Batch) { query.Structs(b, &s.Used, usedSQL, names) })
+}
+
+// AwaitsUsedRestore reports whether an environment that a rollout uses has an unfinished restore that was requested earlier.
+// Later restores do not count, so two environments that use each other cannot block each other.
+func (s Snapshot) AwaitsUsedRestore(r *Rollout) bool {
+	for _, name := range r.Revision.Uses {
+		if used, _ := s.used(name); used.Restore != 0 && used.Restore < r.Ordinal {
+			return true
+		}
+	}
+	return false
 }
 
 // Addresses returns the address of each used environment by its name under `uses`. The result problem says why one of them is missing.
