@@ -122,7 +122,7 @@ func TestInvalidSpecificationStoresNothing(t *testing.T) {
 		job(`"timeout":"soon"`):                                                     "write a number and a unit",
 		job(`"attempt_limit":11`):                                                   "jobs[0].attempt_limit",
 		`{"name":"r","jobs":[{"name":"j","argv":["` + strings.Repeat("x", runner.MaxArgumentBytes+1) + `"]}]}`: "bytes; the limit is",
-		job(`"argv":["y"]`): `the key \"argv\" twice`,
+		job(`"argv":["y"]`): `the key \"argv\" appears twice`,
 	} {
 		status, answer := a.call("POST", "/v1/runs", body)
 		require.Contains(t, []int{400, 422}, status, "%.80s: %s", body, answer)

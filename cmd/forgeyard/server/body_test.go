@@ -128,7 +128,7 @@ func TestJSONBodyWithANullListElementIsRefused(t *testing.T) {
 	}
 	_, base, _ := serve(t, Config{Routes: []access.Route{route("POST", "/x", read)}})
 	for body, says := range map[string]string{
-		`[{"argv":["rm",null]}]`: `null in "Argv"`, `[{"env":{"DIR":null}}]`: `null in "Env"`, `[null]`: "null in",
+		`[{"argv":["rm",null]}]`: `"Argv" contains null`, `[{"env":{"DIR":null}}]`: `"Env" contains null`, `[null]`: "contains null",
 		`[{"argv":null,"env":null}]`: "", `[{"argv":["","null"]}]`: "",
 		`[{"env":{"":"1","":"2"}}]`: "twice",
 	} {

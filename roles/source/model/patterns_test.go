@@ -63,7 +63,7 @@ func TestReleaseEntriesOfOneProjectMustListTheSameFiles(t *testing.T) {
 			Release: []ReleaseSpec{{Project: "shop", Files: []string{"b/debug"}, Only: x}, {Project: "shop", Files: []string{second}, Only: y, Promote: "stable"}},
 		}.Validate()
 	}
-	require.ErrorContains(t, check("b/prod", Filter{}, Filter{}), "release[1].files: one build would release shop both of b/debug and of b/prod")
+	require.ErrorContains(t, check("b/prod", Filter{}, Filter{}), "release[1].files: one build would release shop twice, from b/debug and from b/prod")
 	require.Error(t, check("b/prod", Filter{}, Filter{Branches: Patterns{"release/*"}}))
 	require.NoError(t, check("b/debug", Filter{}, Filter{}))
 	require.NoError(t, check("b/prod", Filter{Branches: Patterns{"main"}}, Filter{Tags: Patterns{"v*"}}))
