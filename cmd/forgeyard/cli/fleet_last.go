@@ -128,5 +128,6 @@ func (f *fleetApp) removeHere(ctx context.Context, yes bool) error {
 		return err
 	}
 	return f.done([]string{retirement.Host},
-		"this machine is uninstalled. Its database, its artifact store and this folder remain, and have the fleet's keys, so erase its disk before you give it back")
+		"this machine is uninstalled. Its database, its artifact store and this folder remain, "+
+			"and have the fleet's keys, so erase its disk before you give it back")
 }

@@ -264,7 +264,9 @@ func (r *Restore) decide(ctx context.Context, drill bool) (p RestorePlan, err er
 	p.Notes = append(p.Notes, r.authorityNotes(ctx, facts.Machines)...)
 	facts.Drill = drill
 	if r.last != nil && r.last.Complete {
-		facts.Occupied = slices.DeleteFunc(slices.Clone(r.in.Folder.DeployHosts), func(host string) bool { return len(r.progress.Volumes[r.in.label(host)]) == 0 })
+		facts.Occupied = slices.DeleteFunc(slices.Clone(r.in.Folder.DeployHosts), func(host string) bool {
+			return len(r.progress.Volumes[r.in.label(host)]) == 0
+		})
 	}
 	decided, err := plan.Restore(facts)
 	if err != nil {

@@ -111,7 +111,8 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 	revival, note := hosts.reviveHome(e)
 	if IsStopped(e) && !slices.Contains(last.Stopped, e.Name) {
 		if slices.Contains(revival.Actions, RestoreVolumes) { // Restoring the volumes would also start this environment, with its workers.
-			r.Notes = append(r.Notes, fmt.Sprintf("%s was stopped, so its data stays in its backup; to restore and start it: %s", e.Name, revival.Commands()[0]))
+			r.Notes = append(r.Notes,
+				fmt.Sprintf("%s was stopped, so its data stays in its backup; to restore and start it: %s", e.Name, revival.Commands()[0]))
 		}
 		return
 	}

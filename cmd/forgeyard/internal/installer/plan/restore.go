@@ -117,7 +117,8 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 		r.Machines[m.Host] = "has taken the last backup of a move, so a restore would need another machine"
 	case m.State.Standby:
 		return ErrRestore.Because("%s is the old server of a move, and its files may be outdated; nothing was changed", m.Host).
-			Hinted("restore on the new machine, with --replace %s=NEW; to run the fleet on the old one again, run there: forgeyard fleet backup --resume", m.Host)
+			Hinted("restore on the new machine, with --replace %s=NEW; "+
+				"to run the fleet on the old one again, run there: forgeyard fleet backup --resume", m.Host)
 	case slices.Contains(f.Occupied, m.Host) && (m.isEmpty() || m.Has(setup.Daemon)) && !f.Drill:
 		return ErrRestore.Because("%s has volumes of an earlier installation, which would take the place of the last backup; nothing was changed", m.Host).
 			Hinted("use an empty machine, or uninstall Forgeyard there, and move the folder /var/lib/forgeyard-host away")
