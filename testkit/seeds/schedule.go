@@ -49,7 +49,7 @@ const (
 	slowDisks  Kind = "all disks slow"
 )
 
-// Leader, as the value of Step.Who, selects the daemon that leads at that time.
+// Leader is the value of Step.Who that selects the daemon that leads at that time.
 const Leader = -1
 
 // Step is one scheduled fault, with its time, target and duration.

@@ -104,7 +104,7 @@ func (r *Runtime) RestartEngine(ctx context.Context, rules []RuleSet) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("Docker's firewall rules were still missing %s after Docker was restarted", askTimeout)
+	return fmt.Errorf("the firewall rules were still missing %s after a restart of Docker", askTimeout)
 }
 
 // Arrivals counts the TCP connections that have arrived in a process's network namespace, including those that a full queue has dropped, and

@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-// AtInit, as the last argument, turns any program that links this package into a supervisor during package initialization.
+// AtInit is a last argument that turns any program that links this package into a supervisor during package initialization.
 // The program's main function never runs. That saves initializing the daemon's and the CLI's packages, which would be most of a supervisor's start-up time.
 const AtInit = childmode.SuperviseArgument
 

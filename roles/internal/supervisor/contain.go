@@ -23,10 +23,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-// ContainAtInit, as the last argument, makes a program act as the first process of a container; see AtInit.
+// ContainAtInit is a last argument that makes a program act as the first process of a container; see AtInit.
 const ContainAtInit = childmode.ContainArgument
 
-// ExecAtInit, as the first argument, makes a container's first process forbid new privileges, and then execute the
+// ExecAtInit is a first argument that makes a container's first process forbid new privileges, and then execute the
 // command in the remaining arguments.
 const ExecAtInit = childmode.ExecArgument
 
