@@ -6,7 +6,6 @@
 package installer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -164,10 +163,13 @@ func (m *Move) rehearse(ctx context.Context, d plan.Departure) error {
 		list, err = s.list(ctx)
 		return err
 	})
-	if err != nil && ctx.Err() == nil {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err != nil {
 		return errBackup.Because("%s", explain(err)).Hinted("nothing was stopped; fix the cause, and repeat forgeyard fleet backup --last")
 	}
-	return cmp.Or(ctx.Err(), plan.CheckOneHistory(list, state.Fork))
+	return plan.CheckOneHistory(list, state.Fork)
 }
 
 func (m *Move) backUpFleet(ctx context.Context) (model.FleetBackup, error) {
