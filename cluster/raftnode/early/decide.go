@@ -108,13 +108,13 @@ const (
 	NotFollowing Finding = "this node follows no leader"
 	NoVote       Finding = "this node has no vote"
 	Appending    Finding = "the leader appends"
-	NotRefused   Finding = "the leader's port does not refuse probes"
-	NoEcho       Finding = "the leader's process has not answered a probe in the last few seconds"
+	NotRefused   Finding = "the leader's port does not refuse"
+	NoEcho       Finding = "this process of the leader has not echoed here in the last seconds"
 	Resting      Finding = "there was an early election a moment ago"
 	Gone         Finding = "the leader is gone" // the leader appears dead to this voter; the other voters have not been asked yet
-	Minority     Finding = "no majority of voters sees the leader as dead"
-	Behind       Finding = "another voter is the better candidate"
-	Campaign     Finding = "a majority of voters sees the leader as dead"
+	Minority     Finding = "no majority sees it"
+	Behind       Finding = "another voter is to campaign"
+	Campaign     Finding = "a majority sees it"
 )
 
 // assess decides from this node's own observations whether the leader has died.

@@ -149,8 +149,8 @@ func TestLogExplainsWhyThereWasNoEarlyElection(t *testing.T) {
 		next    []Standing
 		says    string
 	}{
-		{NotRefused, []Standing{silent, elects, follows, follows}, `finding="the leader's port does not refuse probes"`},
-		{Minority, []Standing{elects, follows}, `finding="no majority of voters sees the leader as dead"`},
+		{NotRefused, []Standing{silent, elects, follows, follows}, `finding="the leader's port does not refuse"`},
+		{Minority, []Standing{elects, follows}, `finding="no majority sees it"`},
 		{NotRefused, []Standing{silent, appends, follows}, ""},
 		{Campaign, []Standing{elects, follows}, ""},
 	} {
