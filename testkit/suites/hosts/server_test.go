@@ -315,7 +315,8 @@ func (s *oneServer) replaceServer(host int, name string) {
 // may replace that.
 func (s *oneServer) restoreDespiteKills(command string) {
 	const psql = "forgeyard env exec db/production -- psql -U postgres -Atc "
-	for _, step := range []string{"loading the database", s.name + ": installing", "db/production: restoring", "shop/production: restoring"} {
+	// The fourth attempt waits for the database's restore, and only then mentions the application.
+	for _, step := range []string{"loading the database", s.name + ": installing", "db/production: restoring", "shop/production: "} {
 		s.run(fmt.Sprintf(`%s >log 2>&1 &
 until grep -qF '%s' log; do kill -0 $! || { cat log; exit 1; }; sleep .05; done; sleep .2; kill -9 $!; cat log`, strings.TrimSpace(command), step))
 	}
