@@ -92,7 +92,10 @@ func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
 		return err
 	}
 	// Always ask for confirmation, even if no successor is found, because a restore that is still running has left no snapshot yet.
-	successor, _ := move.Successor(ctx)
+	successor, err := move.Successor(ctx)
+	if err != nil {
+		f.Note("warning: the repository cannot tell whether another server has restored this fleet: %v", err)
+	}
 	if move.Snapshot() != "" {
 		danger := cmp.Or(successor, "a new server may be restoring this fleet") +
 			"; whatever is written there is missing here, and both servers would run the workers and the backups"

@@ -135,8 +135,13 @@ func allHosts(e service.Environment, test func(service.HostStatus) bool) bool {
 }
 
 func isHealthy(e service.Environment) bool {
-	serves := func(h service.HostStatus) bool { return h.Healthy && (h.Current || h.Holds) }
-	return e.HealthState() == service.Healthy && len(e.Hosts) > 0 || e.HealthState() == service.Degraded && slices.ContainsFunc(e.Hosts, serves)
+	return e.HealthState() == service.Healthy && len(e.Hosts) > 0
+}
+
+// isServed reports whether at least one present host serves an environment.
+func isServed(e service.Environment) bool {
+	serves := func(h service.HostStatus) bool { return h.Present && h.Healthy && (h.Current || h.Holds) }
+	return isHealthy(e) || e.HealthState() == service.Degraded && slices.ContainsFunc(e.Hosts, serves)
 }
 
 // act requests a rollout, and waits until it is live.

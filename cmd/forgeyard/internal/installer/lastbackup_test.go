@@ -288,3 +288,12 @@ func TestCancellingAServerMoveNeedsOnlyAMajorityOfTheDaemons(t *testing.T) {
 		w.requireServing("shop/live", "blog/live")
 	})
 }
+
+func TestEnvironmentWithAnAbsentHostIsServedButNotHealthy(t *testing.T) {
+	serving, absent := service.HostStatus{Present: true, Current: true, Healthy: true}, service.HostStatus{Current: true, Healthy: true}
+	e := service.Environment{Live: &service.Rollout{}, Hosts: []service.HostStatus{serving, absent}}
+	require.True(t, isServed(e))
+	require.False(t, isHealthy(e))
+	e.Hosts = []service.HostStatus{absent}
+	require.False(t, isServed(e), "the last report of an absent host proves nothing")
+}

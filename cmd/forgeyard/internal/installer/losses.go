@@ -104,7 +104,9 @@ func (r *Restore) revive(ctx context.Context) error {
 			return r.in.Folder.Backup().SaveProgress(r.progress)
 		})
 		if failure != nil { // The list of what is left to do must not include a restore that is still running.
-			_, _ = s.settle(ctx)
+			if _, err := s.settle(ctx); err != nil && ctx.Err() == nil {
+				s.note("warning: a restore in the list below may still be running: %v", err)
+			}
 		}
 		return failure
 	})

@@ -90,10 +90,17 @@ func (s environments) reviveOne(ctx context.Context, r plan.Revival, restore str
 			return err
 		}
 	}
-	if _, err := s.awaitHosts(ctx, r.Environment, startLimit, isHealthy); err != nil || !slices.Contains(r.Actions, plan.Open) {
+	// The site opens as soon as one host serves it, but the revival succeeds only when all hosts do.
+	if _, err := s.awaitHosts(ctx, r.Environment, startLimit, isServed); err != nil {
 		return err
 	}
-	return s.setMaintenance(ctx, r.Environment, "")
+	if slices.Contains(r.Actions, plan.Open) {
+		if err := s.setMaintenance(ctx, r.Environment, ""); err != nil {
+			return err
+		}
+	}
+	_, err := s.awaitHosts(ctx, r.Environment, startLimit, isHealthy)
+	return err
 }
 
 // take performs one action on an environment. It does not handle plan.Open, which must wait until the service is healthy.
@@ -120,7 +127,7 @@ func (s environments) take(ctx context.Context, r plan.Revival, action plan.Revi
 	case plan.Retry:
 		var e service.Environment
 		// Restart an unhealthy service now, because its host might wait minutes before it tries again.
-		if e, err = persist(ctx, s.reader(name)); err == nil && !isHealthy(e) {
+		if e, err = persist(ctx, s.reader(name)); err == nil && !isServed(e) {
 			s.note("%s: restarting", name)
 			err = s.act(ctx, name, service.Restart)
 		}
