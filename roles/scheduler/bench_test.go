@@ -131,7 +131,7 @@ func BenchmarkFirstTransaction(b *testing.B) {
 			st, err := store.Open(b.Context(), cfg)
 			require.NoError(b, err)
 			s := New(Config{Store: st, BatchSize: batch})
-			<-time.After(time.Second) // Wait for the store to open its sessions in the background.
+			<-time.After(time.Second) // Give the store time to open its sessions in the background.
 			p.exec(`UPDATE forge.agents SET last_seen = coordination.clock()`)
 			g := p.lead()
 			began := time.Now()

@@ -31,7 +31,7 @@ func BenchmarkPlannedHandOver(b *testing.B) {
 		require.NoError(b, f.Nodes()[0].Call(b.Context(), http.MethodPost, "/v1/cluster/transfer-leader", admin.Request{}, &c))
 		require.Empty(b, c.Verdict.Warnings)
 		changes = append(changes, c)
-		<-time.After(300 * time.Millisecond) // Wait until every node has reported to the new leader.
+		<-time.After(300 * time.Millisecond) // Give every node time to report to the new leader.
 	}
 	type step struct {
 		kind  trace.Kind
