@@ -1,4 +1,4 @@
-// This file contains the interface between the health checks (forgeyard doctor) and the sender of notifications.
+// This file contains the interface between the health checks (forgeyard cluster doctor) and the sender of notifications.
 
 package diagnosis
 

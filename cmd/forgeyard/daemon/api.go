@@ -98,7 +98,7 @@ func closeAPI(ctx context.Context, api *server.Server, log *slog.Logger) error {
 	return err
 }
 
-// bindExaminer connects the examiner, which runs the checks of `forgeyard doctor`, to the components that were built after it.
+// bindExaminer connects the examiner, which runs the checks of `forgeyard cluster doctor`, to the components that were built after it.
 func (in *apiInputs) bindExaminer(checks *server.Checks) {
 	parts := doctor.Parts{
 		Observer: in.roles.status.observer, Actors: in.roles.system, ConfigWarnings: in.modules.configWarnings, LastBackup: in.modules.lastBackup,

@@ -58,7 +58,7 @@ type builtins struct {
 	console        *console.Console
 	operations     *operations.Node
 	deploys        *deploy.System
-	configWarnings []string // shown by `forgeyard doctor`
+	configWarnings []string // shown by `forgeyard cluster doctor`
 	lastBackup     func() time.Time
 }
 
@@ -224,7 +224,7 @@ func (b *moduleBuilder) addRoles(
 	return deploys, nil
 }
 
-// addDoctor adds the module behind `forgeyard doctor`, and the routes of the audit log.
+// addDoctor adds the module behind `forgeyard cluster doctor`, and the routes of the audit log.
 func (b *moduleBuilder) addDoctor(host Host) *doctor.Examiner {
 	cfg := doctor.Config{
 		Identity: b.out.Identity, AuthorityFile: b.cfg.Cluster.TLS.CA.Name, Site: b.site.keeper, Publishers: b.site.publishers,
@@ -277,7 +277,7 @@ func (b *moduleBuilder) addBackup(host Host) (lastBackup func() time.Time) {
 	return lastBackup
 }
 
-// warnOfConfig logs a warning about the configuration, and keeps it for `forgeyard doctor` to show.
+// warnOfConfig logs a warning about the configuration, and keeps it for `forgeyard cluster doctor` to show.
 func (b *moduleBuilder) warnOfConfig(warning string) {
 	b.log.Warn(warning)
 	b.warnings = append(b.warnings, warning)

@@ -22,7 +22,7 @@ type lifetime struct {
 	work       sync.WaitGroup
 	failed     chan error
 	started    []startedPart
-	supervised *actors.Background // restarts background work, and records its failures for `forgeyard doctor`
+	supervised *actors.Background // restarts background work, and records its failures for `forgeyard cluster doctor`
 }
 
 type startedPart struct {

@@ -60,7 +60,7 @@ type Outside struct {
 	Phase   func(part string)
 	Version server.Version
 
-	// ConfigWarnings are warnings about the configuration, which `forgeyard doctor` shows.
+	// ConfigWarnings are warnings about the configuration, which `forgeyard cluster doctor` shows.
 	ConfigWarnings []string
 	// Modules are an embedder's modules, which are added after the built-in ones.
 	Modules []NewModule

@@ -1,4 +1,4 @@
-// This file produces the warning of `forgeyard doctor` about hosts that were removed from the fleet or have missed a CA rotation, and still try to connect.
+// This file produces the warning of `forgeyard cluster doctor` about hosts that were removed from the fleet or have missed a CA rotation, and still try to connect.
 
 package daemon
 

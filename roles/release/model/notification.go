@@ -53,7 +53,7 @@ type Notification struct {
 	Cause   string    `json:"cause,omitempty"`
 	Link    string    `json:"link,omitempty"` // a link to the console
 
-	// These are present if the notification is about a problem that the health checks (forgeyard doctor)
+	// These are present if the notification is about a problem that the health checks (forgeyard cluster doctor)
 	// have found. Only a notification about the fleet itself has a summary.
 	Code    string `json:"code,omitempty"` // the problem's error code
 	Summary string `json:"summary,omitempty"`

@@ -15,7 +15,7 @@ const (
 	Down     HealthState = "down"     // no host is known to serve it
 )
 
-// EnvironmentHealth says how well an environment works and what is wrong with it. `forgeyard doctor`, the notifications
+// EnvironmentHealth says how well an environment works and what is wrong with it. `forgeyard cluster doctor`, the notifications
 // and the metrics all use this assessment.
 type EnvironmentHealth struct {
 	State HealthState `json:"state"`
@@ -26,7 +26,7 @@ type EnvironmentHealth struct {
 
 // Problem is one thing that is wrong with an environment.
 type Problem struct {
-	Code   string `json:"code"` // the code under which `forgeyard doctor` reports the problem
+	Code   string `json:"code"` // the code under which `forgeyard cluster doctor` reports the problem
 	Detail string `json:"detail"`
 	Fix    string `json:"fix,omitempty"`
 }

@@ -1,4 +1,4 @@
-// This file implements the loop that runs the health checks of "forgeyard doctor", and stores their findings about the fleet as notifications.
+// This file implements the loop that runs the health checks of "forgeyard cluster doctor", and stores their findings about the fleet as notifications.
 
 package notify
 
