@@ -164,7 +164,7 @@ func (s Settings) checkBackup() error {
 	case s.Backup == nil:
 		return nil
 	case s.HomeIsOff():
-		return errors.New("home: an environment with a backup runs on one host, its home; remove home: false")
+		return errors.New("home: an environment with a backup must keep its data on one host; remove home: false")
 	}
 	if err := s.Backup.check(); err != nil {
 		return fmt.Errorf("backup.%w", err)

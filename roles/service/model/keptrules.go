@@ -22,7 +22,8 @@ type KeptRule struct {
 func (k KeptRule) Explain(environment string) (state, fix string) {
 	switch {
 	case k.Rule == MaintenanceRule && k.On:
-		return k.Host + " keeps a maintenance that the restored database lacks", "when the work is done: forgeyard env maintenance off " + environment
+		return k.Host + " is still in maintenance, of which the restored database has no record",
+			"when the work is done: forgeyard env maintenance off " + environment
 	case k.Rule == MaintenanceRule:
 		return k.Host + " serves visitors, because the maintenance ended after the backup", "record its end: forgeyard env maintenance off " + environment
 	case k.On:

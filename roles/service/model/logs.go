@@ -28,7 +28,7 @@ type LogQuery struct {
 func (q LogQuery) Validate() error {
 	switch _, err := regexp.Compile(q.Grep); {
 	case len(q.Grep) > 1024 || len(q.Process) > 64:
-		return fmt.Errorf("grep: a pattern has at most 1024 bytes, and the name of a process 64")
+		return fmt.Errorf("grep: the pattern may have at most 1024 bytes, and the process name at most 64")
 	case err != nil:
 		return fmt.Errorf("grep: %w; escape a special character with a backslash", err)
 	case !q.Until.IsZero() && q.Until.Before(q.Since):

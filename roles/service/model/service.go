@@ -114,7 +114,7 @@ func (s Service) ValidateAlone() error {
 	case len(s.Secrets) > runs.MaxSecrets:
 		return fmt.Errorf("secrets: %d entries; the limit is %d", len(s.Secrets), runs.MaxSecrets)
 	case s.Signal != "" && s.Signal != SignalAll && s.Signal != SignalMain:
-		return fmt.Errorf("signal: %.40q is neither all nor main; it says which processes get SIGTERM", s.Signal)
+		return fmt.Errorf("signal: %.40q is neither all nor main; it selects which processes get SIGTERM", s.Signal)
 	case s.Switch != "" && s.Switch != Beside && s.Switch != StopFirst:
 		return fmt.Errorf("switch: %.40q is neither beside nor stop-first", s.Switch)
 	}

@@ -90,7 +90,7 @@ func (a API) requestCommand(r *http.Request, task string, in record.CommandReque
 		return 0, model.Command{}, err
 	}
 	var host string
-	refusal := error(model.ErrState.Because("%s runs nothing", p.Name).Hinted("start it with: forgeyard env deploy %s VERSION", p.Name))
+	refusal := error(model.ErrState.Because("%s is not running", p.Name).Hinted("start it with: forgeyard env deploy %s VERSION", p.Name))
 	switch {
 	case p.Restoring():
 		refusal = model.ErrState.Because("%s is in the middle of a %s", p.Name, p.Running.Action).Hinted("wait for it: forgeyard env status %s --watch", p.Name)
@@ -156,7 +156,8 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 			return "", model.ErrState.Because("%s", old)
 		}
 		if model.IsBackupTask(task) && len(present) != 1 {
-			return "", model.ErrState.Because("the home of %s is absent, or it has none", p.Name).Hinted("see: forgeyard env status %s", p.Name)
+			return "", model.ErrState.Because("the host that holds the data of %s (its home) is absent, or none is chosen yet", p.Name).
+				Hinted("see: forgeyard env status %s", p.Name)
 		}
 		return "", p.refuseAbandoned()
 	})

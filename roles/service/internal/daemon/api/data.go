@@ -222,7 +222,7 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 		return nil
 	}
 	if hosts := slices.Concat(s.Select(old.Live.Selector)); len(hosts) > 1 {
-		return model.ErrState.Because("an environment with a backup runs on one host, and %s runs on %s", settings.Name, record.Names(hosts)).
+		return model.ErrState.Because("an environment with a backup must run on one host, but %s runs on %s", settings.Name, record.Names(hosts)).
 			Hinted("choose the host whose volumes to keep using; the others then stop: forgeyard env home %s HOST", settings.Name)
 	}
 	return nil

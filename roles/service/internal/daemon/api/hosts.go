@@ -118,7 +118,7 @@ func (a API) remove(_ http.ResponseWriter, r *http.Request) (int, model.Host, er
 	tag, err := a.Store.Exec(r.Context(), `DELETE FROM forge.hosts h WHERE name = $1 AND NOT forge.host_present(h)`, h.Name)
 	if err == nil && tag.RowsAffected() == 0 {
 		err = model.ErrHostInUse.Because("host %s is connected, and would register again as soon as it is removed", h.Name).
-			Hinted("remove its labels so that it stops its services, then end `forgeyard host run` on it")
+			Hinted("remove its labels so that it stops its services, then stop `forgeyard host run` on it")
 	}
 	a.Bus.Notify(events.Rollouts)
 	return http.StatusOK, h, err

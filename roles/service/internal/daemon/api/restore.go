@@ -89,7 +89,8 @@ func (a API) move(w http.ResponseWriter, r *http.Request) (int, model.Rollout, e
 		case in.To == "":
 			err = model.ErrInvalid.Because("to: name the host that should hold the environment's data").Hinted("see: forgeyard host list")
 		case !p.Serves() || !p.HasHome():
-			err = model.ErrState.Because("%s is not running, or has no home to move from", p.Name).Hinted("start it first: forgeyard env deploy %s", p.Name)
+			err = model.ErrState.Because("%s is not running, or has no data host (home) to move from", p.Name).
+				Hinted("start it first: forgeyard env deploy %s", p.Name)
 		case in.To == p.Home.Host:
 			err = model.ErrState.Because("%s is the home of %s already", in.To, p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		default:
@@ -214,7 +215,7 @@ func (p place) refuseAbandoned() error {
 func (p place) chooseTarget(named string, labels []string) (string, error) {
 	hosts := slices.Concat(p.Select(labels))
 	if named == "" && len(hosts) != 1 {
-		return "", model.ErrState.Because("%s has no home, and %d hosts have its labels", p.Name, len(hosts)).Hinted("name one with --to")
+		return "", model.ErrState.Because("%s has no data host (home), and %d hosts have its labels", p.Name, len(hosts)).Hinted("name one with --to")
 	}
 	target := cmp.Or(named, append(hosts, "")[0])
 	if !slices.ContainsFunc(p.Hosts, func(h model.Host) bool { return h.Name == target }) {
@@ -223,7 +224,7 @@ func (p place) chooseTarget(named string, labels []string) (string, error) {
 	for _, host := range hosts {
 		if !p.HasHome() && host != target && p.Reports[host].Serving != "" {
 			return "", model.ErrState.Because("%s also runs on %s, with other volumes", p.Name, host).
-				Hinted("make one host its home first: forgeyard env home %s %s", p.Name, target)
+				Hinted("first choose the host that holds its data: forgeyard env home %s %s", p.Name, target)
 		}
 	}
 	return target, nil

@@ -136,13 +136,13 @@ func (p place) version(given string) (string, error) {
 		return p.Served.Revision.Version, nil
 	}
 	if given == "" && p.Publication.RolledBack {
-		return "", model.ErrState.Because("%s runs nothing, and its channel has %s, which was rolled back, so a version must be named", p.Name, p.Published).
+		return "", model.ErrState.Because("%s is not running, and its channel has %s, which was rolled back, so a version must be named", p.Name, p.Published).
 			Hinted("see: forgeyard env history %s", p.Name)
 	}
 	if version := cmp.Or(given, p.Published); version != "" {
 		return version, nil
 	}
-	return "", model.ErrState.Because("%s runs nothing, so a version must be named", p.Name).Hinted("see: forgeyard release list %s", p.Settings.Project())
+	return "", model.ErrState.Because("%s is not running, so a version must be named", p.Name).Hinted("see: forgeyard release list %s", p.Settings.Project())
 }
 
 func (a API) deploy(ctx context.Context, p place, given string) (record.Request, error) {
@@ -208,10 +208,10 @@ func (a API) restart(_ context.Context, p place, version string) (record.Request
 	case version != "":
 		return record.Request{}, errNoVersion
 	case !p.Serves() && p.Served != nil:
-		return record.Request{}, model.ErrState.Because("%s runs nothing", p.Name).
+		return record.Request{}, model.ErrState.Because("%s is not running", p.Name).
 			Hinted("start %s again with: forgeyard env deploy %s", p.Served.Revision.Version, p.Name)
 	case !p.Serves():
-		return record.Request{}, model.ErrState.Because("%s runs nothing", p.Name).Hinted("start it with: forgeyard env deploy %s VERSION", p.Name)
+		return record.Request{}, model.ErrState.Because("%s is not running", p.Name).Hinted("start it with: forgeyard env deploy %s VERSION", p.Name)
 	}
 	return record.Request{Environment: p.Name, Action: model.Restart, From: p.Live.ID, Selector: p.Live.Selector, Policy: p.Settings.Rollout}, p.refuseHold()
 }

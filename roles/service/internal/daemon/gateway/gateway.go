@@ -117,7 +117,7 @@ func (l *link) send(frame wire.ToHost) {
 func (g *Gateway) Serve(ctx context.Context, from transport.Peer, s *transport.Stream) {
 	defer s.Close()
 	err := g.entry.Load().Handle(ctx, func(ctx context.Context) error { return g.dispatchStream(ctx, from, s) })
-	g.Logger.Debug("a host's stream has ended", "host", from.Subject.ID, "err", err)
+	g.Logger.Debug("a host's stream was closed", "host", from.Subject.ID, "err", err)
 }
 
 // dispatchStream reads a stream's first frame, which says whether the stream is a download, a transfer or the host's link.

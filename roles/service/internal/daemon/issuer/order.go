@@ -33,7 +33,7 @@ func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	if time.Now().Before(a.notBefore) {
-		return nil, errors.New("the authority is unavailable, and has asked to wait")
+		return nil, errors.New("the certificate authority is unavailable, and has asked for a delay before the next request")
 	}
 	res, err := a.Transport.RoundTrip(req)
 	if err == nil && (res.StatusCode == http.StatusTooManyRequests || res.StatusCode == http.StatusServiceUnavailable) {

@@ -16,7 +16,7 @@ func Console(s record.Snapshot, name string, active bool) model.Domain {
 	doc := model.Domain{Name: name, TLS: model.TLSAuto, State: model.DomainFailing}
 	switch owner := s.OwnerOf(name); {
 	case !active:
-		doc.Detail = "it needs feature version 10; finish the upgrade with: forgeyard cluster activate"
+		doc.Detail = "the console needs feature version 10; finish the upgrade with: forgeyard cluster activate"
 	case owner == "":
 		doc.State, doc.Detail = model.DomainWaiting, "waiting for the coordinator; every daemon needs the same setting console.name"
 	case owner != wire.ConsoleSite:

@@ -77,7 +77,7 @@ func (p Place) hostProblem(h model.Host) Problem {
 		return p.processProblem(h.Name, r)
 	case r.Serving != p.Live.Instance && (p.settled() || r.GaveUp && p.quiet()):
 		return serviceFailure(CodeNotSwitched, "%s serves %s: %s", h.Name, cmp.Or(r.Version, "nothing"),
-			cmp.Or(p.Incapable([]string{h.Name}, p.NeedsWith(p.Live.Needs())), r.Rejected, r.Problem, "it is converging"))
+			cmp.Or(p.Incapable([]string{h.Name}, p.NeedsWith(p.Live.Needs())), r.Rejected, r.Problem, "it is still switching to the live revision"))
 	default:
 		return p.processProblem(h.Name, r)
 	}

@@ -152,7 +152,7 @@ func (g *Guard) LeaveFleet() {
 // Dismiss notes whether the fleet refuses this host's certificate as revoked.
 func (g *Guard) Dismiss(dismissed bool) {
 	if dismissed && !g.host.Dismissed && g.host.Record.Here {
-		g.cfg.Logger.Warn("the fleet has revoked this host's certificate, so another host may be the home; the service stops, and its volumes stay")
+		g.cfg.Logger.Warn("the fleet has revoked this host's certificate, so another host may hold the data now; the service stops, and its volumes stay")
 	}
 	g.host.Dismissed = dismissed
 }

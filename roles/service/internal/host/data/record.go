@@ -49,7 +49,7 @@ func (f *recordFile) save(r home.Record) error {
 	}
 	text, _ := json.Marshal(r) // Marshal cannot fail for strings, numbers and a time
 	if err := errors.Join(f.folder.Create(), atomicfile.WriteOwned(f.folder.Home(), text)); err != nil {
-		return fmt.Errorf("the host cannot store which host is the home: %w", err)
+		return fmt.Errorf("the host cannot record which host holds the environment's data: %w", err)
 	}
 	f.stored = r
 	return nil

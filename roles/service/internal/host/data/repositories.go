@@ -81,7 +81,7 @@ func (r *repositories) withSettings(ctx context.Context, id string, f func(conte
 			return fmt.Errorf("the secrets of the backup cannot be fetched: %w", err)
 		}
 		if err == nil {
-			ctx, cancel := context.WithTimeoutCause(ctx, settings.TimeLimit(), fmt.Errorf("restic did not end within backup.timeout, %s", settings.TimeLimit()))
+			ctx, cancel := context.WithTimeoutCause(ctx, settings.TimeLimit(), fmt.Errorf("restic has exceeded backup.timeout, %s", settings.TimeLimit()))
 			defer cancel()
 			return f(ctx, settings)
 		}

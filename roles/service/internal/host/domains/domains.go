@@ -168,7 +168,7 @@ func (s *Set) load() {
 	if err == nil {
 		s.Listeners.Proxy.SetDomains(s.Environment, s.served.List)
 	} else if !errors.Is(err, fs.ErrNotExist) {
-		s.Logger.Error("the stored domains cannot be read; waiting for an order", "err", err)
+		s.Logger.Error("the stored domains cannot be read; waiting for the coordinator to send the desired state", "err", err)
 	}
 }
 

@@ -247,7 +247,7 @@ func (d *decision) adopt(u *process.Unit) {
 	d.convergence, d.Decision, d.Number, d.Rejected, d.RejectedLog, d.WatchFailure = nil, live.ID, live.Number, "", nil, ""
 	d.Abandoned = abandoned{}
 	d.setBase(live.Instance)
-	d.log.Info("adopted a decision", "decision", live.ID, "number", live.Number)
+	d.log.Info("adopted the coordinator's choice of the live revision", "decision", live.ID, "number", live.Number)
 }
 
 func (d *decision) setBase(i *wire.Instance) {

@@ -106,7 +106,7 @@ func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 	s, found, err := e.file.load()
 	e.data.Load(data.Stored{Stop: s.StoppedFor, Generation: s.Stamp.Generation, Base: s.Base}, inherited)
 	if err != nil {
-		e.log.Error("the stored state cannot be read; waiting for an order", "err", err)
+		e.log.Error("the stored state cannot be read; waiting for the coordinator to send the desired state", "err", err)
 	} else if found {
 		if inherited {
 			e.boot.afterHandOver(s.Base != nil)
@@ -163,7 +163,7 @@ func (e *environment) save() error {
 func (e *environment) accept(o wire.Order, cluster string) {
 	age := o.Stamp.Compare(e.Stamp)
 	if age < 0 {
-		e.log.Warn("refused an outdated order", "stamp", o.Stamp, "highest", e.Stamp)
+		e.log.Warn("refused an outdated desired state from a coordinator", "stamp", o.Stamp, "highest", e.Stamp)
 		e.resend = true
 		return
 	}

@@ -74,13 +74,13 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 			err = errors.New("the keeper or the link was stopped for a while, so queued messages may be outdated")
 		}
 		if err != nil {
-			s.Logger.Debug("the link's session has ended", "err", err)
+			s.Logger.Debug("the connection to the link process was closed", "err", err)
 			return
 		}
 		if o := m.Order; o != nil && wire.ValidSite(o.Environment) {
 			s.environments.give(*o, opening.Cluster)
 		} else if o != nil {
-			s.Logger.Warn("ignored an order with an invalid name", "environment", o.Environment)
+			s.Logger.Warn("ignored a desired state with an invalid environment name", "environment", o.Environment)
 		}
 		if m.Forget != "" {
 			s.environments.forget(m.Forget)

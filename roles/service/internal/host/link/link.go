@@ -148,7 +148,7 @@ func (s *session) run(ctx context.Context) (served bool, err error) {
 			handle = func() error { return s.handleKeeper(ctx, m, open) }
 		}
 		if local.Stale(awake) {
-			return true, errors.New("this process was stopped for a while, so its orders may be outdated")
+			return true, errors.New("this process was stopped for a while, so queued messages may be outdated")
 		}
 		awake, err = time.Now(), handle()
 	}

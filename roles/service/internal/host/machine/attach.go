@@ -40,7 +40,7 @@ func attach(c process.Command, user *syscall.Credential) (a *attachment, err err
 		a.copying.Go(func() { _, _ = io.Copy(a.Output, a.ours) }) // The copy ends with an error once no process has the terminal open.
 	}
 	if err != nil {
-		return nil, fmt.Errorf("its input: %w", err)
+		return nil, fmt.Errorf("open the command's input: %w", err)
 	}
 	if user != nil { // give the stream to the command's user, so that the command can open /dev/stdin
 		_ = a.theirs.Chown(int(user.Uid), int(user.Gid))

@@ -42,7 +42,7 @@ func (r userRecord) convert(file owner) owner {
 }
 
 // ErrRunning says that an environment has a process, or that its user is being changed.
-var ErrRunning = errors.New("it is in use")
+var ErrRunning = errors.New("the environment is in use")
 
 // lockFolder takes a shared lock for a command, or an exclusive one for ChangeUser.
 func lockFolder(f folder.Folder, how int) (unlock func(), err error) {

@@ -153,5 +153,5 @@ func (m *Machine) CheckHealthCommand(address string) error {
 	case report.Status != 0:
 		return fmt.Errorf("health.command: exit status %d", report.Status)
 	}
-	return errors.New("health.command has not ended yet")
+	return errors.New("health.command has not finished yet")
 }

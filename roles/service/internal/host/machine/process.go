@@ -66,7 +66,7 @@ func (m *Machine) prepare(ctx context.Context, c process.Command) (user account,
 	if m.users != nil {
 		unlock, err := lockFolder(c.Folder, syscall.LOCK_SH)
 		if err != nil {
-			return user, release, fmt.Errorf("its user is being changed: %w", err)
+			return user, release, fmt.Errorf("the environment's user is being changed: %w", err)
 		}
 		release = unlock
 		if c.Warn != nil {
@@ -116,7 +116,7 @@ func (m *Machine) prepareUser(f folder.Folder, image *process.Image) (user accou
 		user, err = m.users.prepare(f, how)
 	}
 	if err != nil {
-		return user, fmt.Errorf("its data folder: %w", err)
+		return user, fmt.Errorf("prepare the service's data folder: %w", err)
 	}
 	return user, nil
 }
@@ -197,7 +197,7 @@ func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process,
 		if err == nil {
 			err = io.EOF
 		}
-		return fmt.Errorf("its supervisor ended early: %w", err)
+		return fmt.Errorf("its supervisor process exited unexpectedly: %w", err)
 	}
 	_ = p.Kill() // All descendants of the supervisor have exited, so kill it instead of waiting for it to exit.
 	_ = wait()   // Wait for the rest of the output.

@@ -43,7 +43,7 @@ func (m *Machine) prepareVolumes(ctx context.Context, c process.Command, user ac
 		volume, partial := c.Folder.Volumes(name), c.Folder.Volumes("."+name+".filling")
 		if exists(volume) {
 			if err := adoptEmptyVolume(volume, user, c.Image != nil); err != nil {
-				return fmt.Errorf("the volume %s cannot be given to the service: %w", name, err)
+				return fmt.Errorf("the volume %s cannot be given to the service's user: %w", name, err)
 			}
 			continue
 		}
@@ -56,7 +56,7 @@ func (m *Machine) prepareVolumes(ctx context.Context, c process.Command, user ac
 			err = errors.Join(atomicfile.Rename(partial, volume), atomicfile.SyncDir(string(c.Folder)))
 		}
 		if err != nil {
-			return fmt.Errorf("the volume %s cannot be filled: %w", name, err)
+			return fmt.Errorf("the volume %s cannot be filled with its initial files: %w", name, err)
 		}
 	}
 	return nil

@@ -118,7 +118,7 @@ func (s *Set) openAt(key portKey, drain time.Duration) error {
 		return nil
 	}
 	if s.mustYield(key.listen) {
-		return errors.New("it belongs to another environment now")
+		return errors.New("the port belongs to another environment now")
 	}
 	p, err := s.listen(key.address)
 	if err == nil {

@@ -166,7 +166,7 @@ func (p *portProbe) connect(ctx context.Context) error {
 }
 
 // ErrNotClosed says that a Ping has reached the process's port, and the process has not closed the connection.
-var ErrNotClosed = errors.New("it accepts no connection, or does not close it")
+var ErrNotClosed = errors.New("the process accepts no connection, or does not close it")
 
 // noAnswer is the error of a probe that received no HTTP status.
 type noAnswer struct{ error }

@@ -352,7 +352,7 @@ func (o observer) Unhealthy(why error) { o.cfg.Loop.Post(func() { o.fault(why) }
 func (o observer) Silent(silent bool) { o.cfg.Loop.Post(func() { o.status.Silent = silent }) }
 
 func (o observer) Unresponsive(why error) {
-	problem, note := "", "it answers again"
+	problem, note := "", "the process answers again"
 	if why != nil {
 		problem, note = o.describe(why), why.Error()
 	}
@@ -365,7 +365,7 @@ func (o observer) Blocked(problem string) {
 	o.cfg.Loop.Post(func() {
 		if o.status.Blocked != problem {
 			o.status.Blocked = problem
-			o.cfg.Runner.Output.Note(output.Source(o.Revision.Version, o.processName()), cmp.Or(problem, "it reaches the environments that it uses again"))
+			o.cfg.Runner.Output.Note(output.Source(o.Revision.Version, o.processName()), cmp.Or(problem, "the used environments are reachable again"))
 		}
 	})
 }

@@ -157,7 +157,7 @@ func TestNoPostIsLostOnAConnectionThatTheProcessCloses(t *testing.T) {
 		_, more := recorded(t, r)
 		notes = append(notes, more...)
 	}
-	require.Equal(t, []string{"the process closes its connections without saying so; from now on each request gets a new one"}, notes)
+	require.Equal(t, []string{"the process closes its connections without sending Connection: close; from now on each request gets a new one"}, notes)
 }
 
 func TestPostsReuseBackendConnectionsOnlyOnceKeepAliveIsKnownToWork(t *testing.T) {

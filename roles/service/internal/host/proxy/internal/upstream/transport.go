@@ -51,7 +51,7 @@ func (u *Upstream) transportFor(route routes.Route) http.RoundTripper {
 		return t
 	}
 	return newReusingTransport(t, func() {
-		u.cfg.Journal.Note(route.Version, "the process closes its connections without saying so; from now on each request gets a new one")
+		u.cfg.Journal.Note(route.Version, "the process closes its connections without sending Connection: close; from now on each request gets a new one")
 	})
 }
 
