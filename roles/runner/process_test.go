@@ -195,7 +195,7 @@ func TestJobCannotEscapeByKillingOrStoppingItsSupervisor(t *testing.T) {
 		tk := task(t, `setsid sleep 300 & echo $! > pids; kill -9 $PPID; sleep 300`)
 		tk.Lease = uniqueLease(tk)
 		_, exits := started(t, processes(), tk)
-		require.ErrorContains(t, exitSoon(t, exits).Err, "supervisor ended early")
+		require.ErrorContains(t, exitSoon(t, exits).Err, "supervisor process exited unexpectedly")
 		left := pids(t, tk.Dir, 1)[0]
 		require.True(t, ended(left), "process %d outlives its task", left)
 	})

@@ -80,7 +80,7 @@ func (s scripted) run(dir string, ex runner.Executor, welcome runner.Welcome) (r
 	cfg := runner.AgentConfig{Endpoints: []string{"127.0.0.1:1"}, Dialer: dialer, Dir: dir, Slots: 2, Executor: ex, Disk: 64 << 20, Timing: quick}
 	cfg.Timing.Request = soon
 	cfg.Phase = func(part string) {
-		if part == "reporting what has ended" {
+		if part == "reporting finished jobs" {
 			time.AfterFunc(300*time.Millisecond, dialer.hangUp)
 		}
 	}

@@ -63,14 +63,14 @@ func cleanPath(p string) string {
 
 func (j JobSpec) validateScripts() error {
 	if j.Run != "" && len(j.Argv)+len(j.Steps) > 0 {
-		return errors.New("run: a job has only one of run, argv and steps")
+		return errors.New("run: a job may have only one of run, argv and steps")
 	}
 	if err := texts("run", []string{j.Run}, 1, MaxArgumentBytes); err != nil {
 		return err
 	}
 	for i, s := range j.Steps {
 		if s.Run != "" && len(s.Argv) > 0 {
-			return fmt.Errorf("steps[%d].run: a step has run or argv, not both", i)
+			return fmt.Errorf("steps[%d].run: a step may have run or argv, not both", i)
 		}
 		if err := texts("run", []string{s.Run}, 1, MaxArgumentBytes); err != nil {
 			return fmt.Errorf("steps[%d].%w", i, err)

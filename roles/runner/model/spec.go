@@ -149,7 +149,7 @@ func (s RunSpec) Validate() error {
 		return err
 	}
 	if len(s.Jobs) == 0 || len(s.Jobs) > MaxJobs {
-		return fmt.Errorf("jobs: a run has 1 to %d jobs, this one has %d", MaxJobs, len(s.Jobs))
+		return fmt.Errorf("jobs: a run must have 1 to %d jobs, but this one has %d", MaxJobs, len(s.Jobs))
 	}
 	seen := make(map[string]int, len(s.Jobs))
 	for i, j := range s.Jobs {
@@ -279,7 +279,7 @@ func (j JobSpec) validateOutputs() error {
 		case seen[o.Name]:
 			return fmt.Errorf("outputs[%d].name: %q is already used", i, o.Name)
 		case o.Image && o.Path != o.Name:
-			return fmt.Errorf("outputs[%d].path: an image has none; leave it out, and push the image to $%s", i, ImageVariable)
+			return fmt.Errorf("outputs[%d].path: an image output has no path; leave it out, and push the image to $%s", i, ImageVariable)
 		case o.Image && slices.ContainsFunc(j.Outputs[:i],
 			func(other Output) bool { return other.Image && ImageVariableOf(other.Name) == ImageVariableOf(o.Name) }):
 			return fmt.Errorf("outputs[%d].name: another image also uses $%s; rename one", i, ImageVariableOf(o.Name))
@@ -309,7 +309,7 @@ func (j JobSpec) validateSteps() error {
 	case len(j.Steps) == 0:
 		return argv("argv", j.Argv)
 	case len(j.Argv) > 0:
-		return errors.New("argv: a job has argv or steps, not both")
+		return errors.New("argv: a job may have argv or steps, not both")
 	case len(j.Steps) > MaxSteps:
 		return fmt.Errorf("steps: %d entries; the limit is %d", len(j.Steps), MaxSteps)
 	}
@@ -358,7 +358,7 @@ func ValidateName(field, s string) error {
 		return fmt.Errorf("%s: it is missing; give 1 to %d bytes", field, MaxName)
 	}
 	if len(s) > MaxName {
-		return fmt.Errorf("%s: %d bytes are not between 1 and %d", field, len(s), MaxName)
+		return fmt.Errorf("%s: %d bytes; the limit is %d", field, len(s), MaxName)
 	}
 	if strings.ContainsFunc(s, isUnprintable) {
 		return fmt.Errorf("%s: %q has a control character or is not UTF-8", field, s)

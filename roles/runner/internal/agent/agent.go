@@ -58,7 +58,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	serving, quit := context.WithCancel(context.WithoutCancel(ctx))
 	defer quit()
 	p := newParts(serving, a.cfg, a.session, j, fail)
-	a.cfg.Phase("waiting for what an earlier process left running")
+	a.cfg.Phase("waiting for the processes of an earlier agent to exit")
 	if err := p.clearLeftovers(ctx); err != nil {
 		return errors.Join(err, j.Close())
 	}
@@ -75,7 +75,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.cfg.Phase("running")
 	<-ctx.Done()
 
-	a.cfg.Phase("jobs have their grace")
+	a.cfg.Phase("waiting for jobs to finish within the grace period")
 	idle := p.leases.close()
 	p.link.BeatNow() // Send a heartbeat now, which tells the daemon to stop offering jobs.
 	if a.cfg.Grace > 0 && j.Failed() == nil {
@@ -89,10 +89,10 @@ func (a *Agent) Run(ctx context.Context) error {
 	p.leases.stop()
 	<-idle
 	p.runner.Workspaces.Hurry()
-	a.cfg.Phase("reporting what has ended")
+	a.cfg.Phase("reporting finished jobs")
 	p.flush(a.cfg.Timing.Request)
 	quit()
-	a.cfg.Phase("bringing logs away")
+	a.cfg.Phase("uploading the remaining logs")
 	linked.Wait() // Wait for the connection's reader first, because it may still start a log upload.
 	p.logs.Wait()
 	a.cfg.Phase("closing the agent's directory")

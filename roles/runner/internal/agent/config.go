@@ -120,13 +120,13 @@ func advertised(cfg AgentConfig) ([]string, error) {
 		}
 		labels = append(labels, model.FeatureSecrets)
 		if len(labels) > model.MaxLabels {
-			return nil, fmt.Errorf("an agent with secrets has at most %d labels", model.MaxLabels-1)
+			return nil, fmt.Errorf("too many labels: an agent with secrets may have at most %d labels", model.MaxLabels-1)
 		}
 	}
 	if cfg.Containers != nil {
 		labels = append(labels, model.FeatureContainers)
 		if len(labels) > model.MaxLabels {
-			return nil, fmt.Errorf("an agent with containers has at most %d labels, and one fewer with secrets", model.MaxLabels-1)
+			return nil, fmt.Errorf("too many labels: an agent with containers may have at most %d labels, and one fewer with secrets", model.MaxLabels-1)
 		}
 		if len(labels) < model.MaxLabels { // An agent with the maximum number of labels must keep working without this one.
 			labels = append(labels, model.FeatureServices)

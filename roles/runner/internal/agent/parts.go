@@ -76,14 +76,14 @@ func (p *parts) clearLeftovers(ctx context.Context) error {
 	}
 	if p.runner.Containers != nil {
 		if err := p.runner.Containers.RemoveAll(ctx, workspaces.Dir()); err != nil {
-			return fmt.Errorf("containers of an earlier agent: %w", err)
+			return fmt.Errorf("remove the containers of an earlier agent: %w", err)
 		}
 	}
 	if err := p.store.Load(workspaces.Dir()); err != nil {
-		return fmt.Errorf("caches of an earlier agent: %w", err)
+		return fmt.Errorf("load the caches of an earlier agent: %w", err)
 	}
 	if err := errors.Join(workspaces.RemoveLeftovers(), p.runner.Inputs.RemoveLeftovers()); err != nil {
-		return fmt.Errorf("working directories of an earlier agent: %w", err)
+		return fmt.Errorf("clean up the working directories of an earlier agent: %w", err)
 	}
 	return nil
 }

@@ -68,7 +68,7 @@ func (c *Containers) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	}
 	progress, err := prepareMounts(t)
 	if err != nil {
-		return Exit{Err: fmt.Errorf("the container's directories: %w", err)}
+		return Exit{Err: fmt.Errorf("prepare the container's directories: %w", err)}
 	}
 	defer progress.Close()
 	release, err := c.giveNetwork(ctx, &t)
@@ -100,7 +100,7 @@ func (c *Containers) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	case began:
 		x.Step = t.Steps[step].Name
 	case x.Code != nil && *x.Code != 0:
-		x = Exit{Err: fmt.Errorf("no container of the image %s could be started; it must exist and have %s, and the log says more", t.Image, supervisor.Shell)}
+		x = Exit{Err: fmt.Errorf("no container of the image %s could be started; the image must exist and have %s; see the log", t.Image, supervisor.Shell)}
 	}
 	return x
 }

@@ -77,7 +77,7 @@ func socketPair() (ours, theirs *os.File, err error) {
 // start starts an idle supervisor process, which waits for a task.
 func (p Process) start() (_ *supervised, err error) {
 	if len(p.Supervisor) == 0 {
-		return nil, errors.New("start: no supervisor command")
+		return nil, errors.New("start: no supervisor command is configured")
 	}
 	var ours, theirs []*os.File
 	defer func() { closeAll(theirs...) }() // Close the supervisor's ends of the connections here, because its process has its own copies.
@@ -197,7 +197,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, work superviso
 	}
 	s.declined = end != nil && end.Declined
 	if end == nil {
-		return Exit{Err: fmt.Errorf("its supervisor ended early: %w", errors.Join(s.err, left, errors.New(s.cmd.ProcessState.String())))}
+		return Exit{Err: fmt.Errorf("the job's supervisor process exited unexpectedly: %w", errors.Join(s.err, left, errors.New(s.cmd.ProcessState.String())))}
 	}
 	x := Exit{Code: end.Code, Signal: end.Signal, Step: end.Step, Limit: end.Limit, Late: end.Late}
 	if end.Err != "" {

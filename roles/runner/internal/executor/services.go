@@ -143,7 +143,7 @@ func (s *service) await(ctx context.Context, ready func() bool) error {
 	for !ready() {
 		select {
 		case <-s.ended:
-			return fmt.Errorf("the service %s has ended before it listened on port %d (%s); its log says more", s.name, s.Port, s.ending())
+			return fmt.Errorf("the service %s exited before it listened on port %d (%s); see its log", s.name, s.Port, s.ending())
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-time.After(pause.Next()):
@@ -197,7 +197,7 @@ func (c *Containers) endService(s *service, output io.Writer) {
 	note := ""
 	select {
 	case <-s.ended:
-		note = ", which has ended by itself (" + s.ending() + ")"
+		note = ", which exited by itself (" + s.ending() + ")"
 		// Remove the container now. The runtime could not remove it automatically while other containers used its network.
 		if err := c.runtime.Remove(s.container); err != nil {
 			note += "; " + err.Error()
@@ -208,7 +208,7 @@ func (c *Containers) endService(s *service, output io.Writer) {
 	<-s.ended
 	log := s.log.Bytes()
 	if s.log.Total() > int64(len(log)) {
-		note += "; its start is left out"
+		note += "; the beginning of the log is omitted"
 	}
 	if len(log) > 0 && log[len(log)-1] != '\n' {
 		log = append(log, '\n')

@@ -187,7 +187,7 @@ func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 		}
 	})
 	if err != nil {
-		return false, fmt.Errorf("claim orders: %w", err)
+		return false, fmt.Errorf("claim job dispatches: %w", err)
 	}
 	s.recorded(ended)
 	for id, l := range byAgent { // Send the drain state before any offer.
@@ -250,7 +250,7 @@ func (s *Sessions) Serve(ctx context.Context, agent string, link wire.Link) erro
 	worker := cmp.Or(s.entry.Load(), &actors.Entry{}).Worker("agent:" + agent)
 	defer worker.Remove()
 	err = worker.Run(ctx, l.serve)
-	s.log.Info("agent's link ended", "agent", agent, "link", l.id, "err", err)
+	s.log.Info("an agent has disconnected", "agent", agent, "link", l.id, "err", err)
 	return err
 }
 

@@ -86,7 +86,7 @@ func (u unpacking) withChanges(use func(*sourcebase.Changes) (artifact.Contents,
 	return use(changes)
 }
 
-var errNotPrepared = errors.New("no tree is prepared")
+var errNotPrepared = errors.New("no source tree was unpacked in advance")
 
 // unpackOnPrepared applies changes to a base that was unpacked in advance, with the same result as unpackOnBase. After an
 // error, the caller falls back to unpackOnBase.
@@ -149,7 +149,7 @@ func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes
 		if ctx.Err() != nil && !transfer.IsTemporary(err) {
 			err = &transfer.TemporaryError{Err: err} // The failure is temporary, because the time was spent waiting for another job's download.
 		}
-		return had, fetched, fmt.Errorf("its base cannot be fetched: %w", err)
+		return had, fetched, fmt.Errorf("the base source archive cannot be fetched: %w", err)
 	}
 	defer base.Close()
 	err = sourcebase.Pipe(func(whole io.Writer) error {
@@ -158,7 +158,7 @@ func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes
 			return err
 		}
 		if artifact.Digest(hash.Sum(nil)) != changes.Base {
-			return errors.New("its base does not have the expected digest")
+			return errors.New("the base source archive does not have the expected digest")
 		}
 		return nil
 	}, func(whole io.Reader) (err error) {

@@ -37,7 +37,7 @@ func (r *refusal) Error() string { return r.message }
 // refuse writes an error response. Even a failure of the disk or the store gets a status below 500, because clients
 // show the message only then.
 func refuse(w http.ResponseWriter, err error) {
-	r := &refusal{http.StatusConflict, "DENIED", "the agent cannot serve this: " + err.Error()}
+	r := &refusal{http.StatusConflict, "DENIED", "the agent cannot serve this request: " + err.Error()}
 	errors.As(err, &r)
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(r.status)

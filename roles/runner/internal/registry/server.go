@@ -56,7 +56,7 @@ func (s *Server) listen() (err error) {
 		l, err = net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(firstPort+(int(binary.BigEndian.Uint16(sum[:]))+i)%ports))
 	}
 	if err != nil {
-		return fmt.Errorf("no port for pushing images: %w", err)
+		return fmt.Errorf("cannot open a local port for pushing images: %w", err)
 	}
 	server := &http.Server{Handler: s, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
 	s.address, s.http = l.Addr().String(), server

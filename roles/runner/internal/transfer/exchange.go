@@ -24,7 +24,7 @@ var errDigest = errors.New("the downloaded data does not have the expected diges
 // download writes a blob to w. The caller verifies it.
 func download(ctx context.Context, stream Stream, stall time.Duration, w io.Writer) error {
 	if stream.Ready.Size > MaxBytes {
-		return &finalError{fmt.Errorf("%d bytes; the limit is %d", stream.Ready.Size, int64(MaxBytes))}
+		return &finalError{fmt.Errorf("the download has %d bytes; the limit is %d", stream.Ready.Size, int64(MaxBytes))}
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -36,7 +36,7 @@ func download(ctx context.Context, stream Stream, stall time.Duration, w io.Writ
 		return causeOr(ctx, err)
 	}
 	if n > MaxBytes {
-		return &finalError{fmt.Errorf("it has more than %d bytes", int64(MaxBytes))}
+		return &finalError{fmt.Errorf("the download has more than %d bytes", int64(MaxBytes))}
 	}
 	return nil
 }
@@ -132,7 +132,7 @@ type resumingWriter struct {
 func (r *resumingWriter) download(ctx context.Context, stream Stream, stall time.Duration, request *wire.Fetch) error {
 	r.skip = r.written - stream.Ready.Offset
 	if r.skip < 0 {
-		return fmt.Errorf("the daemon continues at byte %d, but only %d have arrived", stream.Ready.Offset, r.written)
+		return fmt.Errorf("the daemon resumed the download at byte %d, but only %d have arrived", stream.Ready.Offset, r.written)
 	}
 	err := download(ctx, stream, stall, r)
 	request.Offset = r.written

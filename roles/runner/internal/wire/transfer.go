@@ -189,7 +189,7 @@ func OpenTransfer(ctx context.Context, f Frames, open Transfer) (TransferStream,
 	case err != nil:
 		return s, Ready{}, fmt.Errorf("open transfer: %w", err)
 	case m.Ready == nil:
-		return s, Ready{}, errors.New("open transfer: the daemon does not answer Ready")
+		return s, Ready{}, errors.New("open transfer: the daemon did not reply with a Ready frame")
 	}
 	return s, *m.Ready, nil
 }

@@ -50,7 +50,7 @@ func awaitLeftovers(ctx context.Context, dir string) error {
 		}
 	}
 	if err := killOrphans(dir); err != nil {
-		return fmt.Errorf("processes of an earlier agent below %s: %w", filepath.Join(dir, workDir), err)
+		return fmt.Errorf("kill the processes of an earlier agent below %s: %w", filepath.Join(dir, workDir), err)
 	}
 	return nil
 }
