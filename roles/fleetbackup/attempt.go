@@ -214,5 +214,5 @@ func (a *attempt) exportState(ctx context.Context) (model.SnapshotExport, error)
 			return export, err
 		}
 	}
-	return model.SnapshotExport{}, errors.New("no leader has confirmed this daemon's state, which may lack revocations")
+	return model.SnapshotExport{}, errors.New("no leader has confirmed that this daemon's state is current, so it may lack recent revocations")
 }

@@ -154,7 +154,7 @@ func (s *service) backUpIfDue(ctx context.Context, hasPeers bool) error {
 func (s *service) underLease(ctx context.Context, attempt int64, work func(context.Context) error) error {
 	var renewing tasks.Children
 	defer renewing.Wait()
-	ctx, stop := context.WithTimeoutCause(ctx, timeLimit, fmt.Errorf("the backup has not ended within %s", timeLimit))
+	ctx, stop := context.WithTimeoutCause(ctx, timeLimit, fmt.Errorf("the backup did not finish within %s", timeLimit))
 	defer stop()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

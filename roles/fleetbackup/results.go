@@ -119,14 +119,14 @@ func (r *results) list(snapshots []restic.Snapshot) {
 
 // finding returns doctor's finding about the fleet's backups, for a fleet that has them set up.
 func (r row) finding() (f health.Finding, found bool) {
-	f = health.Finding{Code: codeFailing, Severity: health.SeverityFailure, Fix: "fix the cause, and try it: forgeyard fleet backup"}
+	f = health.Finding{Code: codeFailing, Severity: health.SeverityFailure, Fix: "fix the cause, and try again: forgeyard fleet backup"}
 	switch age := min(r.Now.Sub(r.Results.lastTime()).Abs(), r.Now.Sub(r.SetUpAt).Abs()); {
 	case r.Moved:
 		f.Summary, f.Evidence, f.Fix = "the fleet's backups are paused", movedProblem, movedAdvice
 	case r.Results.Problem != "":
 		f.Summary, f.Evidence = "the fleet's last backup has failed", r.Results.Problem
 	case age > overdueAfter:
-		f.Summary, f.Evidence = "the fleet's backup is overdue", fmt.Sprintf("none has ended for %d hours", int(age.Hours()))
+		f.Summary, f.Evidence = "the fleet's backup is overdue", fmt.Sprintf("no backup has finished for %d hours", int(age.Hours()))
 		if r.Running {
 			f.Evidence += "; one is running on " + r.Node
 		}

@@ -71,11 +71,11 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 	}
 	doc.Trusted, doc.Unknown = in.Trusted, !state[0].Known && !before[0].Trusted
 	warn(!state[0].Known, "no agent of this id has connected yet; the others: forgeyard agents list")
-	warn(in.Trusted && state[0].Known, "it discards its caches, but Forgeyard cannot clean its images, its home folder or its key; "+
+	warn(in.Trusted && state[0].Known, "the agent discards its caches, but Forgeyard cannot clean its images, its home folder or its key; "+
 		"if it has run jobs that you do not trust, install a new agent instead")
-	warn(in.Trusted && !state[0].Able, "it cannot take stored secrets before it is upgraded: forgeyard fleet upgrade")
+	warn(in.Trusted && !state[0].Able, "the agent cannot take stored secrets before it is upgraded: forgeyard fleet upgrade")
 	warn(in.Trusted && state[0].RunsOthers,
-		"it still runs untrusted jobs, which could read the secrets that it receives; cancel them, or drain it until they end")
+		"the agent still runs untrusted jobs, which could read the secrets that it receives; cancel them, or drain it until they end")
 	warn(in.Trusted && state[0].Known && !state[0].AnyPlain, "every agent is trusted now, so no agent is left for pull requests and manually submitted runs")
 	return http.StatusOK, doc, nil
 }

@@ -37,7 +37,7 @@ var errPassed = &access.Fault{Status: http.StatusConflict, Code: "FY-SECRET-006"
 func checkScope(s model.Scope) (vault.Scope, error) {
 	switch {
 	case (s.Repository == "") == (s.Environment == ""):
-		return vault.Scope{}, model.ErrInvalid.Because("a secret belongs to either a repository or an environment").Hinted("name exactly one of them")
+		return vault.Scope{}, model.ErrInvalid.Because("a secret must belong to either a repository or an environment").Hinted("name exactly one of them")
 	case s.Repository != "":
 		return vault.Scope{Kind: vault.Repository, Name: s.Repository}, source.CheckRepositoryName(s.Repository)
 	}

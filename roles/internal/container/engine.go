@@ -88,9 +88,9 @@ func podmanEngine(text string, ownParent bool) engine {
 	case host.CgroupVersion != "v2":
 		e.why = "Podman without root needs cgroups v2; boot with systemd.unified_cgroup_hierarchy=1"
 	case host.CgroupManager != "systemd" && !ownParent:
-		e.why = "Podman has no user bus of systemd; install dbus-user-session and run loginctl enable-linger for the agent's user, as docs/agents.md says"
+		e.why = "Podman cannot reach systemd's user bus; install dbus-user-session and run loginctl enable-linger for the agent's user, as docs/agents.md says"
 	default:
-		e.why = "systemd does not delegate that to the agent's user; set Delegate= for user@.service, as docs/agents.md says"
+		e.why = "systemd does not delegate the cgroup controller to the agent's user; set Delegate= for user@.service, as docs/agents.md says"
 		e.unenforced = slices.DeleteFunc(e.unenforced, func(c Controller) bool {
 			return host.CgroupControllers == nil || slices.Contains(*host.CgroupControllers, c)
 		})
@@ -111,7 +111,7 @@ func dockerEngine(text string) engine {
 	e := engine{
 		rootless:       slices.Contains(info.SecurityOptions, "name=rootless"),
 		stacksProfiles: slices.Contains(info.SecurityOptions, "name=apparmor") && isCrun(info.DefaultRuntime),
-		why:            "docker info says that its engine cannot enforce that; it needs cgroups v2, and without root a delegation by systemd",
+		why:            "docker info reports no support for this limit; Docker needs cgroups v2, and rootless Docker also needs cgroup delegation by systemd",
 	}
 	for c, enforced := range map[Controller]*bool{Memory: info.MemoryLimit, CPU: info.CPUCfsQuota, CPUSet: info.CPUSet, Pids: info.PidsLimit} {
 		if enforced != nil && !*enforced {

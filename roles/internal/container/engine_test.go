@@ -20,7 +20,7 @@ func TestContainerRuntimeReportsLimitsThatItCannotEnforce(t *testing.T) {
 	const podman, docker = "podman version 4.3.1", "Docker version 27.1.1, build 6312585"
 	delegated, noBus := rootless("v2", "systemd", `"memory", "pids"`), rootless("v2", "cgroupfs", `"memory", "pids"`)
 	for name, c := range map[string]struct{ version, info, args, refusal, warning, has, lacks string }{
-		"no bus, a limit":    {version: podman, info: noBus, args: "--pull never --memory=4g", refusal: "--memory=4g of --container-args cannot be enforced: Podman has no user bus"},
+		"no bus, a limit":    {version: podman, info: noBus, args: "--pull never --memory=4g", refusal: "--memory=4g of --container-args cannot be enforced: Podman cannot reach systemd's user bus"},
 		"no bus, no limit":   {version: podman, info: noBus, warning: "does not limit the processes", lacks: "--pids-limit"},
 		"cgroups v1":         {version: podman, info: rootless("v1", "systemd", ""), args: "--pids-limit 9", refusal: "cgroups v2"},
 		"cpu not delegated":  {version: podman, info: delegated, args: "-m 1g --cpus 2", refusal: "--cpus of"},

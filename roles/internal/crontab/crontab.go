@@ -20,7 +20,7 @@ type Schedule struct{ Cron, Zone string }
 func (s Schedule) Next(t time.Time) (time.Time, error) {
 	zone, err := time.LoadLocation(cmp.Or(s.Zone, "UTC"))
 	if err != nil || s.Zone == "Local" {
-		return time.Time{}, fmt.Errorf("zone: %.64q is no time zone; write it like Europe/Berlin", s.Zone)
+		return time.Time{}, fmt.Errorf("zone: %.64q is not a time zone; write it like Europe/Berlin", s.Zone)
 	}
 	if strings.Contains(s.Cron, "TZ=") || strings.HasPrefix(s.Cron, "@every") {
 		return time.Time{}, errors.New("cron: write five fields, like \"0 3 * * *\", and the time zone in zone")

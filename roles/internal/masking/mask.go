@@ -56,10 +56,10 @@ func Warnings(values map[string]string) (warnings []string) {
 		switch n := len(strings.TrimSpace(values[name])); {
 		case n < minMasked:
 			warnings = append(warnings,
-				fmt.Sprintf("the secret %s has fewer than %d bytes and is not masked; if it is no secret, put it in env", name, minMasked))
+				fmt.Sprintf("the secret %s has fewer than %d bytes and is not masked; if it is not secret, put it in env", name, minMasked))
 		case n < minMaskedLine:
 			warnings = append(warnings, fmt.Sprintf(
-				"the secret %s has fewer than %d bytes, so %s may also hide ordinary text; if it is no secret, put it in env", name, minMaskedLine, mask))
+				"the secret %s has fewer than %d bytes, so %s may also hide ordinary text; if it is not secret, put it in env", name, minMaskedLine, mask))
 		}
 	}
 	return warnings

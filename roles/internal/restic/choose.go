@@ -59,7 +59,7 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	}
 	switch {
 	case len(rivals) > 0:
-		return Snapshot{}, fmt.Errorf("%w: the one that this fleet's database remembers ends with %s, and the rest with %s",
+		return Snapshot{}, fmt.Errorf("%w: the history recorded in this fleet's database ends with %s, and the rest with %s",
 			ErrForked, describeAll(own[:1]), describeAll(rivals))
 	case e.Restored || !found:
 		return newest, nil

@@ -52,7 +52,7 @@ func TestRestoreWithoutASnapshotIDChoosesTheLatestOrRefuses(t *testing.T) {
 		"another fleet's is older":                {[]Snapshot{a, at("x", "theirs", 9, -1)}, "a", false, "^a"},
 		"a new fleet":                             {[]Snapshot{at("a", "", 0, 0), foreign}, "", false, "^x"},
 		"a restored database":                     {[]Snapshot{a, foreign}, "gone", true, "more than one history"},
-		"a restored database, and a copy":         {[]Snapshot{a, copied}, "a", true, "remembers ends with a .* the rest with c"},
+		"a restored database, and a copy":         {[]Snapshot{a, copied}, "a", true, "database ends with a .* the rest with c"},
 		"a restored database, and a later backup": {[]Snapshot{a, b, foreign}, "a", true, "^b"},
 		"only a copy has taken any":               {[]Snapshot{copied}, "", false, "more than one history"},
 		"a new fleet, and two others":             {[]Snapshot{foreign, at("y", "third", 2, 0)}, "", false, "of each is y .* and x"},

@@ -136,7 +136,7 @@ func (w *watch) enforce(used, free int64, err error) string {
 	return ""
 }
 
-var errEnough = errors.New("enough was counted")
+var errEnough = errors.New("the disk usage already exceeds the limit")
 
 // walk adds up the disk usage below the job's root. It stops early once the limit is exceeded.
 func (w *watch) walk() (int64, error) {

@@ -114,7 +114,7 @@ func Supervise() error {
 		return fmt.Errorf("supervisor: this internal command must be started by an agent: %w", err)
 	}
 	if first.Begin == nil {
-		return errors.New("supervisor: the first order must be a begin order")
+		return errors.New("supervisor: the first message from the agent must be Begin")
 	}
 	orders := make(chan Order)
 	go readOrders(in, orders) // this goroutine stops at the latest when the process exits

@@ -69,7 +69,7 @@ func (v *Vault) writingKeys() (Keys, error) {
 		return nil, ErrNoKey.Because("this daemon's keys for secrets cannot be read: %v", err)
 	case len(keys) == 0:
 		return nil, ErrNoKey.Because("this daemon has no key for secrets").
-			Hinted("run forgeyard fleet apply; without it, give every daemon the same line of `openssl rand -base64 32` in the file of secrets.keys")
+			Hinted("run forgeyard fleet apply; or run `openssl rand -base64 32` once, and put its output in the secrets.keys file of every daemon")
 	}
 	return keys, nil
 }

@@ -40,7 +40,7 @@ func Parse(path string, text []byte, kind Document) (ron.Value, error) {
 			return ron.Value{}, yamlsyntax.Explain(path, text, err)
 		case len(doc.Content) == 0 || doc.Content[0].Tag == "!!null":
 		case root != nil:
-			return ron.Value{}, fmt.Errorf("%s:%d: a second document begins; a file holds one %s", path, doc.Line, kind.Noun)
+			return ron.Value{}, fmt.Errorf("%s:%d: a second document begins; a file must hold only one %s", path, doc.Line, kind.Noun)
 		default:
 			root = doc.Content[0]
 		}
