@@ -46,7 +46,7 @@ func (l *session) post(m wire.Message) {
 // serve runs the session, waits for its goroutines, and returns the reason why the link closed. A panic closes only
 // this link, and the agent reconnects.
 func (l *session) serve(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, func() { l.disconnect(fmt.Errorf("the connection was closed, or the daemon is stopping: %w", context.Cause(ctx))) })
+	stop := context.AfterFunc(ctx, func() { l.disconnect(fmt.Errorf("connection closed or daemon stopping: %w", context.Cause(ctx))) })
 	defer stop()
 	var parts tasks.Children
 	parts.Go(func() { l.disconnect(actors.EntryOf(ctx).Protect(l.read)) })
