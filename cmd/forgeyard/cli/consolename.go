@@ -23,7 +23,8 @@ func (a *app) checkConsoleFlag(ctx context.Context, f *setup.Init) error {
 		return nil
 	}
 	if err := model.CheckDomain(f.Console); err != nil || strings.HasPrefix(f.Console, "*") {
-		return shell.Usagef("give a DNS name without a scheme or port, for example --console console.example.org", "--console: %q is not a name", f.Console)
+		return shell.Usagef("give a DNS name without a scheme or port, for example --console console.example.org",
+			"--console: %q is not a valid DNS name", f.Console)
 	}
 	var settings config.Config
 	if setup.HasSettings(f.Dir) {
@@ -39,7 +40,7 @@ func (a *app) checkConsoleFlag(ctx context.Context, f *setup.Init) error {
 		}
 	}
 	if f.ACMEEmail == "" && settings.ACME.Directory == "" && !model.IsLocal(f.Console) {
-		return shell.Usagef("add --acme-email ADDRESS", "--console needs an account for certificates")
+		return shell.Usagef("add --acme-email ADDRESS", "--console needs an ACME account to obtain its certificate")
 	}
 	return servicecmd.CheckRecords(ctx, []string{f.Console})
 }

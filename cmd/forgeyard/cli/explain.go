@@ -29,7 +29,7 @@ func (a *app) explainCommand() *cobra.Command {
 				return a.listCodes()
 			}
 			if len(given) == 0 {
-				return shell.Usagef("list them with: forgeyard explain --list", "which code?")
+				return shell.Usagef("list them with: forgeyard explain --list", "no code was given")
 			}
 			return a.explainCode(given[0])
 		},

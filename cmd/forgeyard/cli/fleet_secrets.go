@@ -22,7 +22,7 @@ import (
 
 func (f *fleetApp) rotateSecretKey(ctx context.Context, named []string) error {
 	if len(named) > 0 {
-		return shell.Usagef("leave MACHINE out", "--secrets concerns every daemon")
+		return shell.Usagef("leave MACHINE out", "--secrets applies to all daemons, so it takes no MACHINE")
 	}
 	in, _, err := f.open(nil)
 	if err != nil {

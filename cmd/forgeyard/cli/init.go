@@ -86,7 +86,7 @@ func (a *app) initCommand() *cobra.Command {
 			if isServer {
 				if printSQL || f.Adopt || len(f.Hosts)+len(f.Agents)+len(f.DeployHosts) > 0 {
 					return shell.Usagef("add further machines afterwards, with forgeyard fleet add",
-						"--server does not go with --daemon, --agent, --deploy-host, --adopt or --print-sql")
+						"--server cannot be combined with --daemon, --agent, --deploy-host, --adopt or --print-sql")
 				}
 				f.Hosts, f.DeployHosts = []string{server}, []string{server}
 			}

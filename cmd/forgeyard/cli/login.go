@@ -50,7 +50,7 @@ func (a *app) loginCommand() *cobra.Command {
 func (a *app) login(ctx context.Context, paste bool) error {
 	if len(a.LoginFiles()) == 0 {
 		return shell.Usagef("give an http(s) --endpoint, and set HOME",
-			"a login is kept for an endpoint, in your home directory; the administration socket needs none")
+			"login needs an http(s) endpoint, and a home directory in which to save the login; the administration socket needs no login")
 	}
 	page, err := shell.Call(ctx, a.App, (*client.Client).LoginPage)
 	if err != nil {

@@ -207,7 +207,7 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 				return err
 			}
 			if !req.DryRun && len(doc.Revoked) > 0 {
-				danger := "this revokes " + shell.Plural(len(doc.Revoked), "certificate") + " of " + req.Holder + " for good" + cutsOff(doc)
+				danger := "this revokes " + shell.Plural(len(doc.Revoked), "certificate") + " of " + req.Holder + " permanently" + cutsOff(doc)
 				if err := a.Confirm(c.Context(), yes, danger, "Go on?"); err != nil {
 					return err
 				}

@@ -60,7 +60,7 @@ var roleName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9]{0,31}$`)
 // checkModule rejects an embedder's module if one of its names is malformed or already in use.
 func (s *moduleSet) checkModule(m Module) error {
 	if m.Name == "" || slices.ContainsFunc(s.modules, func(other Module) bool { return other.Name == m.Name }) {
-		return fmt.Errorf("module %q needs a name of its own", m.Name)
+		return fmt.Errorf("module %q must have a unique, non-empty name", m.Name)
 	}
 	for _, p := range m.Permissions {
 		if !p.Custom() {
@@ -71,7 +71,8 @@ func (s *moduleSet) checkModule(m Module) error {
 		return nil
 	}
 	if m.Role == nil || !m.Role.Role.Custom() || !roleName.MatchString(m.RoleName) {
-		return fmt.Errorf("module %s: the role name %q needs a role from %d up, and must match %s", m.Name, m.RoleName, fsm.FirstCustomRole, roleName)
+		return fmt.Errorf("module %s: the role name %q needs a role number of at least %d, and must match %s",
+			m.Name, m.RoleName, fsm.FirstCustomRole, roleName)
 	}
 	names := roleNames(s.modules)
 	for r := range fsm.FirstCustomRole {

@@ -24,7 +24,7 @@ func TestModulesWithBadNamesAreRefused(t *testing.T) {
 	set := &moduleSet{modules: []Module{{Name: "first", Role: role(128), RoleName: "First"}}}
 	require.NoError(t, set.checkModule(Module{Name: "m", Role: role(129), RoleName: "Second", Permissions: []access.Permission{"m.read"}}))
 	for want, m := range map[string]Module{
-		"needs a name of its own":               {Name: "first"},
+		"unique, non-empty name":                {Name: "first"},
 		`"run.everything" must be AREA.VERB`:    {Name: "m", Permissions: []access.Permission{"run.everything"}},
 		`"root" must be AREA.VERB`:              {Name: "m", Permissions: []access.Permission{"root"}},
 		`"Lonely" needs a role`:                 {Name: "m", RoleName: "Lonely"},

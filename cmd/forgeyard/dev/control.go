@@ -101,7 +101,7 @@ func act(ctx context.Context, f *fleet.Fleet, what, name string) error {
 	case "heal":
 		return f.Heal(name)
 	}
-	return fmt.Errorf("unknown act %q", what)
+	return fmt.Errorf("unknown action %q", what)
 }
 
 const hostPrefix = "host-"
@@ -125,7 +125,7 @@ func actOnHost(ctx context.Context, f *fleet.Fleet, what, name string) error {
 		case "heal":
 			h.Heal()
 		default:
-			return fmt.Errorf("unknown act %q", what)
+			return fmt.Errorf("unknown action %q", what)
 		}
 		return nil
 	}
@@ -155,7 +155,7 @@ var errNoFleet = errors.New("no fleet of `forgeyard dev` runs here: start one wi
 
 // errEnded means that the shell's variables name an earlier fleet. Commands that inject faults must not fall back to
 // the one that runs now.
-var errEnded = errors.New("the fleet that FORGEYARD_DEV names has ended and another one runs: eval \"$(forgeyard dev env)\"")
+var errEnded = errors.New("the fleet that FORGEYARD_DEV names has stopped; to use the one that is running now, run: eval \"$(forgeyard dev env)\"")
 
 // connect returns a client for the running fleet. It finds the fleet through $FORGEYARD_DEV, or else through the file that records the last started fleet.
 func connect() (*controlClient, error) {

@@ -28,7 +28,7 @@ func makeDir(keep string) (dir string, temporary bool, err error) {
 		return "", false, err
 	}
 	if entries, err := os.ReadDir(dir); err == nil && len(entries) > 0 {
-		return "", false, fmt.Errorf("%s is not empty: --keep wants a new directory", dir)
+		return "", false, fmt.Errorf("%s is not empty: --keep needs a new or empty directory", dir)
 	}
 	return dir, false, os.MkdirAll(dir, 0o700)
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrAdminInUse means that a running daemon already answers on the socket.
-var ErrAdminInUse = errors.New("administration socket: another daemon answers")
+var ErrAdminInUse = errors.New("administration socket: another daemon is already listening on it")
 
 // ListenAdmin listens on a unix socket with mode 0600. A socket that a dead
 // process left behind is replaced; one that answers, and any other file, is an error.

@@ -18,7 +18,7 @@ import (
 
 // errBusy means that the daemon has reached its limit of concurrent uploads or streams.
 var errBusy = &access.Fault{
-	Status: http.StatusServiceUnavailable, Code: "FY-API-013", Message: "this daemon serves too many requests of this kind already",
+	Status: http.StatusServiceUnavailable, Code: "FY-API-013", Message: "this daemon is already serving too many requests of this kind",
 	Hint: "try again, or ask another daemon",
 }
 
@@ -68,7 +68,7 @@ func admit(places chan struct{}, next http.Handler) http.Handler {
 			defer func() { <-places }()
 			next.ServeHTTP(w, r)
 		default:
-			access.WriteError(w, errBusy.Because("this daemon serves %d requests of this kind already", cap(places)))
+			access.WriteError(w, errBusy.Because("this daemon is already serving %d requests of this kind", cap(places)))
 		}
 	})
 }

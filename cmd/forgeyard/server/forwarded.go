@@ -28,8 +28,8 @@ var (
 		Hint: "give every daemon the same setting console.name; a removed name disappears from the hosts within seconds",
 	}
 	errUnlisted = &access.Fault{
-		Status: http.StatusForbidden, Code: "FY-AUTH-040", Message: "your address may not use this name",
-		Hint: "ask an admin to add it to the setting console.addresses",
+		Status: http.StatusForbidden, Code: "FY-AUTH-040", Message: "your address may not use the console's public name",
+		Hint: "ask an admin to add your address to the setting console.addresses",
 	}
 	errGuessing = &access.Fault{
 		Status: http.StatusTooManyRequests, Code: "FY-AUTH-041", Message: "too many wrong tokens have come from your address",
@@ -57,7 +57,7 @@ func (p PublicName) admit(r *http.Request) (*http.Request, error) {
 	case !isProved:
 		return r, nil
 	case restricted && !slices.ContainsFunc(p.Addresses, func(listed netip.Prefix) bool { return listed.Contains(address) }):
-		return r, errUnlisted.Because("your address %s may not use this name", address)
+		return r, errUnlisted.Because("your address %s may not use the console's public name", address)
 	}
 	r = r.WithContext(visitor.With(r.Context(), address))
 	r.RemoteAddr = net.JoinHostPort(address.String(), "0")

@@ -101,7 +101,7 @@ type Server struct {
 // public, and plain HTTP on an address other than loopback.
 func New(cfg Config) (*Server, error) {
 	if cfg.Listen == nil && cfg.Admin == nil {
-		return nil, errors.New("server: no listener")
+		return nil, errors.New("server: Config.Listen or Config.Admin must be set")
 	}
 	if cfg.Listen != nil && cfg.Access.Identity == nil {
 		tcp, ok := cfg.Listen.Addr().(*net.TCPAddr)

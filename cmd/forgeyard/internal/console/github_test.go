@@ -95,7 +95,7 @@ func TestGitHubSignInAdmitsOnlyAuthorizedAccounts(t *testing.T) {
 		{gitHubAccount{teams: `{"slug": "ops", "organization": {"login": "shop"}}`}, ""},
 		{gitHubAccount{memberships: `{"state": "pending", "role": "member", "organization": {"login": "acme"}}`}, "FY-AUTH-034"},
 		{gitHubAccount{memberships: `{"state": "active", "role": "billing_manager", "organization": {"login": "acme"}}`}, "FY-AUTH-034"},
-		{gitHubAccount{teams: `{"slug": "sales", "name": "ops", "organization": {"login": "shop"}}`}, "approves this OAuth app"},
+		{gitHubAccount{teams: `{"slug": "sales", "name": "ops", "organization": {"login": "shop"}}`}, "approve this OAuth app"},
 		{gitHubAccount{refusal: "yes"}, "bad_verification_code"},
 		{gitHubAccount{teams: "broken"}, "FY-AUTH-032"},
 	} {

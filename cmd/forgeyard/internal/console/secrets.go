@@ -50,7 +50,7 @@ func setSecret(v *visit, q *question, confirmed bool) *access.Problem {
 	q.Fields.Del("value")
 	q.Back = "/console/secrets"
 	if !confirmed {
-		return problemOf(access.ErrBadRequest.Because("use the form of the page"))
+		return problemOf(access.ErrBadRequest.Because("a secret can be set only through the form on the secrets page"))
 	}
 	in := model.SetRequest{Values: map[string]string{strings.TrimSpace(q.Fields.Get("name")): model.Entered(value)}}
 	if scope := strings.TrimSpace(q.Fields.Get("scope")); q.Fields.Get("kind") == "repository" {

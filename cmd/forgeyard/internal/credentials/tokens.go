@@ -26,7 +26,7 @@ import (
 const MaxLifetime = 366 * 24 * time.Hour
 
 var errToken = &access.Fault{
-	Status: http.StatusUnauthorized, Code: "FY-AUTH-010", Message: "the service token was revoked, or is not of this cluster",
+	Status: http.StatusUnauthorized, Code: "FY-AUTH-010", Message: "the service token was revoked, or belongs to another cluster",
 	Hint: "see: forgeyard token list; an admin makes a new one with: forgeyard token create NAME",
 }
 

@@ -243,8 +243,8 @@ func moduleFindings(in Input) (found []health.Finding) {
 		if n.FindingsIncomplete && noDatabase(in) == "" {
 			found = append(found, health.Finding{
 				Code: codeNoFacts, Severity: note, Subject: n.Name, Summary: "the checks of " + n.Name + "'s modules timed out, so findings may be missing",
-				Evidence: "they may take " + describeTimeout.String(),
-				Fix:      "run doctor again; if this persists, check the load of that machine and of PostgreSQL",
+				Evidence: "their time limit is " + describeTimeout.String(),
+				Fix:      "run forgeyard cluster doctor again; if this persists, check the load of that machine and of PostgreSQL",
 			})
 		}
 	}

@@ -148,7 +148,7 @@ func TestDoctorReportsJobsThatNoAgentCanRun(t *testing.T) {
 		w.StartAgent("agent-1", 1, succeed)
 		w.healthy()
 		w.submit("gpu")
-		require.Contains(t, w.shows(health.CodeNoAgentFits).Evidence, "no living agent carries gpu")
+		require.Contains(t, w.shows(health.CodeNoAgentFits).Evidence, "no living agent has the labels gpu")
 	})
 }
 

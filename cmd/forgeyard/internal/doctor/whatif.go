@@ -42,7 +42,7 @@ func Lose(s health.ClusterStatus, v fsm.View, refs []string) (diagnosis.WhatIf, 
 	}
 	if w.Allowed && s.Read != health.ReadQuorum && slices.ContainsFunc(nodes, func(n fsm.NodeID) bool { return up[n] }) {
 		w.Allowed, w.Hint = false, "ask again when forgeyard cluster status shows a leader"
-		w.Reason = "no quorum has confirmed what " + s.ObservedName + " knows, so a stop cannot be called safe"
+		w.Reason = "no quorum has confirmed what " + s.ObservedName + " knows, so it is unknown whether stopping is safe"
 	}
 	return w, nil
 }

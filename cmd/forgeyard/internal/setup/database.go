@@ -101,7 +101,7 @@ func (d Database) logins(dir string) (db *database, err error) {
 			err = store.CheckDSN(*role.dsn)
 		}
 		if err != nil {
-			return nil, store.ErrDSN.Wrap(err, "the URL of %s cannot be made", role.name)
+			return nil, store.ErrDSN.Wrap(err, "the database URL for the role %s cannot be built", role.name)
 		}
 	}
 	return db, nil

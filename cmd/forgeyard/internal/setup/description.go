@@ -102,7 +102,7 @@ func CheckHosts(hosts []string) error {
 	for i := range hosts {
 		hosts[i] = strings.Trim(hosts[i], " []")
 		if err := pki.CheckHost(hosts[i]); err != nil || strings.HasPrefix(hosts[i], "*") || net.ParseIP(hosts[i]).IsUnspecified() {
-			return fmt.Errorf("%q is not a host", hosts[i])
+			return fmt.Errorf("%q is not a host name or an IP address of a machine", hosts[i])
 		}
 		if slices.ContainsFunc(hosts[:i], func(other string) bool { return Label(other) == Label(hosts[i]) }) {
 			return fmt.Errorf("%s is given twice", hosts[i])
@@ -154,7 +154,7 @@ func readFolder(dir string) (Fleet, error) {
 	}
 	f := Fleet{Dir: dir}
 	if err := convertReleased(dir); err != nil {
-		return f, errFolder.Wrap(err, "%s cannot be converted", dir)
+		return f, errFolder.Wrap(err, "%s cannot be converted from an earlier release's layout", dir)
 	}
 	err := f.readDescription()
 	return f, err
@@ -207,7 +207,7 @@ func (f *Fleet) readDescription() error {
 	for _, agent := range d.DockerAccess {
 		if !d.namesAgent(agent) {
 			return errFolder.Because("%s: docker_access names %q, which is not an agent", file, agent).
-				Hinted("write MACHINE for one of agents, or MACHINE-trusted")
+				Hinted("write MACHINE for an entry of agents, or MACHINE-trusted for an entry of trusted_agents")
 		}
 	}
 	f.TrustedAgents, f.KeeperFlags, f.dockerAccess = d.Trusted, d.KeeperFlags, d.DockerAccess

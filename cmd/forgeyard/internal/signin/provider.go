@@ -29,7 +29,7 @@ const providerTimeout = 10 * time.Second
 var (
 	errProviderDown = &access.Fault{
 		Status: http.StatusBadGateway, Code: "FY-AUTH-032", Message: "the sign-in provider cannot be used",
-		Hint: "try again later; meanwhile an admin gets in with: forgeyard console",
+		Hint: "try again later; meanwhile an admin can sign in with: forgeyard console",
 	}
 	errRefused = &access.Fault{Status: http.StatusUnauthorized, Code: "FY-AUTH-033", Message: "the sign-in was refused", Hint: "sign in again"}
 	errNoGroup = &access.Fault{
@@ -165,7 +165,8 @@ func (p provider) personOf(said providerClaims) (who person, err error) {
 	names := said.texts(p.NameClaim)
 	switch {
 	case len(names) != 1 || names[0] == "" || names[0] != fsm.Clip(names[0], maxPersonName):
-		return who, errRefused.Because("the provider gave no usable claim %s", p.NameClaim).Hinted("an admin checks api.oidc.name_claim and api.oidc.scopes")
+		return who, errRefused.Because("the provider gave no usable claim %s", p.NameClaim).
+			Hinted("ask an admin to check api.oidc.name_claim and api.oidc.scopes")
 	case p.NameClaim == "email" && strings.Trim(string(said["email_verified"]), `"`) == "false":
 		return who, errRefused.Because("the provider has not verified the address %s", names[0]).Hinted("verify it there, and sign in again")
 	}
@@ -177,7 +178,7 @@ func (p provider) personOf(said providerClaims) (who person, err error) {
 	}
 	if who.groups == nil && said[p.GroupsClaim] == nil && (said["hasgroups"] != nil || strings.Contains(string(said["_claim_names"]), `"groups"`)) {
 		return who, errNoGroup.Because("the provider left out the groups of %s, because there are too many", who.name).
-			Hinted("an admin has it send only the groups that are assigned to this application, or sets api.oidc.groups_claim to roles")
+			Hinted("ask an admin to make the provider send only the groups that are assigned to this application, or to set api.oidc.groups_claim to roles")
 	}
 	if who.groups == nil {
 		return who, errNoGroup.Because("%s is in no group that has a permission here; the provider names: %.300q", who.name, said.texts(p.GroupsClaim))

@@ -117,13 +117,13 @@ func (k *Keeper) MayClaim(ctx context.Context) error {
 	defer cancel()
 	first, err := k.DB.Exec(ctx, claimSQL)
 	if err != nil {
-		return artifact.ErrUnavailable.Wrap(err, "the artifact store has no marker: is it mounted? PostgreSQL cannot say whether this cluster has had a store")
+		return artifact.ErrUnavailable.Wrap(err, "the artifact store has no marker: is it mounted? Checking PostgreSQL for an earlier store failed")
 	}
 	if first.RowsAffected() > 0 {
 		return nil
 	}
 	return artifact.ErrUnavailable.Because("the artifact store has no marker, and this cluster has had a store: is it mounted?").
-		Hinted("mount it, or correct cas.url; if it is lost for good, begin an empty one: forgeyard cluster recover store")
+		Hinted("mount it, or correct cas.url; if it is permanently lost, start with an empty store: forgeyard cluster recover store")
 }
 
 // row holds what the database records about its own identity and its artifact store.

@@ -61,11 +61,11 @@ func unserved(ctx context.Context, db *store.Store) []health.Finding {
 	switch {
 	case alive == 0:
 		f.Code, f.Severity, f.Summary = health.CodeNoAgent, health.SeverityFailure, "jobs wait and no agent is alive"
-		f.Fix = "start an agent; see when each was last heard of: forgeyard agents"
+		f.Fix = "start an agent; to see when each was last seen: forgeyard agents"
 	case fitting == 0 && len(labels) == 0:
 		f.Evidence += "; every living agent is in a pool"
 	case fitting == 0:
-		f.Evidence += "; no living agent carries " + strings.Join(labels, ", ")
+		f.Evidence += "; no living agent has the labels " + strings.Join(labels, ", ")
 	default:
 		f.Evidence += "; every agent that fits is draining or quarantined"
 	}
@@ -81,7 +81,7 @@ func refusing(ctx context.Context, db *store.Store) []health.Finding {
 	return []health.Finding{{
 		Code: health.CodeSchedulerRefused, Severity: health.SeverityFailure, Summary: "agents refuse the scheduler's orders",
 		Evidence: fmt.Sprintf("a scheduler later than generation %d, epoch %d was seen by %s", generation, epoch, some(agents)),
-		Fix:      fmt.Sprintf("take a generation above every earlier one, such as: forgeyard cluster recover database --generation %d", generation+100),
+		Fix:      fmt.Sprintf("move to a generation above every earlier one, for example: forgeyard cluster recover database --generation %d", generation+100),
 	}}
 }
 

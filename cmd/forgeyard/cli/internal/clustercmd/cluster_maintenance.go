@@ -71,7 +71,7 @@ func (a *app) maintenanceCommand() *cobra.Command {
 			case want.state != fsm.Normal && strings.TrimSpace(req.Reason) == "":
 				return shell.Usagef("for example --reason \"database upgrade\"", "%s needs --reason: other operators see it", want.word)
 			case c.Flags().Changed("for") && (duration < time.Second || want.state == fsm.Normal):
-				return shell.Usagef("for example: read-only --for 30m", "--for takes at least 1s, and a state other than normal")
+				return shell.Usagef("for example: read-only --for 30m", "--for must be at least 1s, and cannot be used with the state normal")
 			case duration > 0:
 				req.For = duration.String()
 			}

@@ -27,7 +27,7 @@ const (
 )
 
 var (
-	errMigrationFails   = &access.Fault{Code: migration.CodeFailing, Hint: "the step is retried by itself; see: forgeyard migrate plan"}
+	errMigrationFails   = &access.Fault{Code: migration.CodeFailing, Hint: "the step is retried automatically; see: forgeyard migrate plan"}
 	errMigrationPending = &cluster.Error{
 		Kind: cluster.TransportFailure, Code: "FY-MIGRATE-003", Hint: "it is still in progress; see: forgeyard migrate status", OutcomeUnknown: true,
 	}

@@ -159,7 +159,7 @@ func scheduleWarnings(file model.File, own model.Ref) (warnings []string) {
 	}
 	for _, branch := range []string{"main", "master", cmp.Or(own.Branch(), "main")} {
 		for _, r := range file.Select(model.Change{Event: model.ScheduleEvent, Ref: model.BranchRef(branch)}).Releases {
-			text := fmt.Sprintf("each schedule releases %s again, also a commit that was rolled back; "+
+			text := fmt.Sprintf("each schedule releases %s again, even a commit that was rolled back; "+
 				"add `only: {events: [push]}` to the release entry, or list schedule among its events",
 				strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))
 			if len(r.Only.Events) == 0 && !slices.Contains(warnings, text) {

@@ -36,7 +36,7 @@ func (a *app) releaseCreateCommand() *cobra.Command {
 			case run == "" && len(paths) == 0:
 				return shell.Usagef("add --from-run RUN or --file PATH", "a release needs files")
 			case run == "" && len(artifacts) > 0:
-				return shell.Usagef("add --from-run RUN", "--artifact picks outputs of a run")
+				return shell.Usagef("add --from-run RUN", "--artifact selects outputs of a run, but no run is given")
 			}
 			if err := model.CheckName("project", in.Project); err != nil {
 				return err

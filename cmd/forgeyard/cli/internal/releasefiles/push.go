@@ -30,7 +30,7 @@ func (image localImage) pushObstacle() error {
 	engine := os.Getenv(map[Origin]string{Docker: "DOCKER_HOST", Podman: "CONTAINER_HOST"}[image.program])
 	switch {
 	case runtime.GOOS != "linux", engine != "" && !strings.HasPrefix(engine, "unix:"):
-		return errors.New("the engine runs on another machine")
+		return errors.New("the container engine runs on another machine")
 	case image.program == Docker && len(image.RepoTags) == 0: // The image has no tag of its own, so removing our temporary tag would delete it.
 		return errors.New("the image has no tag")
 	}
@@ -66,7 +66,9 @@ func (s *Shipment) receive(ctx context.Context, image localImage) ([]File, error
 	pushing, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	r := &receiver{life: ctx, to: s.To, image: image}
-	r.silence = time.AfterFunc(contactTimeout, func() { cancel(errors.New("the engine has not reached this machine's loopback")) })
+	r.silence = time.AfterFunc(contactTimeout, func() {
+		cancel(errors.New("the container engine did not connect to this machine's loopback address in time"))
+	})
 	defer r.silence.Stop()
 	top, err := runner.ReceiveImage(pushing, r, func(name, configDir string) error { return s.push(pushing, image, name, configDir) })
 	s.received = r.opened

@@ -53,7 +53,7 @@ func (a *app) artifactsCommand() *cobra.Command {
 			case out != "" && file != "":
 				return shell.Usagef("leave one out", "--out and --file exclude each other")
 			case file != "" && len(given) != 3:
-				return shell.Usagef("usage: forgeyard run artifacts RUN JOB NAME --file FILE", "--file takes one output")
+				return shell.Usagef("usage: forgeyard run artifacts RUN JOB NAME --file FILE", "--file needs the JOB and NAME of exactly one output")
 			}
 			id, err := a.RunID(c.Context(), given[0])
 			if err != nil {

@@ -181,7 +181,7 @@ func (a *app) onPress(work context.Context, presses <-chan os.Signal, early bool
 		ask.Go(func() {
 			if _, err := a.cancelRun(asking, run, "", "interrupted"); err != nil && asking.Err() == nil {
 				_, p := shell.Explain(err)
-				a.Note("it could not be cancelled: %s", p.Message)
+				a.Note("the run could not be cancelled: %s", p.Message)
 			}
 		})
 		select {

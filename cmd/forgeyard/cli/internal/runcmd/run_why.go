@@ -210,7 +210,7 @@ func fixes(j scheduler.JobWhy) []string {
 				add("start an agent with the labels %s, or change the job's", strings.Join(own, ", "))
 			}
 			if pool := model.PoolOf(features); pool != "" {
-				add("it runs only in a pool: forgeyard agents pool AGENT %s", pool)
+				add("the job runs only in a pool: forgeyard agents pool AGENT %s", pool)
 			}
 			if slices.Contains(features, model.NoSecretsLabel) {
 				add("the job's build may not use secrets: it needs an agent without --secrets-dir that is not trusted")
@@ -222,10 +222,10 @@ func fixes(j scheduler.JobWhy) []string {
 				add("the job names secrets: start an agent with --secrets-dir")
 			}
 			if slices.Contains(features, model.FeatureImages) {
-				add("it pushes or needs an image: it needs an agent of this version")
+				add("the job pushes or needs an image, so it needs an agent of this version")
 			}
 			if slices.Contains(features, model.FeatureOutputs) {
-				add("its outputs use a pattern or `when`: it needs an agent of this version")
+				add("the job's outputs use a pattern or `when`, so it needs an agent of this version")
 			}
 		case scheduler.WaitsForCapacity:
 			if len(r.Agents) == 0 {

@@ -54,7 +54,7 @@ func parseDotenv(file string, raw []byte) (dotenv, error) {
 		}
 		match := assignment.FindStringSubmatch(text)
 		if match == nil {
-			return refuse("the line is not NAME=value", "a name has letters, digits and _; put a value of several lines in quotes")
+			return refuse("the line is not NAME=value", "a name may contain only letters, digits and _; put a value of several lines in quotes")
 		}
 		name := match[1]
 		value, quote, rest, problem := cutValue(text[len(match[0]):])

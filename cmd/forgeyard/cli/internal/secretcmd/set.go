@@ -157,7 +157,7 @@ func (a *app) read(ctx context.Context, file string) ([]byte, error) {
 		return nil, shell.Usagef("name a file that you can read, or - for standard input", "%s", err.Error())
 	case len(raw) > maxInput:
 		return nil, model.ErrInvalid.Because("the input has more than %d bytes", maxInput).
-			Hinted("a value has at most %d bytes; split a file with many values into several", model.MaxValue)
+			Hinted("a value may have at most %d bytes; split a file with many values into several", model.MaxValue)
 	}
 	return raw, nil
 }
@@ -246,7 +246,7 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 	case waits:
 		a.Note("the running service keeps its values until: forgeyard env restart %s", s.scope.Environment)
 	case s.restart:
-		a.Note("nothing was restarted: no running service of %s waits for this", s.scope.Environment)
+		a.Note("nothing was restarted: no running service of %s has an outdated value", s.scope.Environment)
 	}
 	return err
 }

@@ -185,7 +185,8 @@ func (a *app) domainAuthorityCommand() *cobra.Command {
 			if err != nil {
 				return err
 			} else if l.LocalAuthority == "" {
-				return shell.Usagef("add one to an environment, like domains: [shop.localhost]", "the fleet has signed no name below localhost yet")
+				return shell.Usagef("add one to an environment, like domains: [shop.localhost]",
+					"the fleet has not yet issued a certificate for a .localhost domain")
 			}
 			_, err = fmt.Fprint(a.IO.Out, l.LocalAuthority)
 			return err

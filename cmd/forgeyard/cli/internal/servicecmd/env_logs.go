@@ -49,7 +49,7 @@ func (a *app) envLogsCommand() *cobra.Command {
 			case search.Lines < 1:
 				return shell.Usagef("to see all lines of a period, use --since", "--lines must be at least 1")
 			case follow && until != "":
-				return shell.Usagef("leave one of them out", "--follow shows new lines, and --until ends before them")
+				return shell.Usagef("leave one of them out", "--follow cannot be combined with --until")
 			case since != "" && !counted:
 				search.Lines = 0
 			}

@@ -197,7 +197,7 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 // pendingHosts describes the hosts that have not yet reported that the version stayed healthy for the whole watch period.
 func pendingHosts(r model.Rollout) (pending []string) {
 	if len(r.Hosts) == 0 {
-		return []string{"it has no host"}
+		return []string{"the rollout has no host"}
 	}
 	for _, h := range r.Hosts {
 		switch {
@@ -205,7 +205,7 @@ func pendingHosts(r model.Rollout) (pending []string) {
 		case !h.Present:
 			pending = append(pending, h.Name+" is absent")
 		case h.Watching:
-			pending = append(pending, h.Name+" still watches")
+			pending = append(pending, h.Name+" is still in its watch period")
 		default:
 			pending = append(pending, h.Name+" is not healthy")
 		}

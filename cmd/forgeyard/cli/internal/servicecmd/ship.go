@@ -88,7 +88,7 @@ func (a *app) shipCommand() *cobra.Command {
 			case s.keepImage && (sources.Image != "" || sources.From != "" || sources.Pull):
 				return shell.Usagef("leave one of them out", "--keep-image ships the live image, so it takes no --image, --from or --pull")
 			case sources.Pull && sources.From == releasefiles.Registry:
-				return shell.Usagef("leave one of them out", "--pull uploads the image, and --from registry lets the hosts fetch it")
+				return shell.Usagef("leave one of them out", "--pull, which uploads the image, cannot be combined with --from registry")
 			case absent < 0:
 				return shell.Usagef("for example --absent 1", "--absent must not be negative")
 			case c.Flags().Changed("version"):
@@ -190,7 +190,7 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	}
 	if s.fromFile != nil && s.channel != "" {
 		if e, err := s.readEnvironment(ctx); err == nil && e.Changed {
-			s.Note("warning: the version was live already, so the new settings wait for: forgeyard env deploy %s", s.environment)
+			s.Note("warning: the version was live already, so the new settings do not apply until you run: forgeyard env deploy %s", s.environment)
 		}
 	}
 	if sources.Generate {
@@ -271,7 +271,7 @@ func (s *shipper) deploy(ctx context.Context, created release.Release) (r model.
 	if existing := rolloutToJoin(e, history.Rollouts, created); existing != nil {
 		s.progress("%s has a rollout already, which %s requested at %s", s.version, existing.RequestedBy, shell.Stamp(existing.RequestedAt))
 		if existing.Undone {
-			s.progress("that was rolled back; to try it again: forgeyard env deploy %s %s --wait-for-watch", s.environment, s.version)
+			s.progress("that rollout was rolled back; to try it again: forgeyard env deploy %s %s --wait-for-watch", s.environment, s.version)
 		}
 		err = s.persist(ctx, func() (err error) {
 			r, err = shell.Call1(ctx, s.App, (*client.Client).Rollout, existing.ID)

@@ -133,7 +133,9 @@ func (s *shipper) applySettings(ctx context.Context, t target) error {
 		oldPassword := oldPasswordWarning(*existing, t.Access)
 		switch changed := changedFields(existing.Settings, t.Settings); {
 		case oldPassword != "" && slices.Contains(changed, string(model.AccessRule)):
-			return &shell.Refusal{Message: oldPassword, Hint: "if it has not changed, apply the file once: forgeyard env set FILE --keep-protections --yes"}
+			return &shell.Refusal{
+				Message: oldPassword, Hint: "if the password is unchanged, apply the file once: forgeyard env set FILE --keep-protections --yes",
+			}
 		case len(changed) > 0:
 			done = fmt.Sprintf("changed the settings of %s: %s", s.environment, strings.Join(changed, ", "))
 		case removes: // Store the settings although they are unchanged, so that a missing permission is detected before anything is deployed.

@@ -110,7 +110,8 @@ func (m Machine) obstacle() (cause, advice string) {
 			"Name the other machines to continue without it; if it has a new address, see: forgeyard fleet move --help"
 	case m.State.Owner != "" && !m.isOurs():
 		return "this machine is installed already, as " + m.State.Owner + "; give a machine one name in one fleet",
-			fmt.Sprintf("If it has a new address, run: forgeyard fleet move OLD=%s. This leaves it as it is: forgeyard fleet remove %[1]s", m.Host)
+			fmt.Sprintf("If it has a new address, run: forgeyard fleet move OLD=%s. "+
+				"To drop this name and leave the machine unchanged: forgeyard fleet remove %[1]s", m.Host)
 	}
 	return "", ""
 }
@@ -222,7 +223,7 @@ func (m Machine) actionFor(path string, overwrite bool) Action {
 	return Conflict
 }
 
-const keeperWaits = "the keeper gets its change at its next start; that restarts the services, " +
+const keeperWaits = "the keeper's change takes effect at its next start; that restarts the services, " +
 	"so it is left to you: forgeyard fleet upgrade BINARY --restart-keepers"
 
 const keeperReaddressed = "the keeper takes its new private address without a restart"

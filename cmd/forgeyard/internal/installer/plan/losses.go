@@ -190,7 +190,7 @@ func (h Hosts) reviveHome(e service.Environment) (r Revival, note string) {
 		r.Obstacle = fmt.Sprintf("%s has files of %s; if they are the newest, run: forgeyard env home %[2]s %[1]s; otherwise: %[3]s --to %[1]s",
 			successor, e.Name, restore)
 	case r.Host != "" && !answers: // The host does not answer, and its volumes may have received writes since the restore began.
-		r.Obstacle = fmt.Sprintf("%s does not say whether it has files of %s; see: forgeyard env status %[2]s", r.Host, e.Name)
+		r.Obstacle = fmt.Sprintf("%s has not reported whether it has files of %s; see: forgeyard env status %[2]s", r.Host, e.Name)
 	case e.Settings.Backup == nil:
 		r.Actions = []RevivalAction{EmptyVolumes}
 	default:

@@ -57,7 +57,8 @@ type Restoration struct {
 func CheckReplacements(machines []string, replaced map[string]string) error {
 	for _, host := range slices.Sorted(maps.Keys(replaced)) {
 		if name := replaced[host]; !slices.Contains(machines, host) || slices.Contains(machines, name) {
-			return ErrRestore.Because("--replace %s=%s needs a machine of the fleet and a new name; the fleet has %s", host, name, strings.Join(machines, ", "))
+			return ErrRestore.Because("--replace %s=%s must map a machine of the fleet to a new name; the fleet has %s",
+				host, name, strings.Join(machines, ", "))
 		}
 	}
 	return nil

@@ -102,7 +102,7 @@ func (w *Witness) judge(witness string, known store.NodeProgress) {
 	switch {
 	case w.start.Founded == 0: // A member that starts without any Raft state is not judged here. The leader decides whether it may return.
 	case known.Founded > w.start.Founded:
-		w.stop(errRefounded.Because("the quorum was recovered in generation %d, and this node is from before that", known.Founded))
+		w.stop(errRefounded.Because("the quorum was recovered in generation %d, and this node's state is older than that recovery", known.Founded))
 	case behind(w.start, known):
 		evidence := fmt.Sprintf("the directory has boot count %d, term %d, entry %d, but %s has seen boot count %d, term %d, entry %d",
 			w.start.Boots, w.start.Term, w.start.Index, witness, known.Boots, known.Term, known.Index)

@@ -83,7 +83,7 @@ func continueOnLoss(ctx context.Context, host module.Host, recovery dbrecovery.R
 			host.Logger.Error("the database lacks commits and could not be recovered", "error", err)
 			continue
 		}
-		host.Logger.Warn("the database lacked commits and was recovered, as postgres.on_loss says", "detail", record.Detail)
+		host.Logger.Warn("the database lacked commits and was recovered, as postgres.on_loss specifies", "detail", record.Detail)
 		if err := host.Audit.Record(ctx, record); err != nil {
 			host.Logger.Error("audit record lost", "action", record.Action, "error", err)
 		}

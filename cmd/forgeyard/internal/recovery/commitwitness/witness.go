@@ -36,7 +36,7 @@ type Witness struct {
 func Open(dataDir string, self fsm.NodeID, log *slog.Logger) *Witness {
 	known, err := Load(dataDir)
 	if err != nil {
-		log.Warn("the commit witness is unreadable; the other nodes' copies are used instead", "error", err)
+		log.Warn("the file that records PostgreSQL's last acknowledged commit is unreadable; the other nodes' copies are used instead", "error", err)
 	}
 	w := &Witness{}
 	w.Witness = store.NewWitness(self, known, w.askPeers)
@@ -111,7 +111,7 @@ func (w *Witness) saveLoop(ctx context.Context) error {
 		err := save(host.DataDir, w.Known())
 		actors.Report(ctx, err)
 		if err != nil && !failing {
-			host.Logger.Warn("the commit witness could not be saved", "error", err)
+			host.Logger.Warn("the file that records PostgreSQL's last acknowledged commit could not be saved", "error", err)
 		}
 		failing = err != nil
 	}

@@ -47,7 +47,7 @@ type Stopped struct {
 // Open locks a node's data directory by binding its administration socket, as a daemon does.
 func Open(cfg config.Config) (*Stopped, error) {
 	if cfg.Cluster.Mode != config.Distributed {
-		return nil, errStandalone.Because("this configuration is of a standalone daemon, which has no Raft state; name the node's with --config")
+		return nil, errStandalone.Because("this configures a standalone daemon, which has no Raft state; name the node's file with --config")
 	}
 	tls := cfg.Cluster.TLS
 	identity, err := pki.Load(tls.Cert.Name, tls.Key.Name, tls.CA.Name)

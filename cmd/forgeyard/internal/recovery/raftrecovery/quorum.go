@@ -145,7 +145,8 @@ func (s *Stopped) readSource(from Source, p *Plan) (own fsm.View, err error) {
 		}
 		v := p.old.View()
 		if v.ClusterID != p.ClusterID {
-			return own, errSnapshot.Because("%s is of cluster %s, and this node's certificate of cluster %s", from.Snapshot, v.ClusterID, p.ClusterID)
+			return own, errSnapshot.Because("%s belongs to cluster %s, but this node's certificate belongs to cluster %s",
+				from.Snapshot, v.ClusterID, p.ClusterID)
 		}
 		p.Source, p.Position = "snapshot "+from.Snapshot, raftnode.Position{Term: v.Term, Index: v.Index}
 	case unreadable != nil || !own.Initialised():

@@ -89,7 +89,7 @@ func readExport(path, want string) (*fsm.State, error) {
 		return nil, errSnapshot.Because("%s has the SHA-256 %s, not %s", path, got, want)
 	}
 	if !state.View().Initialised() {
-		return nil, errSnapshot.Because("%s holds no cluster", path)
+		return nil, errSnapshot.Because("%s holds no cluster state", path)
 	}
 	return state, nil
 }
