@@ -160,14 +160,14 @@ func (r RightsRequest) Check() error {
 	}
 	secrets, releases, submodules := listOf(r.Secrets), listOf(r.Releases), listOf(r.Submodules)
 	if max(len(secrets), len(releases), len(submodules)) > maxRights {
-		return ErrInvalid.Because("a list of rights has at most %d entries", maxRights).Hinted("use patterns such as branch:release/*")
+		return ErrInvalid.Because("a list of rights may have at most %d entries", maxRights).Hinted("use patterns such as branch:release/*")
 	}
 	for _, s := range secrets {
 		if err := s.Refs.check(); err != nil {
 			return err
 		}
 		if slices.ContainsFunc(s.Names, func(name string) bool { return !runs.ValidSecretName(name) }) {
-			return ErrInvalid.Because("a secret of %s has no valid name", s.Refs).
+			return ErrInvalid.Because("a secret that is granted to %s has an invalid name", s.Refs).
 				Hinted("give only names, such as NPM_TOKEN; the values belong in the agent's --secrets-dir")
 		}
 	}

@@ -203,7 +203,7 @@ func combinationsOf(matrix ron.Value) ([]combination, error) {
 		}
 	}
 	if len(all) == 0 || len(all) > maxCombinations {
-		return nil, matrix.Errorf("matrix: it makes %d jobs, not 1 to %d", len(all), maxCombinations)
+		return nil, matrix.Errorf("matrix: it makes %d jobs, but must make 1 to %d", len(all), maxCombinations)
 	}
 	return all, nil
 }
@@ -243,7 +243,8 @@ func product(axes ron.Value) ([]combination, error) {
 		}
 		// Allow more than the limit here, because `exclude` may remove many combinations.
 		if len(values) == 0 || len(all)*len(values) > 16*maxCombinations || len(axes.Fields) > maxSettings {
-			return nil, axis.Value.Errorf("matrix.%s: a matrix has 1 to %d combinations of up to %d keys", yamlfile.Key(axis), maxCombinations, maxSettings)
+			return nil, axis.Value.Errorf("matrix.%s: a matrix must have 1 to %d combinations of up to %d keys",
+				yamlfile.Key(axis), maxCombinations, maxSettings)
 		}
 		var next []combination
 		for _, c := range all {

@@ -34,7 +34,7 @@ func Read(path string, r io.Reader) (File, error) {
 		return File{}, fmt.Errorf("the run's file cannot be read: %w", err)
 	}
 	if len(src) > MaxSize {
-		return File{}, fmt.Errorf("%s: a run file has at most 1 MiB (%d bytes); move long scripts into the source", path, MaxSize)
+		return File{}, fmt.Errorf("%s: a run file may have at most 1 MiB (%d bytes); move long scripts into the source", path, MaxSize)
 	}
 	text := userinput.Text(src)
 	if !isYAML(path, text) {

@@ -105,7 +105,7 @@ func (a API) listBuilds(_ http.ResponseWriter, r *http.Request) (_ int, list mod
 	}
 	name, state := q.Get("repository"), model.State(q.Get("state"))
 	if state != "" && !slices.Contains(model.States(), state) {
-		return 0, list, access.ErrBadRequest.Because("state: %.20q is none of %v", string(state), model.States())
+		return 0, list, access.ErrBadRequest.Because("state: %.20q is not one of %v", string(state), model.States())
 	}
 	who := access.CallerOf(ctx)
 	if name != "" {

@@ -41,7 +41,7 @@ func (a API) changes(_ http.ResponseWriter, r *http.Request) (_ int, doc model.C
 		return 0, doc, err
 	}
 	if from.Repository != to.Repository {
-		return 0, doc, access.ErrBadRequest.Because("since: build %s is not of %s", from.ID, to.Repository)
+		return 0, doc, access.ErrBadRequest.Because("since: build %s does not belong to the repository %s", from.ID, to.Repository)
 	}
 	var repository int64
 	var forgeName string

@@ -118,7 +118,7 @@ func (a API) rerun(w http.ResponseWriter, r *http.Request) (int, model.Build, er
 		return 0, old, err
 	}
 	if !old.State.Final() {
-		return 0, old, wrongState(old, "only a finished build is run again").Hinted("wait for it, or cancel it first")
+		return 0, old, wrongState(old, "only a finished build can be run again").Hinted("wait for it, or cancel it first")
 	}
 	if err := a.checkRerun(r.Context(), old, in); err != nil {
 		return 0, old, err
@@ -176,7 +176,7 @@ func (a API) approve(_ http.ResponseWriter, r *http.Request) (int, model.Build, 
 	b, err := a.mark(r, `UPDATE forge.builds SET approved_by = $2
 		WHERE id = $1 AND state = 'waiting' AND approved_by IS NULL AND cancelled_by IS NULL AND superseded = ''`)
 	if err == nil && b.ApprovedBy == "" {
-		err = wrongState(b, "only the build of a fork's newest commit waits for approval")
+		err = wrongState(b, "only the build of a fork's newest commit can be approved, and only while it is waiting")
 	}
 	return http.StatusOK, b, err
 }

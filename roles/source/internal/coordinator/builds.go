@@ -199,7 +199,7 @@ func (c *Coordinator) advance(ctx, calls context.Context, g cluster.RoleGuard, b
 		return err
 	}
 	if reason := store.Text(err.Error(), maxReason); reason != b.Reason && b.State != model.Waiting {
-		c.Logger.Info("a build waits and will be retried", "repository", b.Name, "build", b.Number, "err", err)
+		c.Logger.Info("a build cannot continue now and will be retried", "repository", b.Name, "build", b.Number, "err", err)
 		err = errors.Join(err, c.fenced(ctx, g, func(q *pgx.Batch) {
 			q.Queue(`UPDATE forge.builds SET reason = $2 WHERE id = $1 AND finished_at IS NULL`, b.ID, reason)
 		}))

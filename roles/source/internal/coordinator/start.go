@@ -30,7 +30,7 @@ const commitGrace = time.Minute
 // submoduleGrace is how long transient failures to fetch a submodule are retried.
 const submoduleGrace = 10 * time.Minute
 
-var errSubmodule = errors.New("it cannot be fetched; see that it exists and that the forge's credential may read it")
+var errSubmodule = errors.New("it cannot be fetched; check that it exists and that the forge's credential may read it")
 
 // givesUp reports whether a build of that age fails because a commit cannot be fetched.
 func givesUp(err error, age time.Duration) bool {
