@@ -194,7 +194,7 @@ func (f *Fleet) Await(what string, ok func() bool) {
 	f.t.Helper()
 	for begun := time.Now(); !ok(); <-time.After(50 * time.Millisecond) {
 		if time.Since(begun) > awaitTimeout {
-			require.FailNowf(f.t, "it did not happen", "%s: not within %s", what, awaitTimeout)
+			require.FailNowf(f.t, "timed out waiting for a condition", "%s: not within %s", what, awaitTimeout)
 		}
 	}
 }

@@ -31,12 +31,12 @@ type Trend struct {
 // flat. The slope is the median of the slopes between all pairs of samples, so that outliers do not affect it.
 func (f Flat) Of(all []Sample) (Trend, error) {
 	if len(all) < 2 {
-		return Trend{}, fmt.Errorf("%d samples show no trend", len(all))
+		return Trend{}, fmt.Errorf("%d samples are too few to compute a trend", len(all))
 	}
 	warm := all[0].At + (all[len(all)-1].At-all[0].At)/4
 	counted := all[slices.IndexFunc(all, func(s Sample) bool { return s.At >= warm }):]
 	if len(counted) < 10 {
-		return Trend{}, fmt.Errorf("%d samples after the warm-up show no trend", len(counted))
+		return Trend{}, fmt.Errorf("%d samples after the warm-up are too few to compute a trend", len(counted))
 	}
 	var slopes, values []float64
 	for i, a := range counted {
@@ -51,7 +51,7 @@ func (f Flat) Of(all []Sample) (Trend, error) {
 	t := Trend{First: first.Value, Last: last.Value, Median: median(values), Growth: median(slopes) * (last.At - first.At).Seconds()}
 	t.Allowed = max(f.Share*t.Median, f.Least)
 	if t.Growth > t.Allowed {
-		return t, fmt.Errorf("it grew by %.1f in %s, and may by %.1f", t.Growth, (last.At - first.At).Round(time.Second), t.Allowed)
+		return t, fmt.Errorf("the value grew by %.1f in %s; the limit is %.1f", t.Growth, (last.At - first.At).Round(time.Second), t.Allowed)
 	}
 	return t, nil
 }

@@ -37,5 +37,5 @@ func TestLeakDetectorIgnoresNoiseButDetectsGrowth(t *testing.T) {
 	_, err := flat.Of(nil)
 	require.Error(t, err)
 	_, err = flat.Of(series(func(int) float64 { return 1 })[:12])
-	require.ErrorContains(t, err, "no trend")
+	require.ErrorContains(t, err, "too few")
 }

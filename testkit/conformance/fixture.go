@@ -78,7 +78,7 @@ func (f *fixture) refuse(c fsm.Command) *cluster.Error {
 	_, err := f.Propose(f.Context(), proposal(c))
 	var refused *cluster.Error
 	require.ErrorAs(f.T, err, &refused)
-	require.False(f.T, refused.OutcomeUnknown, "a refusal is certain")
+	require.False(f.T, refused.OutcomeUnknown, "a refusal must not have an unknown outcome")
 	require.NotEmpty(f.T, refused.Code)
 	require.NotEmpty(f.T, refused.Message)
 	after := f.View()
@@ -97,7 +97,7 @@ func (f *fixture) receive(hint <-chan struct{}) {
 	select {
 	case <-hint:
 	case <-time.After(waitTimeout):
-		require.Fail(f.T, "no hint came")
+		require.Fail(f.T, "no change notification arrived")
 	}
 }
 

@@ -47,7 +47,7 @@ func file(args []any) ([]byte, error) {
 		case bool, int, int64:
 			b = fmt.Appendf(b, "%T(%v)\n", a, a)
 		default:
-			return nil, fmt.Errorf("an argument of type %T", a)
+			return nil, fmt.Errorf("unsupported argument type %T", a)
 		}
 	}
 	return b, nil

@@ -120,7 +120,7 @@ func (n *node) apply(e Event) error {
 		target.writes, target.pending, target.durable = nil, nil, maps.Clone(target.entries)
 	case Rename:
 		if filepath.Dir(e.Path) != filepath.Dir(e.To) {
-			return fmt.Errorf("%s: from one directory to another", e)
+			return fmt.Errorf("%s: renaming across directories is not supported", e)
 		}
 		dir, err := n.find(filepath.Dir(e.Path))
 		if err != nil {

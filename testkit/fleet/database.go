@@ -75,7 +75,7 @@ func (f *Fleet) KillPostgres(ctx context.Context) error {
 		for alive(pid) {
 			select {
 			case <-ctx.Done():
-				return fmt.Errorf("process %d of the killed PostgreSQL lives on: %w", pid, ctx.Err())
+				return fmt.Errorf("process %d of the killed PostgreSQL is still running: %w", pid, ctx.Err())
 			case <-time.After(5 * time.Millisecond):
 			}
 		}

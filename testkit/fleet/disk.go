@@ -21,7 +21,7 @@ func mountDisk(dir string, size int64) (*disk, error) {
 		return nil, err
 	}
 	if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, fmt.Sprintf("size=%d,mode=0700", size)); err != nil {
-		return nil, fmt.Errorf("a disk of %d bytes at %s: %w", size, dir, err)
+		return nil, fmt.Errorf("mount a tmpfs of %d bytes at %s: %w", size, dir, err)
 	}
 	return &disk{dir}, nil
 }

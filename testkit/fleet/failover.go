@@ -116,7 +116,7 @@ func (f *Fleet) WaitRun(ctx context.Context, id string) (runner.Run, error) {
 		}
 		select {
 		case <-ctx.Done():
-			return runner.Run{}, fmt.Errorf("run %s is not over: %w (%v)", id, ctx.Err(), last)
+			return runner.Run{}, fmt.Errorf("run %s has not finished: %w (%v)", id, ctx.Err(), last)
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

@@ -97,7 +97,7 @@ func (p *Process) waitBriefly(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-p.done:
-		return errors.New("it ended instead")
+		return errors.New("the process exited")
 	case <-time.After(time.Millisecond):
 		return nil
 	}

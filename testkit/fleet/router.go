@@ -215,7 +215,7 @@ func unreachables() (n uint64, err error) {
 			}
 		}
 	}
-	return 0, errors.New("no figures of ICMP")
+	return 0, errors.New("the kernel's ICMP counters were not found")
 }
 
 // close releases the namespaces. All processes in them must have exited.

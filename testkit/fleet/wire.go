@@ -157,7 +157,7 @@ func readBody(r io.Reader, head []byte, at int) ([]byte, error) {
 	}
 	size := int(binary.BigEndian.Uint32(head[at:])) - 4
 	if size < 0 || size > maxMessage {
-		return nil, errors.New("no message of PostgreSQL")
+		return nil, errors.New("invalid length of a PostgreSQL message")
 	}
 	m := make([]byte, len(head)+size)
 	copy(m, head)

@@ -35,7 +35,7 @@ func (t Trial) verdict() error {
 	case !t.Planted.Failed:
 		return ErrSurvived
 	case strings.Contains(t.Planted.Output, "panic: test timed out"):
-		return errors.New("the test hangs with the mutant, which is no finding")
+		return errors.New("the test hangs with the mutant, which does not count as catching it")
 	case t.Finding() == "":
 		return fmt.Errorf("no assertion failed:\n%s", t.Planted.Output)
 	}

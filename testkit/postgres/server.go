@@ -179,7 +179,7 @@ func (s *Server) ready(ctx context.Context) error {
 			if strings.Contains(end, "pre-existing shared memory block") {
 				return fmt.Errorf("%w; its log %s ends: %s", errHeld, s.log, end)
 			}
-			return fmt.Errorf("postgres ended while starting; its log %s ends: %s", s.log, end)
+			return fmt.Errorf("postgres exited while starting; its log %s ends: %s", s.log, end)
 		}
 		select {
 		case <-ctx.Done():
@@ -242,7 +242,7 @@ func (s *Server) stopAll(stop bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended {
-		return errors.New("the server has ended")
+		return errors.New("the server has exited")
 	}
 	s.stops = stop
 	if stop {

@@ -63,7 +63,7 @@ func CutAgent(t testing.TB, w *World, agent string) *CutOff {
 func (c *CutOff) Mend(t testing.TB, span time.Duration) {
 	c.goOn.open(t)
 	elapse(t, span-time.Since(c.since))
-	require.Equal(t, runner.JobLeased, c.w.job(t, c.run, "work").State, "a daemon heard of it over a cut link")
+	require.Equal(t, runner.JobLeased, c.w.job(t, c.run, "work").State, "a daemon received the job's result over a cut link")
 	require.Greater(t, c.w.Relay().Dropped(), c.dropped, "nothing was cut")
 	c.w.HealAgent(c.agent)
 	j := c.w.ended(t, c.run, runner.RunSucceeded).Jobs[0]

@@ -61,7 +61,7 @@ func (w *World) pausePostgres(t testing.TB, away time.Duration) (stayed bool) {
 	w.moreLeases(t, 20)
 	within(t, 10*time.Second, woke, now(), "leases again")
 	for _, n := range w.Nodes() {
-		require.Equal(t, pids[n.Name], n.PID(), "%s ended because PostgreSQL slept", n.Name)
+		require.Equal(t, pids[n.Name], n.PID(), "%s exited because PostgreSQL was paused", n.Name)
 	}
 	w.healPostgres(t)
 	t.Logf("PostgreSQL slept %s: term %d -> %d, epoch %d -> %d", away, before.Term, during.Term, before.Epoch, during.Epoch)
@@ -105,7 +105,7 @@ func PauseFollower(t testing.TB, w *World, asleep time.Duration) {
 		}
 		t.Logf("void: term %d -> %d while %s slept", before.Term, during.Term, follower.Name)
 	}
-	require.FailNow(t, "the leader never lasted")
+	require.FailNow(t, "leadership changed during every attempt")
 }
 
 func same(a, b health.ClusterStatus) bool { return a.Term == b.Term && a.Leader.Node == b.Leader.Node }

@@ -162,7 +162,7 @@ func (l *Listener) Check(t testing.TB, atLeast int) {
 		got = append([]heard(nil), l.heard...)
 		return len(got) >= len(want)
 	}
-	eventually(t, "the client has heard everything", read)
+	eventually(t, "the client has received all events", read)
 	require.Equal(t, withoutData(want), withoutData(got))
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -179,11 +179,11 @@ func (l *Listener) Check(t testing.TB, atLeast int) {
 		}
 		require.NoError(t, json.Unmarshal([]byte(h.Data), &g), h.Data)
 		if g.Role == role.String() {
-			require.Greater(t, g.Epoch, before, "a grant was told twice, or out of order")
+			require.Greater(t, g.Epoch, before, "a grant was delivered twice, or out of order")
 			before, grants = g.Epoch, grants+1
 		}
 	}
-	require.Positive(t, grants, "no grant was told")
+	require.Positive(t, grants, "the event stream delivered no grant")
 }
 
 // withoutData strips the data from events, because the database formats it differently.

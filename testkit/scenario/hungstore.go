@@ -66,5 +66,5 @@ func (w *World) attract(t testing.TB, shows func() bool, work func()) {
 		require.NoError(t, other.Resume(bounded(t)))
 		w.waitAllHealthy(t, other)
 	}
-	require.FailNow(t, "no agent came")
+	require.FailNow(t, "no agent connected")
 }

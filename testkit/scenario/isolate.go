@@ -49,7 +49,7 @@ func IsolateOwner(t testing.TB, w *World) {
 
 	require.NoError(t, w.Heal(owner.Name))
 	s := w.waitAllHealthy(t, owner)
-	require.NotEqual(t, owner.ID, s.Leader.Node, "the isolated leader leads on")
+	require.NotEqual(t, owner.ID, s.Leader.Node, "the isolated daemon is still the leader")
 	t.Logf("epoch %d of %s -> %d of %s", before, owner.Name, after, successor.Name)
 }
 

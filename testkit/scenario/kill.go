@@ -39,7 +39,7 @@ func KillOwner(t testing.TB, w *World, leases int) {
 
 	for _, e := range traceOf(t, killed) {
 		if e.Incarnation == reborn && e.Kind == trace.Grant {
-			require.Greater(t, e.Epoch, f.EpochBefore, "it took up an epoch of its former life")
+			require.Greater(t, e.Epoch, f.EpochBefore, "the restarted daemon resumed an epoch of its killed process")
 		}
 	}
 	for _, r := range s.RoleRows {

@@ -30,7 +30,7 @@ func StopPostgres(t testing.TB, w *World, away time.Duration) {
 	stopped, before := b.at, b.epoch
 	elapse(t, away-time.Duration(now()-stopped))
 	for i, n := range w.Nodes() {
-		require.Equal(t, pids[i], n.PID(), "%s ended because PostgreSQL was away", n.Name)
+		require.Equal(t, pids[i], n.PID(), "%s exited because PostgreSQL was unreachable", n.Name)
 		s, err := n.WaitStatus(ctx, "a leader without PostgreSQL", func(s health.ClusterStatus) bool {
 			return s.Leader.Node != (fsm.NodeID{}) && s.Quorum.VotersHealthy == s.Quorum.VotersTotal
 		})
@@ -39,7 +39,7 @@ func StopPostgres(t testing.TB, w *World, away time.Duration) {
 	}
 	moves, grants := w.moves(t, stopped, now())
 	t.Logf("%s without PostgreSQL: %d grants, %d moves", away, grants, moves)
-	require.LessOrEqual(t, moves, windows(away), "the role wandered")
+	require.LessOrEqual(t, moves, windows(away), "the role changed its owner too often")
 
 	w.restorePostgres(t)
 	_, after := w.owner(t, before)

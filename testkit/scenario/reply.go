@@ -58,7 +58,7 @@ func (w *World) loseLeaseReply(t testing.TB, tail bool) bool {
 		return w.count(t, `SELECT count(*) FROM forge.leases WHERE epoch = $1 AND leased_at >= $2 AND state = 'active'`, int64(epoch), since) == 0
 	})
 	require.Zero(t, w.count(t, `SELECT count(*) FROM forge.leases WHERE epoch = $1 AND leased_at >= $2 AND outcome IS DISTINCT FROM 'succeeded'`, int64(epoch), since),
-		"a lease whose maker did not hear of it was not used")
+		"a lease was not used after the reply to its commit was lost")
 	w.moreLeases(t, 10)
 	t.Logf("the reply of a batch of %s was lost (tail only: %t): epoch %d (%s) -> %d; %d leases of it ended well", owner.Name, tail, epoch, ended.Detail, after, made)
 	return made > 0

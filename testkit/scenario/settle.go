@@ -99,7 +99,7 @@ func (w *World) journals(t testing.TB) map[string][]runner.Entry {
 		require.NoError(t, err)
 		entries += len(all[a.Name])
 	}
-	require.NotZero(t, entries, "no agent has noted anything")
+	require.NotZero(t, entries, "the journals of all agents are empty")
 	return all
 }
 

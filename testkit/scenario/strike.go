@@ -39,7 +39,7 @@ func (w *World) injectFault(t testing.TB, pick func() (*fleet.Node, fsm.Epoch), 
 		undo(owner)
 		w.waitAllHealthy(t, owner)
 	}
-	require.FailNow(t, "the role never stayed long enough to be struck")
+	require.FailNow(t, "the role never stayed on one daemon long enough to inject the fault")
 	return injectedFault{}
 }
 

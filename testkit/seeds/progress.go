@@ -31,7 +31,7 @@ func (n *nemesis) checkProgress() {
 	}
 	p.longest = max(p.longest, time.Since(p.since))
 	if time.Since(p.since) > progressBound {
-		n.w.problem("no job has started for %s, although a majority could store and talk", progressBound)
+		n.w.problem("no job has started for %s, although a majority had working disks and links", progressBound)
 		p.excuse()
 	}
 }

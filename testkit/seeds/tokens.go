@@ -80,7 +80,7 @@ func (w *world) redeemExpired(ctx context.Context, late *bubble.Stranger) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	err := late.Redeem(ctx, token)
-	w.note("a token was redeemed after its time: %v", err)
+	w.note("tried to redeem an expired token: %v", err)
 	switch {
 	case err == nil:
 		w.problem("node %s was admitted with an expired token", late.ID)

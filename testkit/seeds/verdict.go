@@ -259,7 +259,7 @@ func (w *world) journals() map[string][]runner.Entry {
 	for _, a := range w.fleet.Agents {
 		entries, err := journal.Read(a.Dir)
 		require.NoError(w.t, err)
-		require.NotEmpty(w.t, entries, "%s has noted nothing", a.Name)
+		require.NotEmpty(w.t, entries, "the journal of %s is empty", a.Name)
 		all[a.Name] = entries
 	}
 	return all

@@ -30,7 +30,7 @@ func main() {
 func run(ctx context.Context, only []string) (err error) {
 	dir, err := os.MkdirTemp("", "forgeyard-mutants")
 	if err != nil {
-		return fmt.Errorf("a place for the test binaries: %w", err)
+		return fmt.Errorf("create a directory for the test binaries: %w", err)
 	}
 	defer os.RemoveAll(dir)
 	lab, err := mutants.NewLab(ctx, dir)
