@@ -23,7 +23,7 @@ var noon = time.Date(2030, 1, 9, 12, 0, 0, 0, time.UTC)
 func snapshotAt(generation, minute uint64) restic.Snapshot {
 	return restic.Snapshot{
 		ID: fmt.Sprintf("%d%07d", generation, minute), Time: noon.Add(time.Duration(minute) * time.Minute), Bytes: 1000,
-		Origin: restic.Origin{Fleet: "ours", Generation: generation, Number: minute},
+		Origin: restic.Origin{Fleet: "ours", Generation: generation, Number: uint64(minute)},
 	}
 }
 
@@ -239,18 +239,18 @@ func TestObjectsOfAMigrationUnderAnotherLoginAreRestored(t *testing.T) {
 	require.Equal(t, []string{own, grant}, []string{string(objects), string(grants)})
 }
 
-func TestFirstSnapshotTakenByARestoredCopyOfTheFleetIsFound(t *testing.T) {
+func TestNewestSnapshotTakenByARestoredCopyOfTheFleetIsFound(t *testing.T) {
 	at := func(id, fleet string, generation uint64, minute int64) restic.Snapshot {
-		return restic.Snapshot{ID: id, Time: time.Unix(minute*60, 0), Origin: restic.Origin{Fleet: fleet, Generation: generation}}
+		return restic.Snapshot{ID: id, Time: time.Unix(minute*60, 0), Origin: restic.Origin{Fleet: fleet, Generation: generation, Number: uint64(minute)}}
 	}
 	listing := restic.Listing{Complete: []restic.Snapshot{at("rehearsal", "ours", 2, 1), at("last", "ours", 1, 2), at("stranger", "theirs", 5, 3)}}
 	successor, err := successorOf(listing, "last")
 	require.NoError(t, err)
 	require.Nil(t, successor)
-	listing.Complete = append(listing.Complete, at("second", "ours", 3, 9), at("first", "ours", 3, 4))
+	listing.Complete = append(listing.Complete, at("first", "ours", 4, 4), at("second", "ours", 4, 9), at("abandoned", "ours", 3, 12))
 	successor, err = successorOf(listing, "last")
 	require.NoError(t, err)
-	require.Equal(t, "first", successor.ID)
+	require.Equal(t, "second", successor.ID)
 	_, err = successorOf(listing, "deleted")
 	require.ErrorContains(t, err, "no longer has")
 }

@@ -60,9 +60,7 @@ func (r Repository) Fetch(ctx context.Context, fleet fsm.ClusterID, id, dir stri
 
 func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 	l.Complete = slices.DeleteFunc(l.Complete, func(other restic.Snapshot) bool { return other.Origin.Fleet != fleet })
-	slices.SortFunc(l.Complete, func(a, b restic.Snapshot) int {
-		return cmp.Or(cmp.Compare(b.Origin.Generation, a.Origin.Generation), cmp.Compare(b.Origin.Number, a.Origin.Number))
-	})
+	slices.SortFunc(l.Complete, newestFirst)
 	chosen, err := l.Choose(restic.Expectation{Restored: true})
 	switch named, found := l.Find(id); {
 	case found:
@@ -86,9 +84,15 @@ func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 	return err
 }
 
-// Successor returns the first snapshot of a copy of the fleet that was restored after the snapshot with the given id was taken, or nil. It
-// keeps restic's cache in dir.
-func (r Repository) Successor(ctx context.Context, id, dir string) (*model.FleetSnapshot, error) {
+// Successor describes the newest snapshot of a fleet that was restored on other machines.
+type Successor struct {
+	Time   time.Time
+	Folder []byte // Folder is the encrypted archive of the restored fleet's folder.
+}
+
+// Successor looks for a copy of the fleet that was restored after the snapshot with the given id was taken. It returns nil if there is none.
+// It keeps its scratch files in dir.
+func (r Repository) Successor(ctx context.Context, id, dir string) (*Successor, error) {
 	client, err := r.client(new(restic.Program), dir)
 	if err != nil {
 		return nil, err
@@ -97,10 +101,21 @@ func (r Repository) Successor(ctx context.Context, id, dir string) (*model.Fleet
 	if err != nil {
 		return nil, err
 	}
-	return successorOf(listing, id)
+	newest, err := successorOf(listing, id)
+	if newest == nil {
+		return nil, err
+	}
+	if err := client.RestoreFolder(ctx, newest.ID, "/"+stateDir+"/"+folderFile, "."); err != nil {
+		return nil, err
+	}
+	folder, err := os.ReadFile(filepath.Join(client.Dir, stateDir, folderFile))
+	if err != nil {
+		return nil, err
+	}
+	return &Successor{Time: newest.Time, Folder: folder}, nil
 }
 
-func successorOf(l restic.Listing, id string) (first *model.FleetSnapshot, _ error) {
+func successorOf(l restic.Listing, id string) (newest *restic.Snapshot, _ error) {
 	last, found := l.Find(id)
 	if !found {
 		return nil, fmt.Errorf("the repository no longer has the snapshot %s", id)
@@ -108,11 +123,16 @@ func successorOf(l restic.Listing, id string) (first *model.FleetSnapshot, _ err
 	for _, s := range l.Complete {
 		// A higher generation alone is not enough: an earlier rehearsal has one too, but took its snapshots before this one.
 		later := s.Origin.Fleet == last.Origin.Fleet && s.Origin.Generation > last.Origin.Generation && s.Time.After(last.Time)
-		if later && (first == nil || s.Time.Before(first.Time)) {
-			first = &model.FleetSnapshot{ID: s.ShortID(), Time: s.Time, Build: s.Version}
+		if later && (newest == nil || newestFirst(s, *newest) < 0) {
+			newest = &s
 		}
 	}
-	return first, nil
+	return newest, nil
+}
+
+// newestFirst orders the snapshots of a fleet without relying on any machine's clock.
+func newestFirst(a, b restic.Snapshot) int {
+	return cmp.Or(cmp.Compare(b.Origin.Generation, a.Origin.Generation), cmp.Compare(b.Origin.Number, a.Origin.Number))
 }
 
 // Loss describes the data that the fleet seemed to have lost when it took the snapshot, and names the last snapshot before that loss.

@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"net"
 	"slices"
@@ -97,8 +96,11 @@ func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
 		f.Note("warning: the repository cannot tell whether another server has restored this fleet: %v", err)
 	}
 	if move.Snapshot() != "" {
-		danger := cmp.Or(successor, "a new server may be restoring this fleet") +
-			"; whatever is written there is missing here, and both servers would run the workers and the backups"
+		danger := "a new server may be restoring this fleet"
+		if successor != nil {
+			danger = successor.String()
+		}
+		danger += "; whatever is written there is missing here, and both servers would run the workers and the backups"
 		if err := f.confirm(ctx, yes, danger, "Is the new server, if there is one, switched off, and may its writes be lost?"); err != nil {
 			return err
 		}
@@ -107,7 +109,7 @@ func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
 		return err
 	}
 	text := "the sites run here again, and the backups go on"
-	if successor != "" {
+	if successor != nil {
 		text += "; so that a restore takes this server's snapshots, run forgeyard fleet backup --accept, and for each environment with a backup: " +
 			f.onThisFleet("forgeyard env backup ENV --accept")
 	}

@@ -8,11 +8,10 @@ package installer
 import (
 	"context"
 	"errors"
-	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/model"
@@ -265,21 +264,30 @@ func (m *Move) takeSnapshot(ctx context.Context) error {
 	return m.save(last)
 }
 
-// Successor describes the fleet that has restored the final backup on another server. It returns "" if there is none, and an error if the backup repository
-// cannot tell.
-func (m *Move) Successor(ctx context.Context) (string, error) {
+// Successor describes the fleet that has restored the final backup on another server. It returns nil if there is none, and an error if the backup
+// repository cannot tell.
+func (m *Move) Successor(ctx context.Context) (*plan.Successor, error) {
 	if m.Snapshot() == "" {
-		return "", nil
+		return nil, nil
 	}
 	recovery, err := setup.ReadRecovery(m.in.Folder.Backup().RecoveryFile())
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	successor, err := m.in.Snapshots.Successor(ctx, recovery, m.Snapshot())
-	if successor == nil {
-		return "", err
+	scratch, err := os.MkdirTemp("", "forgeyard-")
+	if err != nil {
+		return nil, err
 	}
-	return fmt.Sprintf("another server has restored this fleet, and has backed it up at %s UTC", successor.Time.UTC().Format(time.DateTime)), nil
+	defer os.RemoveAll(scratch)
+	snapshot, err := m.in.Snapshots.Successor(ctx, recovery, m.Snapshot(), scratch)
+	if snapshot == nil {
+		return nil, err
+	}
+	moving, err := recovery.IsMoving(snapshot.Folder)
+	if err != nil {
+		return nil, err
+	}
+	return &plan.Successor{BackedUp: snapshot.Time, Finished: !moving}, nil
 }
 
 // CheckBegun returns an error if no final backup has begun, so that there is nothing to undo.

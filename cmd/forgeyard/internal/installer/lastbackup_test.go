@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/fleetbackup"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -240,7 +241,20 @@ func TestFleetRemoveHereRefusesAServerThatHasNotBeenReplaced(t *testing.T) {
 		w.machines[machine.Here] = w.machines["a"]
 		require.ErrorContains(t, refusal(), "no other server has restored")
 
-		w.successor, w.changes = &model.FleetSnapshot{}, nil
+		old, newDir := *w.machines["a"], filepath.Join(t.TempDir(), "fleet")
+		restore := func() error {
+			delete(w.machines, machine.Here)
+			_, err := w.restoreWithData(t.Context(), newDir)
+			w.machines[machine.Here], w.successor, w.changes = &old, &fleetbackup.Successor{Folder: w.snapshot}, nil
+			return err
+		}
+		w.replaceServers(w.savedApps, w.savedCluster)
+		w.broken["db/live"] = true
+		require.ErrorContains(t, restore(), "not all environments are back")
+		require.ErrorContains(t, refusal(), "the restore had not finished")
+
+		w.broken["db/live"] = false
+		require.NoError(t, restore())
 		retirement, err := w.move(dir).PlanRetirement(t.Context())
 		require.NoError(t, err)
 		require.NoError(t, w.move(dir).Retire(t.Context(), retirement))

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/fleetbackup"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -32,7 +33,7 @@ type memoryApps struct {
 	broken    map[string]bool // broken has the environments whose backups and restores fail.
 	requests  int
 	folder    []byte
-	successor *model.FleetSnapshot
+	successor *fleetbackup.Successor
 
 	savedApps    map[string]memoryApp // savedApps and savedCluster are in the fleet's newest snapshot.
 	savedCluster model.Maintenance
@@ -191,6 +192,6 @@ func (w *memory) RequestFleetBackup(ctx context.Context, _ model.FleetBackupRequ
 	return w.backup, err
 }
 
-func (w *memory) Successor(context.Context, setup.Recovery, string) (*model.FleetSnapshot, error) {
+func (w *memory) Successor(context.Context, setup.Recovery, string, string) (*fleetbackup.Successor, error) {
 	return w.successor, nil
 }

@@ -174,8 +174,8 @@ type Snapshots interface {
 	Fetch(ctx context.Context, r setup.Recovery, id, dir string) (fleetbackup.Snapshot, error)
 	FetchStore(ctx context.Context, s fleetbackup.Snapshot, rehash bool) (dir string, err error)
 	CheckServer(s fleetbackup.Snapshot, version int) error
-	// Successor returns the first snapshot taken by a fleet that was restored after the given snapshot, or nil if there is none.
-	Successor(ctx context.Context, r setup.Recovery, id string) (*model.FleetSnapshot, error)
+	// Successor returns the newest snapshot of a fleet that was restored after the given snapshot, or nil if there is none.
+	Successor(ctx context.Context, r setup.Recovery, id, dir string) (*fleetbackup.Successor, error)
 }
 
 type repository struct{}
@@ -192,11 +192,6 @@ func (repository) CheckServer(s fleetbackup.Snapshot, version int) error {
 	return s.CheckServer(version)
 }
 
-func (repository) Successor(ctx context.Context, r setup.Recovery, id string) (*model.FleetSnapshot, error) {
-	dir, err := os.MkdirTemp("", "forgeyard-")
-	if err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(dir)
+func (repository) Successor(ctx context.Context, r setup.Recovery, id, dir string) (*fleetbackup.Successor, error) {
 	return r.Successor(ctx, id, dir)
 }

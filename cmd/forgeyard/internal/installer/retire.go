@@ -34,7 +34,7 @@ func (m *Move) PlanRetirement(ctx context.Context) (r Retirement, err error) {
 	}
 	r.Host = machines[i]
 	facts := plan.RetirementFacts{Host: r.Host, Moved: m.Snapshot() != "", DaemonRuns: state.Runs(setup.DaemonUnit), Only: len(machines) == 1}
-	if facts.Successor, facts.NoRepository = m.Successor(ctx); facts.Successor == "" {
+	if facts.Successor, facts.NoRepository = m.Successor(ctx); facts.Successor == nil {
 		// The error is ignored, because a name that does not resolve is no evidence that the server was replaced.
 		addresses, _ := m.in.LookupHost(ctx, r.Host)
 		facts.NameLeadsAway = len(addresses) > 0 && !m.in.IsThisMachine(ctx, r.Host)

@@ -129,6 +129,17 @@ func (b Backup) Descends(digest string) bool {
 
 // unpack writes an archive's files and the recovery file into dir.
 func (r Recovery) unpack(archive []byte, dir string) error {
+	err := r.walk(archive, func(name string, text []byte) error {
+		return replace(filepath.Join(dir, name), text, fs.FileMode(modeOf(name)))
+	})
+	if err != nil {
+		return err
+	}
+	return r.Write(filepath.Join(dir, recoveryName))
+}
+
+// walk decrypts the archive of a fleet's folder, and calls visit for each of its files.
+func (r Recovery) walk(archive []byte, visit func(name string, text []byte) error) error {
 	key, err := age.ParseX25519Identity(r.Key)
 	var content io.Reader
 	if err == nil {
@@ -144,13 +155,13 @@ func (r Recovery) unpack(archive []byte, dir string) error {
 	for files := tar.NewReader(content); ; {
 		header, err := files.Next()
 		if errors.Is(err, io.EOF) {
-			return r.Write(filepath.Join(dir, recoveryName))
+			return nil
 		}
 		text, unread := io.ReadAll(files)
 		if err := errors.Join(err, unread); err != nil || !filepath.IsLocal(header.Name) {
 			return errFolder.Wrap(err, "the snapshot's copy of the folder is damaged").Hinted("choose another snapshot with --snapshot")
 		}
-		if err := replace(filepath.Join(dir, header.Name), text, fs.FileMode(modeOf(header.Name))); err != nil {
+		if err := visit(header.Name, text); err != nil {
 			return err
 		}
 	}

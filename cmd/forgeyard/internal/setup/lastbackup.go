@@ -46,6 +46,15 @@ func ReadLastBackup(dir string) (*LastBackup, error) {
 	return last, nil
 }
 
+// IsMoving reports whether the archive of a fleet's folder was made during a move, before the new server had finished its restore.
+func (r Recovery) IsMoving(archive []byte) (moving bool, err error) {
+	err = r.walk(archive, func(name string, _ []byte) error {
+		moving = moving || name == lastBackupName
+		return nil
+	})
+	return moving, err
+}
+
 // SaveLast records the progress of `fleet backup --last`.
 func (b Backup) SaveLast(last LastBackup) error {
 	text, err := json.Marshal(last)

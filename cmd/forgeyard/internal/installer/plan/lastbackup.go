@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
@@ -146,15 +147,30 @@ func SwitchDaemons(f Facts, kind Kind) (p Plan) {
 	return p
 }
 
+// Successor describes the fleet on the new server of a move, as its newest snapshot shows it.
+type Successor struct {
+	BackedUp time.Time
+	Finished bool // Finished is set if the restore had succeeded by then.
+}
+
+// String describes the successor for a confirmation prompt.
+func (s Successor) String() string {
+	progress := "has begun to restore"
+	if s.Finished {
+		progress = "has restored"
+	}
+	return fmt.Sprintf("another server %s this fleet, and has backed it up at %s UTC", progress, s.BackedUp.UTC().Format(time.DateTime))
+}
+
 // RetirementFacts describe the machine on which forgeyard fleet remove --here runs.
 type RetirementFacts struct {
 	Host       string
 	Only       bool // Only is set if this is the fleet's only machine.
 	DaemonRuns bool
 
-	Moved        bool   // Moved is set if `fleet backup --last` has been run from this machine's fleet folder.
-	Successor    string // Successor describes the fleet that has restored that backup, if there is one.
-	NoRepository error  // NoRepository says why the successor is unknown.
+	Moved        bool       // Moved is set if `fleet backup --last` has been run from this machine's fleet folder.
+	Successor    *Successor // Successor describes the fleet that has restored that backup, if there is one.
+	NoRepository error      // NoRepository says why the successor is unknown.
 
 	NameLeadsAway bool // NameLeadsAway is set if this machine's DNS name resolves only to other machines.
 }
@@ -171,11 +187,14 @@ func Retire(f RetirementFacts) (evidence string, _ error) {
 	case f.Moved && f.NoRepository != nil:
 		return "", ErrBlocked.Because("the repository cannot tell whether another server has restored this fleet; nothing was changed: %v", f.NoRepository).
 			Hinted("repeat the command when the repository answers, or when %s leads to the new server", f.Host)
-	case f.Moved && f.Successor == "":
+	case f.Moved && f.Successor == nil:
 		return "", ErrBlocked.Because("no other server has restored this fleet's last backup yet; nothing was changed").
 			Hinted("run forgeyard fleet restore on the new server first; to give up the move: forgeyard fleet backup --resume")
+	case f.Moved && !f.Successor.Finished:
+		return "", ErrBlocked.Because("%s, but the restore had not finished then, so this machine may have the only usable data; nothing was changed",
+			f.Successor).Hinted("finish the restore on the new server; once its sites work, run forgeyard fleet backup there, and repeat this command")
 	case f.Moved:
-		return f.Successor, nil
+		return f.Successor.String(), nil
 	case f.NameLeadsAway:
 		return "that name now leads to another machine, but this one has taken no last backup, and may still serve visitors", nil
 	}

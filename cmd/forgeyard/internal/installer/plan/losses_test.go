@@ -101,7 +101,7 @@ func TestRecoveryReplacesNoFilesThatMayBeNewer(t *testing.T) {
 	hosts.VolumesNow = nil
 	r := Recover(db, hosts, setup.LastBackup{}, nil)
 	require.Empty(t, r.Commands())
-	require.Contains(t, r.Revivals[0].Obstacle, "empty does not say whether it has files of db")
+	require.Contains(t, r.Revivals[0].Obstacle, "empty has not reported whether it has files of db")
 }
 
 func TestDatabaseStopsAfterEveryApplication(t *testing.T) {
@@ -137,9 +137,10 @@ func TestOldServerIsUninstalledOnlyAfterItHasBeenReplaced(t *testing.T) {
 		want  string
 	}{
 		{RetirementFacts{Only: true, DaemonRuns: true}, "its fleet has not moved"},
-		{RetirementFacts{Moved: true, DaemonRuns: true, Successor: "restored"}, "still runs"},
+		{RetirementFacts{Moved: true, DaemonRuns: true, Successor: &Successor{Finished: true}}, "still runs"},
 		{RetirementFacts{Moved: true}, "no other server has restored"},
-		{RetirementFacts{Moved: true, Successor: "restored"}, ""},
+		{RetirementFacts{Moved: true, Successor: &Successor{Finished: true}}, ""},
+		{RetirementFacts{Moved: true, Successor: &Successor{}, NameLeadsAway: true}, "the restore had not finished"},
 		{RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked")}, "cannot tell"},
 		{RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked"), NameLeadsAway: true}, ""},
 		{RetirementFacts{DaemonRuns: true, NameLeadsAway: true}, ""},
