@@ -62,7 +62,7 @@ func (s *System) ignored(rec *record, msg any) {
 		return
 	}
 	s.unhandled.Add(1)
-	s.log.Warn("message not understood", "actor", rec.path, "message", typeName(msg))
+	s.log.Warn("an actor received a message of a type that it does not handle", "actor", rec.path, "message", typeName(msg))
 }
 
 func typeName(msg any) string { return fmt.Sprintf("%T", msg) }

@@ -150,7 +150,7 @@ func (t *roleInstance) acquire() (cluster.RoleGuard, error) {
 		return g, fmt.Errorf("%w: %w", errNotOurs, err)
 	}
 	if g.Epoch() != t.epoch {
-		return g, fmt.Errorf("%w: the grant is under epoch %d, not %d", errNotOurs, g.Epoch(), t.epoch)
+		return g, fmt.Errorf("%w: the role was granted under epoch %d, not %d", errNotOurs, g.Epoch(), t.epoch)
 	}
 	t.mu.Lock()
 	t.guard = g
@@ -234,7 +234,7 @@ func (t *roleInstance) giveUp(code, reason string) {
 	if r, ok := t.sys.registry.get(rolePath(t.role())); ok {
 		r.failed(reason, false)
 	}
-	t.sys.log.Error("role given up", "role", t.role(), "epoch", t.epoch, "code", code, "reason", reason)
+	t.sys.log.Error("this node is giving up a role that has failed", "role", t.role(), "epoch", t.epoch, "code", code, "reason", reason)
 	t.sys.report(t.role(), t.epoch, cluster.TreeFailed, code, fsm.Clip(reason, fsm.MaxReason))
 }
 

@@ -65,7 +65,7 @@ func (l *leadership) establishLeadership() bool {
 	for l.leading() {
 		view := l.sys.cfg.Backend.View()
 		if l.established(view) {
-			l.sys.log.Info("coordination leadership begins", "term", l.term, "epoch", view.LeaderEpoch.Epoch)
+			l.sys.log.Info("this node is now the coordination leader", "term", l.term, "epoch", view.LeaderEpoch.Epoch)
 			return true
 		}
 		if waited := l.sys.cfg.Now().Sub(began); waited > establishTimeout {

@@ -52,7 +52,7 @@ func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 			return
 		}
 		wait := t.sys.cfg.Backoff.wait(inARow)
-		t.sys.log.Warn("loop ended and is started again", "loop", rec.path, "error", err, "restart_in", wait)
+		t.sys.log.Warn("a role's loop stopped and will be restarted", "loop", rec.path, "error", err, "restart_in", wait)
 		if t.pause(wait) != nil {
 			return
 		}

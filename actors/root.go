@@ -53,7 +53,7 @@ func (r *root) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *
 // die exits the process because the root cannot continue. Later failures are ignored.
 func (s *System) die(reason string) {
 	s.exitOnce.Do(func() {
-		s.log.Error("the root supervisor died; this process ends and another node takes its roles", "reason", reason)
+		s.log.Error("the root supervisor died; this process exits and another node takes its roles", "reason", reason)
 		s.trace(trace.Exit, 0, 0, reason)
 		s.cfg.Exit(ExitRootDied, reason)
 	})

@@ -138,7 +138,7 @@ type System struct {
 // and stop as the committed view changes.
 func Start(cfg Config) (*System, error) {
 	if cfg.Trees == nil || cfg.Backend == nil || cfg.NewPlanner == nil {
-		return nil, errors.New("actors: Trees, Backend and NewPlanner are needed")
+		return nil, errors.New("actors: Config.Trees, Config.Backend and Config.NewPlanner are required")
 	}
 	cfg = cfg.withDefaults()
 	s := &System{

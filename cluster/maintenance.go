@@ -118,7 +118,7 @@ func (s *Service) permits(act Destructive, node fsm.NodeID) (fsm.Epoch, error) {
 		case m.State == fsm.Leaving:
 			return 0, nil
 		}
-		return 0, ErrNotInMaintenance.Because("node %s is %s and the cluster is in %s; a voter is removed once it is Leaving, or under FullMaintenance",
+		return 0, ErrNotInMaintenance.Because("node %s is %s and the cluster is in %s; a voter can be removed only when Leaving, or under FullMaintenance",
 			m.Node, m.State, v.Maintenance)
 	case MigrateCluster:
 		return s.holds(v, act, fsm.ClusterMigration)

@@ -96,10 +96,10 @@ const alpn = "forgeyard/1"
 // Listen starts an endpoint on cfg.Conn. If it fails, the caller must still close the socket.
 func Listen(cfg Config) (*Endpoint, error) {
 	if cfg.Conn == nil || cfg.Identity == nil || cfg.Hello == nil {
-		return nil, errors.New("transport: Conn, Identity and Hello are needed")
+		return nil, errors.New("transport: Config.Conn, Config.Identity and Config.Hello are required")
 	}
 	if cfg.Accept != "" && cfg.Admit == nil {
-		return nil, errors.New("transport: a socket that accepts peers needs Admit")
+		return nil, errors.New("transport: Config.Admit is required when Config.Accept is set")
 	}
 	if cfg.Now == nil {
 		cfg.Now = time.Now

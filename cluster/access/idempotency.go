@@ -18,7 +18,7 @@ const maxIdempotencyKey = 128
 func IdempotencyKey(r *http.Request) (string, error) {
 	key := r.Header.Get(IdempotencyHeader)
 	if len(key) > maxIdempotencyKey || strings.ContainsFunc(key, func(r rune) bool { return r == utf8.RuneError || r < ' ' || r == 0x7f }) {
-		return "", ErrBadRequest.Because("an idempotency key has at most %d bytes of printable UTF-8", maxIdempotencyKey)
+		return "", ErrBadRequest.Because("an idempotency key must be at most %d bytes of printable UTF-8", maxIdempotencyKey)
 	}
 	return key, nil
 }

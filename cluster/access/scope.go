@@ -60,7 +60,7 @@ func (p Permission) Check(custom []Permission) error {
 	case !scopeForm.MatchString(scope) || strings.HasSuffix(scope, "/"), plain.ofProjects() && strings.Contains(below, "/"):
 		return fmt.Errorf("%.200q has no valid scope; write a name or a prefix and *, such as %s:shop/*", p, plain)
 	case plain == ReleaseCreate && nested && below != "*":
-		return fmt.Errorf("a release belongs to a project, not to a channel; write %s:%s", plain, strings.TrimSuffix(scope, "/"+below))
+		return fmt.Errorf("this permission can be limited to a project, but not to a channel; write %s:%s", plain, strings.TrimSuffix(scope, "/"+below))
 	}
 	return nil
 }

@@ -331,7 +331,7 @@ func (s Size) String() string {
 func (s *Size) UnmarshalRON(v ron.Value) error {
 	n, ok := parseSize(v.Text)
 	if !ok || v.Kind != ron.String && v.Kind != ron.Number {
-		return v.Errorf("a size is written \"64MiB\", \"512KiB\" or \"4096B\"")
+		return v.Errorf("a size must be written like \"64MiB\", \"512KiB\" or \"4096B\"")
 	}
 	*s = n
 	return nil

@@ -146,7 +146,7 @@ func TestValidationErrorsNameLineAndKey(t *testing.T) {
 		{"limit", `(cluster: (limits: (agents: 0)))`, CodeInvalid, `FILE:1:29: cluster.limits.agents: 0 must be between 1 and 65536`},
 		{"snapshots", `(cluster: (snapshots: (entries: 8)))`, CodeInvalid, `FILE:1:33: cluster.snapshots.entries: 8 must be between 64 and 1048576`},
 		{"snapshot bytes", `(cluster: (snapshots: (bytes: "1KiB")))`, CodeInvalid, `cluster.snapshots.bytes: 1024 must be between 65536 and 1073741824`},
-		{"size", `(cluster: (limits: (body: "4 lots")))`, CodeSyntax, `FILE:1:27: a size is written "64MiB", "512KiB" or "4096B"`},
+		{"size", `(cluster: (limits: (body: "4 lots")))`, CodeSyntax, `FILE:1:27: a size must be written like "64MiB", "512KiB" or "4096B"`},
 		{"role", `(roles: [SchedulerLeadr])`, CodeSyntax, "FILE:1:10: roles[0]: unknown value `SchedulerLeadr`; did you mean `SchedulerLeader`?"},
 		{"role twice", `(roles: [SchedulerLeader, SchedulerLeader])`, CodeInvalid, "FILE:1:9: roles: SchedulerLeader is listed twice"},
 		{"socket path", `(admin: (socket: "/` + strings.Repeat("x", 100) + `"))`, CodeInvalid, "is longer than 100 bytes"},

@@ -47,7 +47,8 @@ func (c *checker) console() {
 	}
 	switch name := console.Name; {
 	case name == "" && len(console.Addresses) > 0:
-		c.invalid("console.addresses", "add console.name; to restrict port 7480, use a firewall", "the list applies only to the console's public name")
+		c.invalid("console.addresses", "add console.name; to restrict port 7480, use a firewall",
+			"the list applies only to the console's public name, and none is set")
 	case name == "":
 	case len(name) > 253 || !consoleName.MatchString(name):
 		c.invalid("console.name", "write it in lower case and without a scheme or port, like console.example.org", "%.80q is not a DNS name", name)

@@ -52,7 +52,7 @@ func (r *Receiver) UnmarshalRON(v ron.Value) error {
 		return err
 	}
 	if v.Name != "" && r.Kind.UnmarshalText([]byte(v.Name)) != nil || r.Kind == "" {
-		return v.Errorf("a receiver is Slack(…) or Webhook(…); Mattermost and Discord take Slack(…)")
+		return v.Errorf("the receiver must be Slack(…) or Webhook(…); use Slack(…) for Mattermost and Discord too")
 	}
 	if problem := r.problem(); problem != "" {
 		return v.Errorf("receiver %.64q: %s", r.Name, problem)
@@ -111,7 +111,8 @@ func (c *checker) receivers() {
 	seen := map[string]bool{}
 	for i, r := range c.l.Notify.Receivers {
 		if seen[r.Name] {
-			c.invalid(c.item("notify.receivers", i), "deliveries are recorded under a receiver's name", "two receivers are named %q", r.Name)
+			c.invalid(c.item("notify.receivers", i), "rename one of them; deliveries are recorded under a receiver's name",
+				"two receivers are named %q", r.Name)
 		}
 		seen[r.Name] = true
 	}

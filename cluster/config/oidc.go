@@ -69,10 +69,10 @@ func (c *checker) oidc() {
 		c.invalid("api.oidc.issuer", "use https://; api.oidc.ca names a private authority", "an attacker on the path to %s could sign in as anybody", o.Issuer)
 	}
 	if o.ClientID == "" {
-		c.invalid("api.oidc.client_id", "register the fleet at the provider, which then shows it", "sign-in needs it")
+		c.invalid("api.oidc.client_id", "register the fleet as an application at the provider, which then shows the client id", "must be set for sign-in")
 	}
 	if o.WithDefaults().GitHub && o.ClientSecret.IsZero() {
-		c.invalid("api.oidc.client_secret", "generate one on the page of the OAuth app", "GitHub needs it")
+		c.invalid("api.oidc.client_secret", "generate one on the page of the OAuth app", "must be set for sign-in with GitHub")
 	}
 	if len(o.Groups) == 0 {
 		c.invalid("api.oidc.groups", `write it like {"acme:ops": ["cluster.read", "run.read"]}`, "nobody can sign in unless at least one group is configured")

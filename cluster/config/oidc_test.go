@@ -21,7 +21,7 @@ func TestOIDCSettingsAreLoadedAndValidated(t *testing.T) {
 	for setting, why := range map[string]string{
 		"ISSUER=http://git.example.org": "could sign in as anybody", "ISSUER=git.example.org": "not the URL of a provider", "ISSUER=": "not the URL of a provider",
 		"ISSUER=https://git.example.org/.well-known/openid-configuration": "not the URL of a provider",
-		"CLIENT_ID=": "sign-in needs it", "GROUPS={}": "nobody can sign in", `GROUPS={"dev": ["run.raed"]}`: "unknown permission", `GROUPS={"dev": ["run.read:shop"]}`: "cannot be limited",
+		"CLIENT_ID=": "must be set for sign-in", "GROUPS={}": "nobody can sign in", `GROUPS={"dev": ["run.raed"]}`: "unknown permission", `GROUPS={"dev": ["run.read:shop"]}`: "cannot be limited",
 	} {
 		_, err := with("FORGEYARD_API_OIDC_" + setting)
 		require.ErrorContains(t, err, why, setting)

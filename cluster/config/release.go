@@ -53,7 +53,7 @@ func (p *Publisher) UnmarshalRON(v ron.Value) error {
 	}
 	p.Path = userinput.Path(p.Path)
 	if v.Name != "" && p.Kind.UnmarshalText([]byte(v.Name)) != nil || p.Kind == "" {
-		return v.Errorf("a publisher is Directory(…), S3(…) or Webhook(…)")
+		return v.Errorf("the publisher must be Directory(…), S3(…) or Webhook(…)")
 	}
 	if problem := p.problem(); problem != "" {
 		return v.Errorf("publisher %.64q: %s", p.Name, problem)
@@ -171,7 +171,7 @@ func (c *checker) publishers() {
 	seen := map[string]bool{}
 	for i, p := range c.l.Release.Publishers {
 		if seen[p.Name] {
-			c.invalid(c.item("release.publishers", i), "channels refer to a publisher by its name", "two publishers are named %q", p.Name)
+			c.invalid(c.item("release.publishers", i), "rename one of them; channels refer to a publisher by its name", "two publishers are named %q", p.Name)
 		}
 		seen[p.Name] = true
 	}

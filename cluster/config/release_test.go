@@ -28,7 +28,7 @@ func TestPublisherSettingsAreLoadedAndValidated(t *testing.T) {
 	require.Equal(t, l.Release, again.Release)
 
 	for publishers, cause := range map[string]string{
-		`Folder(name: "a", path: "/a")`:                                      "a publisher is Directory",
+		`Folder(name: "a", path: "/a")`:                                      "the publisher must be Directory",
 		`Directory(name: "../a", path: "/a")`:                                "name must have",
 		`Directory(name: "a", path: "a")`:                                    "must be absolute",
 		`Directory(name: "a", pth: "/a")`:                                    "did you mean `path`",

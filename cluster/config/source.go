@@ -58,7 +58,7 @@ func (f *Forge) UnmarshalRON(v ron.Value) error {
 		return err
 	}
 	if v.Name != "" && f.Kind.UnmarshalText([]byte(v.Name)) != nil || f.Kind == "" {
-		return v.Errorf("a forge is GitHub(…), Gitea(…) or Git(…)")
+		return v.Errorf("the forge must be GitHub(…), Gitea(…) or Git(…)")
 	}
 	f.URL = userinput.Path(f.URL)
 	if problem := f.problem(); problem != "" {
@@ -100,7 +100,7 @@ func (f Forge) gitProblem() string {
 	case web && !webURL(f.URL) || userinput.HidePasswords(f.URL) != f.URL:
 		return `url must not hold credentials; write token: File("path"), and user if the server needs one`
 	case !web && (f.User != "" || !f.Token.IsZero()):
-		return "user and token are for http:// and https://; ssh uses the key of the daemon's user"
+		return "user and token may be set only for an http:// or https:// URL; ssh uses the key of the daemon's user"
 	}
 	return ""
 }
@@ -123,7 +123,7 @@ func (c *checker) forges() {
 	seen := map[string]bool{}
 	for i, f := range c.l.Source.Forges {
 		if seen[f.Name] {
-			c.invalid(c.item("source.forges", i), "repositories refer to a forge by its name", "two forges are named %q", f.Name)
+			c.invalid(c.item("source.forges", i), "rename one of them; repositories refer to a forge by its name", "two forges are named %q", f.Name)
 		}
 		seen[f.Name] = true
 	}

@@ -101,7 +101,7 @@ func (c *checker) label(path, s string, mayBeEmpty bool) {
 	case strings.ContainsFunc(s, func(r rune) bool {
 		return r != '-' && r != '_' && r != '.' && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
 	}):
-		c.invalid(path, "a label names the node for people; the real id is minted once and kept in data_dir",
+		c.invalid(path, "this is only a display name; the real id is generated once and kept in data_dir",
 			"%q may have letters, digits, '-', '_' and '.' only", s)
 	}
 }

@@ -243,7 +243,7 @@ func (w WhatIf) quorumSentences() []string {
 		out = append(out, "These roles move to the leader under new epochs: "+strings.Join(roles, ", ")+".")
 	}
 	if !w.Allowed {
-		out = append(out, "It is not safe all the same: "+w.Reason+".")
+		out = append(out, "It is still not safe: "+w.Reason+".")
 	}
 	return out
 }

@@ -53,7 +53,7 @@ func (op *Operation) Inspect(ctx context.Context, look func(context.Context) err
 		return err
 	}
 	if err := look(ctx); err != nil {
-		return ErrUninspected.Wrap(err, "%s epoch %d took over epoch %d", op.scope, op.epoch, op.predecessor)
+		return ErrUninspected.Wrap(err, "%s epoch %d took over from the abandoned operation of epoch %d", op.scope, op.epoch, op.predecessor)
 	}
 	op.inspected.Store(true)
 	return nil
@@ -67,7 +67,7 @@ func (op *Operation) Check() error {
 		return err
 	}
 	if !op.inspected.Load() {
-		return ErrUninspected.Because("%s epoch %d took over epoch %d", op.scope, op.epoch, op.predecessor)
+		return ErrUninspected.Because("%s epoch %d took over from the abandoned operation of epoch %d", op.scope, op.epoch, op.predecessor)
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func (op *Operation) Complete(ctx context.Context) error {
 	case op.completed.Load():
 		return nil
 	case !op.inspected.Load():
-		return ErrUninspected.Because("%s epoch %d took over epoch %d", op.scope, op.epoch, op.predecessor)
+		return ErrUninspected.Because("%s epoch %d took over from the abandoned operation of epoch %d", op.scope, op.epoch, op.predecessor)
 	}
 	self := op.operations.backend.Self()
 	_, err := op.operations.backend.Propose(ctx, fsm.Proposal{Request: op.request, Command: fsm.CompleteExclusiveOperation{

@@ -175,7 +175,7 @@ func (s *ClusterStatus) conclude(in Input, quorumWhy []string, symptoms []Findin
 		s.Notes = append(s.Notes, "maintenance: "+m.String())
 	}
 	if in.View.Initialised() && s.Read == ReadLocal {
-		s.Notes = append(s.Notes, "this is the last view this node knows; it may be behind")
+		s.Notes = append(s.Notes, "this is the last cluster state that this node received; it may be out of date")
 	}
 }
 

@@ -70,10 +70,10 @@ func quorum(in Input, rows []MemberRow) (QuorumStatus, []string) {
 	switch {
 	case since <= 2*in.election():
 		q.Health = QuorumUnknown
-		return q, []string{fmt.Sprintf("no leader has confirmed this node's view for %s; an election may be running", span(since))}
+		return q, []string{fmt.Sprintf("no leader has confirmed this node's cluster state for %s; an election may be running", span(since))}
 	case self.Role != fsm.Voter:
 		q.Health = QuorumUnknown
-		return q, []string{fmt.Sprintf("no leader has confirmed this %s's view for %s", strings.ToLower(self.Role.String()), span(since))}
+		return q, []string{fmt.Sprintf("no leader has confirmed this %s's cluster state for %s", strings.ToLower(self.Role.String()), span(since))}
 	}
 	if known := in.View.KnownLeader; !known.IsZero() && known != in.Self.Node {
 		q.Health = QuorumUnknown

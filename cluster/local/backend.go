@@ -191,7 +191,7 @@ func (b *Backend) apply(state *fsm.State, p fsm.Proposal) (*fsm.State, cluster.C
 		failure := cluster.ErrStoreFailed.Wrap(err, "the coordination state could not be written")
 		failure.OutcomeUnknown = true
 		b.failed.Store(failure)
-		b.log.Error("coordination stops", "code", failure.Code, "err", failure)
+		b.log.Error("coordination has stopped after a failed write", "code", failure.Code, "err", failure)
 		b.hints.Notify()
 		return nil, cluster.Commit{}, failure
 	}

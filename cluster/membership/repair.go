@@ -59,7 +59,7 @@ func (r *Registrar) repair(ctx context.Context) (unfinished bool) {
 	for _, m := range r.cfg.Engine.View().Members {
 		switch {
 		case m.Role == fsm.Voter && slices.Contains(suffrage.Nonvoters, m.Node):
-			failures = append(failures, r.try(m, "give the vote", r.cfg.Engine.AddVoter(ctx, m.Node)))
+			failures = append(failures, r.try(m, "add as a Raft voter", r.cfg.Engine.AddVoter(ctx, m.Node)))
 		case m.Role == fsm.Learner && m.State == fsm.Joining && !suffrage.Contains(m.Node):
 			absent = append(absent, m)
 		case m.Role == fsm.Learner && m.State == fsm.Joining:
@@ -70,7 +70,7 @@ func (r *Registrar) repair(ctx context.Context) (unfinished bool) {
 		unfinished = true
 	}
 	for _, m := range r.listening(ctx, absent) {
-		failures = append(failures, r.try(m, "send the log", r.cfg.Engine.AddNonvoter(ctx, m.Node)))
+		failures = append(failures, r.try(m, "add as a Raft non-voter", r.cfg.Engine.AddNonvoter(ctx, m.Node)))
 	}
 	r.reportRepair(ctx, errors.Join(failures...))
 	return unfinished
@@ -92,7 +92,7 @@ func (r *Registrar) activate(ctx context.Context, m fsm.Member) error {
 		return nil
 	}
 	_, err := r.propose(ctx, fsm.UpdateMember{Node: m.Node, ExpectedIncarnation: m.Incarnation, State: fsm.Active})
-	return r.try(m, "make active", err)
+	return r.try(m, "mark as Active", err)
 }
 
 // listening returns the members that are reachable. It dials them concurrently, so all silent ones together cost one
@@ -125,7 +125,7 @@ func (r *Registrar) try(m fsm.Member, step string, err error) error {
 	case err == nil:
 		r.cfg.Logger.Info("membership step done", "step", step, "node", m.Node, "name", m.Name)
 	case isConflict(err):
-		r.cfg.Logger.Debug("membership step waits", "step", step, "node", m.Node, "error", err)
+		r.cfg.Logger.Debug("membership step postponed because of a conflict", "step", step, "node", m.Node, "error", err)
 	default:
 		r.cfg.Logger.Warn("membership step failed", "step", step, "node", m.Node, "name", m.Name, "error", err)
 		return fmt.Errorf("member %s: %s: %w", label(m), step, err)

@@ -52,7 +52,7 @@ func TestFailureToCarryOutACommittedMembershipChangeIsReported(t *testing.T) {
 		engine, results := &halfPromoted{node: cluster.NewNodeID()}, &lastRepair{}
 		defer Start(Config{Engine: engine, Control: voters{}, Repairs: results}).Close()
 		synctest.Wait()
-		require.Regexp(t, "node-d.*give the vote: the disk is full", results.Load())
+		require.Regexp(t, "node-d.*add as a Raft voter: the disk is full", results.Load())
 		engine.repaired.Store(true)
 		<-time.After(time.Second)
 		require.Equal(t, "succeeded", results.Load())

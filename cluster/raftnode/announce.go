@@ -142,7 +142,7 @@ func (c *contact) propose(command fsm.Command, changed <-chan struct{}) error {
 	for c.replica.view().Index < commit.Index {
 		select {
 		case <-ctx.Done():
-			return cluster.ErrTimeout.Wrap(ctx.Err(), "entry %d is committed, but not applied here", commit.Index)
+			return cluster.ErrTimeout.Wrap(ctx.Err(), "Raft entry %d is committed, but this node has not applied it yet", commit.Index)
 		case <-changed:
 		}
 	}

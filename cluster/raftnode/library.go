@@ -62,7 +62,7 @@ func startLibrary(cfg *Config, m *machine, stores libraryStores) (*library, erro
 	}
 	if l.raft, err = raft.NewRaft(settings, m, log, stores.stable, stores.snapshots, cfg.Transport); err != nil {
 		// openStore has just verified everything that the library reads, so this is an I/O failure and not damage.
-		return nil, cluster.ErrStoreFailed.Wrap(err, "begin from %s", cfg.Dir)
+		return nil, cluster.ErrStoreFailed.Wrap(err, "start Raft from the data in %s", cfg.Dir)
 	}
 	return l, nil
 }

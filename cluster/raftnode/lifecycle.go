@@ -67,7 +67,7 @@ func (l *lifecycle) fail(e *cluster.Error) {
 		return
 	}
 	l.markUnhealthy()
-	l.cfg.Logger.Error("coordination given up", "code", e.Code, "error", e, "hint", e.Hint)
+	l.cfg.Logger.Error("this node has stopped taking part in coordination after a fatal error", "code", e.Code, "error", e, "hint", e.Hint)
 	l.changes.Notify()
 }
 

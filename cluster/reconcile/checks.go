@@ -81,7 +81,8 @@ func checkDatabase(v fsm.View, f Facts) []Finding {
 	}
 	if m := f.Maintenance; m != nil && (m.State != v.Maintenance || m.Epoch != v.MaintenanceEpoch) {
 		found = append(found, Finding{Check: Maintenance, Subject: v.Maintenance.String(), Code: CodeMaintenance,
-			Message: fmt.Sprintf("the database records %s, epoch %d; committed is %s, epoch %d", m.State, m.Epoch, v.Maintenance, v.MaintenanceEpoch)})
+			Message: fmt.Sprintf("the database records the maintenance state %s, epoch %d, but Raft has committed %s, epoch %d",
+				m.State, m.Epoch, v.Maintenance, v.MaintenanceEpoch)})
 	}
 	for _, c := range health.CheckEpochs(v, f.Epochs) {
 		found = append(found, Finding{Check: Epochs, Subject: c.Role.String(), Code: c.Code, Message: c.Message})

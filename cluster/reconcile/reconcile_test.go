@@ -166,7 +166,7 @@ func TestInconsistencyIsLoggedOnlyAfterASecondCheckConfirmsIt(t *testing.T) {
 		require.True(t, again.Findings[0].Confirmed)
 		require.Equal(t, first.Findings[0].Since, again.Findings[0].Since)
 	}
-	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("disagrees")), "said once")
+	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("found a problem")), "said once")
 	require.Contains(t, log.String(), cluster.CodeDatabaseAhead)
 
 	db.facts = Facts{}

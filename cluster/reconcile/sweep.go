@@ -119,7 +119,8 @@ func (r *Reconciler) keep(report *Report) {
 		if j := same(before.Findings, *f); j >= 0 {
 			f.Since, f.Confirmed = before.Findings[j].Since, true
 			if !before.Findings[j].Confirmed {
-				r.cfg.Logger.Warn("coordination state disagrees", "check", f.Check, "subject", f.Subject, "code", f.Code, "finding", f.Message)
+				r.cfg.Logger.Warn("a consistency check of the coordination state found a problem",
+					"check", f.Check, "subject", f.Subject, "code", f.Code, "finding", f.Message)
 			}
 		}
 	}

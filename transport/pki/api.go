@@ -39,7 +39,7 @@ type Authorities struct {
 func ParseAuthorities(caPEM []byte) (*Authorities, error) {
 	certs, err := decodeCerts(caPEM)
 	if err != nil {
-		return nil, ErrFiles.Wrap(err, "the authorities")
+		return nil, ErrFiles.Wrap(err, "the CA certificates cannot be parsed")
 	}
 	a := &Authorities{roots: x509.NewCertPool()}
 	for _, c := range certs {

@@ -184,18 +184,18 @@ func (i *Identity) readFiles() (*material, [3]fileStamp, *Error) {
 func parse(certPEM, keyPEM, caPEM []byte) (*material, *Error) {
 	pair, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
-		return nil, ErrFiles.Wrap(err, "certificate and key")
+		return nil, ErrFiles.Wrap(err, "the certificate and key cannot be loaded")
 	}
 	if _, ok := pair.PrivateKey.(ed25519.PrivateKey); !ok {
 		return nil, ErrFiles.Because("the key is of type %T; Ed25519 is expected", pair.PrivateKey)
 	}
 	s, err := SubjectOf(pair.Leaf)
 	if err != nil {
-		return nil, ErrSAN.Wrap(err, "own certificate")
+		return nil, ErrSAN.Wrap(err, "this process's own certificate has no valid name")
 	}
 	cas, err := decodeCerts(caPEM)
 	if err != nil {
-		return nil, ErrFiles.Wrap(err, "the authorities")
+		return nil, ErrFiles.Wrap(err, "the CA certificates cannot be parsed")
 	}
 	roots := x509.NewCertPool()
 	for _, c := range cas {

@@ -80,7 +80,7 @@ func (r *Rotation) Switch() error {
 // Finish completes the rotation by removing the old certificate authority from ca.crt.
 func (r *Rotation) Finish() error {
 	if !r.Switched {
-		return ErrNoRotation.Because("the new authority does not sign yet")
+		return ErrNoRotation.Because("the new authority does not sign yet; the rotation's switch step must come first")
 	}
 	return replaceFiles(replacement{filepath.Join(r.dir, CAFile), encodeCert(r.To)})
 }

@@ -65,7 +65,7 @@ func (r *reader) fail(what string) {
 
 func (r *reader) byte() byte {
 	if len(r.b) == 0 {
-		r.fail("it ends early")
+		r.fail("the message is truncated")
 		return 0
 	}
 	v := r.b[0]
@@ -101,7 +101,7 @@ func (r *reader) bytes(most int) []byte {
 func (r *reader) bool() bool {
 	v := r.byte()
 	if v > 1 {
-		r.fail("bad truth value")
+		r.fail("invalid boolean")
 	}
 	return v == 1
 }
@@ -109,7 +109,7 @@ func (r *reader) bool() bool {
 func (r *reader) header() raft.RPCHeader {
 	v := r.uint()
 	if v > uint64(raft.ProtocolVersionMax) {
-		r.fail("raft protocol version")
+		r.fail("unsupported raft protocol version")
 	}
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersion(v), ID: r.bytes(maxID), Addr: r.bytes(maxID)}
 }

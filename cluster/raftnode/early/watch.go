@@ -241,7 +241,7 @@ func (w *Watch) judge(ctx context.Context) Finding {
 	w.log.Info("campaigning early: the leader's process is gone", "leader", s.Leader, "incarnation", s.Incarnation, "term", s.Term,
 		"silent", w.now().Sub(s.Appended).Round(time.Millisecond))
 	if err := w.requestCampaign(ctx, s); err != nil {
-		w.log.Info("no early campaign", "error", err)
+		w.log.Info("the early election was not started", "error", err)
 	}
 	return found
 }

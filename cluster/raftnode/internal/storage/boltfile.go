@@ -67,12 +67,12 @@ func checkBoltFile(path string) error {
 		newest = second
 	}
 	if second.pageSize != first.pageSize {
-		return fmt.Errorf("pages of %d and of %d bytes", first.pageSize, second.pageSize)
+		return fmt.Errorf("the two meta pages have different page sizes, %d and %d bytes", first.pageSize, second.pageSize)
 	}
 	// Bolt trusts a stored freelist and overwrites the pages in it. This node never stores one (see OpenBolt), so that
 	// bolt finds the free pages by walking the tree.
 	if newest.freelist != boltNoFreelist {
-		return errors.New("it has a list of free pages")
+		return errors.New("the file has a stored list of free pages, which Forgeyard never writes")
 	}
 	if need := newest.pages * newest.pageSize; uint64(info.Size()) < need {
 		return fmt.Errorf("truncated: %d bytes, its pages need %d", info.Size(), need)
@@ -104,9 +104,9 @@ func readBoltMeta(r io.ReaderAt, at int64) (m boltMeta, err error) {
 		return m, errors.New("checksum mismatch")
 	// Check these header fields separately, because the checksum does not cover them.
 	case binary.NativeEndian.Uint16(page[8:]) != boltMetaPage || binary.NativeEndian.Uint64(page[:]) != m.txid%2:
-		return m, errors.New("another header")
+		return m, errors.New("the page header has the wrong page type or number")
 	case m.pageSize < 512 || m.pageSize > boltMaxPageSize || m.pageSize&(m.pageSize-1) != 0 || m.pages > 1<<40:
-		return m, errors.New("impossible sizes")
+		return m, errors.New("invalid page size or page count")
 	}
 	return m, nil
 }

@@ -117,7 +117,7 @@ func (h *HighWater) Flush() error {
 	}
 	h.Writing()
 	if err := WriteSealed(h.path, next); err != nil {
-		return fmt.Errorf("high-water mark: %w", err)
+		return fmt.Errorf("record the Raft term and applied index: %w", err)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

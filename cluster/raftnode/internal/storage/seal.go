@@ -173,7 +173,7 @@ func unsealStable(b []byte) (values map[string][]byte, err error) {
 		return nil, err
 	}
 	if values == nil { // CBOR null decodes to a nil map, which cannot store a vote.
-		return nil, errors.New("no record")
+		return nil, errors.New("the stored record is null")
 	}
 	return values, nil
 }

@@ -116,7 +116,7 @@ func Open(cfg Options) (*Store, error) {
 	path := filepath.Join(cfg.Dir, LogFile)
 	exists, err := storeExists(path)
 	if err != nil {
-		return nil, cluster.ErrStoreFailed.Wrap(err, "look at %s", path)
+		return nil, cluster.ErrStoreFailed.Wrap(err, "check whether %s exists", path)
 	}
 	if marked && !exists {
 		return nil, cluster.ErrStoreEmptied.Because("%s is missing or empty, though this node has run here since %s", path, m.Created.Format(time.RFC3339))
@@ -304,7 +304,7 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 		return err
 	}
 	if owner := stable.owner(); owner != "" && owner != ownerOf(self) {
-		return cluster.ErrStoreForeign.Because("the log store was written by %s, this is %s", owner, ownerOf(self))
+		return cluster.ErrStoreForeign.Because("the log store was written by %s, but this is %s", owner, ownerOf(self))
 	}
 	if c.Term, err = stable.GetUint64([]byte(KeyCurrentTerm)); err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return err

@@ -96,7 +96,7 @@ func (t *tailMark) lower(last uint64) error {
 
 func (t *tailMark) writeLocked(last uint64) error {
 	if _, err := t.file.WriteAt(tailText(last), 0); err != nil {
-		return fmt.Errorf("tail mark: %w", err)
+		return fmt.Errorf("record the Raft log's last index: %w", err)
 	}
 	t.last = last
 	return nil
