@@ -55,7 +55,7 @@ var (
 	ErrTooLarge = &access.Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-CAS-008", Message: "too many bytes"}
 	// ErrMismatch (FY-CAS-009) means that the data does not match its declared digest; nothing was stored.
 	ErrMismatch = &access.Fault{
-		Status: http.StatusUnprocessableEntity, Code: "FY-CAS-009", Message: "the data does not match its declared digest", Hint: "send them again",
+		Status: http.StatusUnprocessableEntity, Code: "FY-CAS-009", Message: "the data does not match its declared digest", Hint: "send the data again",
 	}
 )
 

@@ -63,7 +63,7 @@ func (Credentials) GoString() string { return "REDACTED" }
 // return ErrUnavailable, and the cluster is checked as soon as it answers.
 func Open(ctx context.Context, rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 	if cluster.IsZero() {
-		return nil, errors.New("artifact: no cluster id")
+		return nil, errors.New("artifact: a cluster id is required")
 	}
 	opts = opts.withDefaults()
 	s, err := open(rawURL, cluster, opts)
@@ -90,7 +90,7 @@ func open(rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 	switch u.Scheme {
 	case "file":
 		if u.Host != "" || !filepath.IsAbs(u.Path) || u.RawQuery != "" {
-			return nil, ErrURL.Because("a file store's URL is file:// and an absolute directory, nothing else")
+			return nil, ErrURL.Because("a file store's URL must be file:// followed by an absolute directory, without a host or parameters")
 		}
 		s := openFile(filepath.Clean(u.Path), cluster)
 		s.site = opts.Site

@@ -28,12 +28,12 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 		switch k {
 		case "endpoint", "region", "insecure":
 		default:
-			return nil, ErrURL.Because("an s3 store's URL has the parameters endpoint, region and insecure, no others")
+			return nil, ErrURL.Because("an s3 store's URL may have only the parameters endpoint, region and insecure")
 		}
 	}
 	insecure := q.Get("insecure")
 	if u.Host == "" || insecure != "" && insecure != "true" && insecure != "false" {
-		return nil, ErrURL.Because("an s3 store's URL is s3://bucket/prefix?endpoint=host:port&region=name&insecure=true|false")
+		return nil, ErrURL.Because("an s3 store's URL must have the form s3://bucket/prefix?endpoint=host:port&region=name&insecure=true|false")
 	}
 	endpoint := q.Get("endpoint")
 	if endpoint == "" {

@@ -30,7 +30,7 @@ const (
 // ErrTooManyClients (FY-EVENT-001) means that this daemon serves MaxClients streams already.
 var ErrTooManyClients = &access.Fault{
 	Status: http.StatusServiceUnavailable, Code: "FY-EVENT-001", Message: fmt.Sprintf("this daemon serves %d event streams already", MaxClients),
-	Hint: "follow another daemon",
+	Hint: "read the events from another daemon",
 }
 
 // The kinds of event that the stream itself generates.

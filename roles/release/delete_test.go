@@ -114,7 +114,7 @@ func TestPublishedFilesAreKeptWhileAChannelPointsToThem(t *testing.T) {
 	s.ok("delete app 1 --yes --give-up-rollback")
 	s.awaitRemovals()
 	require.FileExists(t, s.path("downloads/app/1/app"))
-	require.Contains(t, s.shown("1"), "still at downloads: refused: the pointer of the channel app/stable there still names this release")
+	require.Contains(t, s.shown("1"), "still at downloads: refused: at this publisher, the pointer of the channel app/stable still names this release")
 
 	s.ok("channel set app/stable --publish downloads")
 	s.ok("promote app 2 --to stable --wait")

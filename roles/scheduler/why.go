@@ -110,7 +110,7 @@ func (s situation) reasons(j waiting) []Reason {
 			add(Reason{Code: WaitsForNeeds, Needs: needs}, "%s", s.needsMessage(j))
 		}
 	case "backoff":
-		add(Reason{Code: WaitsForBackoff, Until: j.notBefore}, "its last attempt failed, and is repeated later")
+		add(Reason{Code: WaitsForBackoff, Until: j.notBefore}, "its last attempt failed, and it will be retried later")
 	}
 	// The reasons below are added even if the job also waits for something else, such as a dependency. They are listed
 	// last, because they matter only once that wait is over.
@@ -224,7 +224,7 @@ func (s situation) placement(j waiting) (Reason, bool) {
 	r.Message = fmt.Sprintf("no agent carries %s; the closest, %s, lacks %s",
 		strings.Join(j.labels, ", "), others[0].Agent, strings.Join(others[0].Missing, ", "))
 	if slices.Equal(others[0].Missing, []string{model.NoSecretsLabel}) {
-		r.Message = "its build has no right to secrets, and every agent that fits holds some"
+		r.Message = "its build has no right to secrets, and every matching agent holds secrets"
 	}
 	if old := slices.IndexFunc(others, func(f AgentFit) bool { return slices.Equal(f.Missing, []string{model.FeatureStoredSecrets}) }); old >= 0 {
 		r.Message = "it names stored secrets, and the trusted agent " + others[old].Agent + " must be upgraded for that"

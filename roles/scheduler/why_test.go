@@ -47,7 +47,7 @@ func TestWaitExplanationNamesEachReasonWhyAJobIsNotRunning(t *testing.T) {
 		"needs":          {job: waiting{state: "blocked", needs: []string{"a", "b", "c"}, unmet: 2}, states: map[string]string{"a": "succeeded", "b": "leased", "c": "blocked"}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForNeeds}, says: "it needs b (leased), c (blocked)"},
 		"needs met":      {job: waiting{state: "blocked", needs: []string{"a"}}, states: map[string]string{"a": "succeeded"}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForNeeds}, says: "about to queue it"},
 		"hopeless":       {job: waiting{state: "blocked", needs: []string{"a"}, unmet: -1}, states: map[string]string{"a": "failed"}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForNeeds}, says: "it will be skipped, because it needs a (failed)"},
-		"backoff":        {job: waiting{state: "backoff", notBefore: &later}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForBackoff}, says: "repeated later"},
+		"backoff":        {job: waiting{state: "backoff", notBefore: &later}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForBackoff}, says: "retried later"},
 		"cancel":         {job: waiting{state: "queued", cancel: true}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForCancel}, says: "its cancellation was requested"},
 		"not accepted":   {job: waiting{state: "leased", leasedTo: "free"}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForAgent}, says: "agent free has not accepted it yet"},
 		"runs":           {job: waiting{state: "leased", leasedTo: "free", accepted: true}, agents: []agentRow{free}, want: []ReasonCode{}},

@@ -199,7 +199,7 @@ func (s *Store) checkDatabase(ctx context.Context, c *pgx.Conn) (pid uint32, err
 		err = ErrDSN.Wrap(err, "the user %q may not use the database %q", c.Config().User, database)
 	case err != nil:
 	case mighty:
-		err = ErrAppPrivileges.Because("the user %q may change the schema", user)
+		err = ErrAppPrivileges.Because("the user %q has too many privileges: it may change the schema", user)
 	case owner == nil:
 		err = ErrNotMigrated.Because("the database %q was migrated but belongs to no cluster yet", database)
 	case *owner != s.cfg.Cluster.String():
@@ -253,7 +253,7 @@ func (s *Store) rejectPooler(ctx context.Context, c *pgx.Conn) error {
 		return err
 	}
 	if before != after {
-		return ErrPooler.Because("the backend changed from %d to %d between two transactions of one session", before, after)
+		return ErrPooler.Because("the PostgreSQL backend's pid changed from %d to %d between two transactions of one session", before, after)
 	}
 	return nil
 }

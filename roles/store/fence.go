@@ -221,6 +221,7 @@ func (s *Store) explainHigherFence(ctx context.Context, g cluster.RoleGuard, cau
 		return cluster.ErrFenced.Wrap(cause, "a newer owner has taken over the role in the database")
 	}
 	err := ErrDatabaseAhead.Wrap(cause, "%s: the database fence is above the committed epoch %d", g.Role(), g.Epoch())
-	s.cfg.Logger.Error("role stays unassigned", "role", g.Role(), "generation", g.Generation(), "epoch", g.Epoch(), "err", err)
+	s.cfg.Logger.Error("the role cannot start, because the database has recorded a higher epoch than Raft",
+		"role", g.Role(), "generation", g.Generation(), "epoch", g.Epoch(), "err", err)
 	return fmt.Errorf("raise the fence: %w", err)
 }

@@ -58,7 +58,7 @@ func (sv server) checkHistory(known Witnessed) error {
 	case sv.Generation < known.Generation:
 		return ErrCommitsLost.Because("the database is from generation %d, before the recovery into generation %d", sv.Generation, known.Generation)
 	case sv.Timeline != sv.ClaimedTimeline && len(known.Values) == 0:
-		return ErrDatabaseHistory.Because("PostgreSQL moved from timeline %d to %d, and this node has no commit witness to check for lost commits",
+		return ErrDatabaseHistory.Because("PostgreSQL moved from timeline %d to %d, and this node has no record of acknowledged commits to check for lost ones",
 			sv.ClaimedTimeline, sv.Timeline)
 	}
 	if has, had, lost := sv.loss(known); lost && has.IsZero() {

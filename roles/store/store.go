@@ -90,7 +90,7 @@ type Store struct {
 // calls fail with ErrUnavailable until it is back.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if cfg.Cluster.IsZero() {
-		return nil, fmt.Errorf("store: no cluster id")
+		return nil, fmt.Errorf("store: Config.Cluster is required")
 	}
 	cfg.Direct = cmp.Or(cfg.Direct, cfg.App)
 	cfg.Connections = cmp.Or(cfg.Connections, defaultConnections)

@@ -76,7 +76,7 @@ func CheckFileName(name string) error {
 // CheckFiles checks that the files can be published together in one folder.
 func CheckFiles(files []File) error {
 	if len(files) == 0 || len(files) > MaxFiles {
-		return ErrFiles.Because("a release has 1 to %d files, not %d", MaxFiles, len(files)).Hinted("name at least one file; pack many into an archive")
+		return ErrFiles.Because("a release must have 1 to %d files, not %d", MaxFiles, len(files)).Hinted("name at least one file; pack many into an archive")
 	}
 	names := map[string]bool{}
 	for _, f := range files {

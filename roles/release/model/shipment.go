@@ -34,7 +34,7 @@ func (c *Commit) Check() error {
 		return ErrName.Because("%.80q is not the full hash of a commit", c.ID).Hinted("use the output of: git rev-parse HEAD")
 	}
 	if text := c.Title + c.Author + c.Repository; len(text) > maxText || strings.ContainsFunc(text, unicode.IsControl) {
-		return ErrName.Because("a commit's title, author and repository may have %d bytes together, and no control characters", maxText)
+		return ErrName.Because("a commit's title, author and repository must have at most %d bytes together, and no control characters", maxText)
 	}
 	return nil
 }

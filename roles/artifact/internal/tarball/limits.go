@@ -129,7 +129,7 @@ func (r *rules) cleanPath(name string) (string, error) {
 		return "", ErrLimit.Because("the path of entry %q has %d bytes; the limit is %d", shown(name), len(name), r.limits.PathLen)
 	}
 	if name == "" || strings.HasPrefix(name, "/") || strings.ContainsRune(name, 0) {
-		return "", ErrEscape.Because("entry %q has no relative path", shown(name))
+		return "", ErrEscape.Because("the path of entry %q is empty, absolute or contains a NUL byte", shown(name))
 	}
 	depth := 0
 	for part := range strings.SplitSeq(name, "/") {

@@ -38,7 +38,7 @@ var ErrSignature = &access.Fault{
 }
 
 var errContentType = &access.Fault{
-	Status: http.StatusUnsupportedMediaType, Code: "FY-API-011", Message: "a hook takes JSON, or a form from a sender with a secret or a token",
+	Status: http.StatusUnsupportedMediaType, Code: "FY-API-011", Message: "the body must be JSON, or a form from a sender with a secret or a token",
 	Hint: "send Content-Type: " + jsonType + ", or " + formType + " with the JSON in the field payload",
 }
 

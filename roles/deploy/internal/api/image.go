@@ -56,7 +56,7 @@ func (a *API) checkImage(ctx context.Context, image bundle.Digest) error {
 	case errors.Is(err, artifact.ErrMissing):
 		return ErrArtifact.Because("image %s was not uploaded", image.Short()).Hinted("send it to POST /v1/deploy/images first")
 	case err == nil && blob.Size > bundle.MaxImage:
-		return ErrArtifact.Because("the image has %d bytes; the limit is %d", blob.Size, bundle.MaxImage).Hinted("name the daemon's binary")
+		return ErrArtifact.Because("the image has %d bytes; the limit is %d", blob.Size, bundle.MaxImage).Hinted("check that the file is the daemon's binary")
 	}
 	return err
 }

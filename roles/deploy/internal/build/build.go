@@ -110,7 +110,7 @@ func readProject(dir string) (p project, err error) {
 		return p, err
 	}
 	if p.Repository == "" {
-		return p, fmt.Errorf("%s: repository is missing; name where the modules come from", path)
+		return p, fmt.Errorf("%s: repository is missing; set it to the repository that the modules come from", path)
 	}
 	seen := map[string]bool{}
 	for _, m := range p.Modules {

@@ -259,5 +259,5 @@ func (c *Coordinator) refuse(ctx context.Context, g cluster.RoleGuard, t model.T
 
 func (c *Coordinator) ended(t model.Target, state model.State, cause string) {
 	c.cfg.Ended(state)
-	c.cfg.Logger.Info("target ended", "target", t.ID, "revision", t.Revision.Short(), "state", state, "cause", cause)
+	c.cfg.Logger.Info("deployment finished", "target", t.ID, "revision", t.Revision.Short(), "state", state, "cause", cause)
 }

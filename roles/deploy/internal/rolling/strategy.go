@@ -178,7 +178,7 @@ func (l *Strategy) store(ctx context.Context, g cluster.RoleGuard, t model.Targe
 	if err := l.cfg.DB.AddStep(ctx, g, t, s); err != nil {
 		return err
 	}
-	l.cfg.Logger.Info("rolling step", "target", t.ID, "node", s.Name, "action", s.Action, "cause", s.Cause)
+	l.cfg.Logger.Info("a step of the rolling deployment was recorded", "target", t.ID, "node", s.Name, "action", s.Action, "cause", s.Cause)
 	l.cfg.Changed()
 	l.cfg.Stored(ctx, model.Phase(s.Action))
 	return nil
@@ -220,7 +220,7 @@ func (l *Strategy) conclude(ctx context.Context, g cluster.RoleGuard, t model.Ta
 func (l *Strategy) ended(t model.Target, state model.State, cause string) {
 	l.cfg.Changed()
 	l.cfg.Ended(state)
-	l.cfg.Logger.Info("target ended", "target", t.ID, "image", t.Image.Short(), "state", state, "cause", cause)
+	l.cfg.Logger.Info("deployment finished", "target", t.ID, "image", t.Image.Short(), "state", state, "cause", cause)
 }
 
 // stepTimer times the newest step. It restarts when the coordinator role gets a new epoch, so that an outage does not use up a step's time.

@@ -121,7 +121,7 @@ func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 
 func pruneRule(in model.PruneRequest) (keep int, age time.Duration, err error) {
 	if in.Keep == nil && in.OlderThan == "" {
-		return 0, 0, access.ErrBadRequest.Because("a prune needs keep or older_than")
+		return 0, 0, access.ErrBadRequest.Because("a request to prune releases must set keep or older_than")
 	}
 	if in.Keep != nil {
 		if keep = *in.Keep; keep < 0 {

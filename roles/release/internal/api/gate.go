@@ -45,8 +45,9 @@ func (a api) checkGate(ctx context.Context, n channelName, after string) (string
 	case len(follows) == 0:
 		return "", model.ErrChannel.Because("there is no environment %s", after).Hinted("--after takes an environment, not a channel; see: forgeyard env list")
 	case follows[0] == n.String():
-		return "", model.ErrChannel.Because("the environment %s follows the channel %s, so it would never get a version that waits for it", after, n).
-			Hinted("let it follow a channel of its own")
+		return "", model.ErrChannel.Because("the environment %s follows the channel %s, so it cannot be its gate: no new version could reach it first",
+			after, n).
+			Hinted("let that environment follow a channel of its own")
 	}
 	return after, nil
 }

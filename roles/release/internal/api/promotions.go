@@ -157,7 +157,7 @@ func (a api) approve(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	switch {
 	case err == nil && len(own) > 0:
 		err = model.ErrOwn.Because("%s requested promotion %s and cannot approve it", caller(r), p.ID).
-			Hinted("somebody else approves it, with a token or certificate of their own, or on a daemon's administration socket")
+			Hinted("somebody else must approve it, with a token or certificate of their own, or on a daemon's administration socket")
 	case err == nil && len(counted) == 0:
 		err = wrongState(p, "approved")
 	}

@@ -52,7 +52,7 @@ func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error
 		return 0, nil, err
 	}
 	if deleted != "" {
-		return 0, nil, model.ErrDeleted.Because("%s", deleted).Hinted("a version that was promoted is never used again; choose a new one")
+		return 0, nil, model.ErrDeleted.Because("%s", deleted).Hinted("a version that was once promoted cannot be used again; choose a new one")
 	}
 	recent, err := a.recentFiles(ctx, in.Project)
 	if err != nil {

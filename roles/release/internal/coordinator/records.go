@@ -159,7 +159,7 @@ func (c *Coordinator) decide(ctx context.Context, g cluster.RoleGuard, p *promot
 		b.Queue(decideSQL, p.pointer.Promotion, state, reason, g.Owner().String()).QueryRow(func(row pgx.Row) error { return row.Scan(&seconds) })
 	})
 	if err != nil {
-		return fmt.Errorf("end the promotion as %s: %w", state, err)
+		return fmt.Errorf("record the promotion as %s: %w", state, err)
 	}
 	if state == model.Published {
 		c.cfg.Published()

@@ -82,7 +82,7 @@ func (c *Coordinator) removeFiles(ctx context.Context, g cluster.RoleGuard, r re
 			return err
 		}
 		if found.Version == r.Version {
-			return model.Refusef("the pointer of the channel %s/%s there still names this release", r.Project, channel)
+			return model.Refusef("at this publisher, the pointer of the channel %s/%s still names this release", r.Project, channel)
 		}
 	}
 	if f, sums := checksums(files); sums != nil {

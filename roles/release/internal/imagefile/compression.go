@@ -78,7 +78,7 @@ func VerifyLayer(layer model.Layer, stored io.Reader) error {
 	case compression != compressionOfType(layer.MediaType):
 		return errors.New("the layer's compression differs from what its manifest states")
 	case artifact.Digest(sum.Sum(nil)) != layer.DiffID:
-		return errors.New("its content is not what the image's configuration names")
+		return errors.New("the layer's content does not match its digest in the image's configuration")
 	}
 	return nil
 }

@@ -82,7 +82,8 @@ func decode[T any](r *layoutReader, name string) (doc T, f model.File, err error
 		return doc, f, err
 	}
 	if r.documents++; r.documents > maxDocuments || f.Size > maxDocument {
-		return doc, f, fmt.Errorf("a layout may have %d manifests and configurations of %d bytes each", maxDocuments, maxDocument)
+		return doc, f, fmt.Errorf("the image layout exceeds the limit of %d manifests and configurations, or of %d bytes for one of them",
+			maxDocuments, maxDocument)
 	}
 	text, err := r.read(f)
 	if err == nil && artifact.DigestOf(text) != f.Digest {

@@ -64,7 +64,7 @@ func (n Notifier) test(w http.ResponseWriter, r *http.Request) (int, model.Notif
 	}
 	chosen := slices.DeleteFunc(slices.Clone(n.Receivers), func(r Receiver) bool { return in.Receiver != "" && r.Name != in.Receiver })
 	if len(l.Receivers) == 0 {
-		return 0, l, errNoReceiver.Because("this daemon has no receiver")
+		return 0, l, errNoReceiver.Because("this daemon has no receiver in notify.receivers")
 	} else if len(chosen) == 0 {
 		return 0, l, errNoReceiver.Because("this daemon has no receiver %.64q; it has: %s", in.Receiver, strings.Join(l.Receivers, ", "))
 	}

@@ -115,7 +115,7 @@ func (s *S3) probeMatch(ctx context.Context, key string) (unquoted bool, err err
 	case err != nil:
 		return false, err
 	case after.ETag != before.ETag:
-		return false, errors.New("another probe wrote it meanwhile")
+		return false, errors.New("another probe of the bucket overwrote the test object meanwhile")
 	}
 	return false, model.Refusef("%w: the server of bucket %s refuses a write whose If-Match is right, with and without quotes, so its pointers could not move",
 		errConditions, s.bucket)
