@@ -195,7 +195,13 @@ func (m *month) move(successor int) {
 
 	m.t.Log("a move that is given up loses nothing")
 	first := len(m.visitors.awaitMore())
-	require.Contains(m.t, old.run(answering(m.commands("On the old server"), "y")), "db/staging has files and no backup")
+	const secrets = "/var/lib/forgeyard-host/secrets"
+	old.root(old.shell, "echo value | install -D -m 600 /dev/stdin "+secrets+"/shop/production/MAIL_KEY")
+	warnings := old.run(answering(m.commands("On the old server"), "y"))
+	require.Contains(m.t, warnings, "db/staging has files and no backup")
+	require.Contains(m.t, warnings, "has credentials in "+secrets)
+	old.root(old.shell, "tar -cPf /srv/share/credentials.tar "+secrets)
+	m.root(successor, "tar -xPf /srv/share/credentials.tar")
 	old.run(answering("forgeyard fleet backup --resume", "y"))
 	m.visitors.awaitMore()
 
@@ -228,6 +234,7 @@ func (m *month) move(successor int) {
 	m.outside.run(likeABrowser + "forgeyard env status shop/production")
 	m.run("forgeyard env backup db/production; forgeyard env backup shop/production; staging/refill.sh; staging/remove.sh")
 	m.requireWatched()
+	m.root(successor, "grep -x value "+secrets+"/shop/production/MAIL_KEY")
 
 	m.t.Log("the old server has written nothing, and only it is uninstalled")
 	require.Equal(m.t, written, old.root(old.shell, files))

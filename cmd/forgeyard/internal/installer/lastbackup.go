@@ -8,6 +8,7 @@ package installer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -100,7 +102,27 @@ func (m *Move) depart(ctx context.Context) (d plan.Departure, err error) {
 		d, err = plan.Depart(list, volumes, earlier)
 		return err
 	})
+	if err != nil {
+		return d, err
+	}
+	warnings, err := m.credentialWarnings(ctx)
+	d.Losses = append(d.Losses, warnings...)
 	return d, err
+}
+
+// credentialWarnings names the secrets and logins that exist only as files on a host. A service may not start without them on the new server.
+func (m *Move) credentialWarnings(ctx context.Context) (warnings []string, _ error) {
+	for _, host := range m.in.Folder.DeployHosts {
+		out, err := m.in.Machines.Run(ctx, host, machine.Credentials, nil)
+		if err != nil {
+			return nil, errHost.Because("%s cannot be inspected; nothing was changed: %v", host, err).Hinted("fix the cause, and repeat the command")
+		}
+		for _, path := range valuesOf("credentials", out) {
+			warnings = append(warnings, fmt.Sprintf("%s has credentials in %s, which no backup contains; "+
+				"copy them to the same path on the new server first, with their owner and mode", host, path))
+		}
+	}
+	return warnings, nil
 }
 
 func (m *Move) checkMachines(ctx context.Context) error {

@@ -143,6 +143,15 @@ func TestFailingBackupAbortsAServerMoveBeforeAnyWebsiteIsStopped(t *testing.T) {
 	})
 }
 
+func TestServerMoveWarnsOfCredentialsThatNoBackupContains(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		w.credentials = "Welcome\ncredentials /var/lib/forgeyard-host/secrets\n"
+		departure, err := w.move(dir).Plan(t.Context())
+		require.NoError(t, err)
+		require.Contains(t, departure.Losses[len(departure.Losses)-1], "h has credentials in /var/lib/forgeyard-host/secrets, which no backup contains")
+	})
+}
+
 func TestSecondFleetFolderCannotRestartTheOldDaemonsDuringAServerMove(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		other := copyOf(t, dir)

@@ -152,6 +152,8 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 		return []byte("Welcome!\nHTTP/1.0 200 OK\r\n"), nil
 	case script == machine.Ready:
 		return []byte("HTTP/1.0 503 Service Unavailable\r\n"), nil
+	case script == machine.Credentials:
+		return []byte(w.credentials), nil
 	case script == machine.Volumes && w.apps != nil:
 		return []byte(w.memoryApps.volumes()), nil
 	case script == machine.Volumes:

@@ -35,6 +35,8 @@ type memoryApps struct {
 	folder    []byte
 	successor *fleetbackup.Successor
 
+	credentials string // credentials is the output of credentials.sh.
+
 	savedApps    map[string]memoryApp // savedApps and savedCluster are in the fleet's newest snapshot.
 	savedCluster model.Maintenance
 }

@@ -185,14 +185,17 @@ func (o observer) volumes(ctx context.Context, hosts []string) map[string][]stri
 }
 
 // environmentsIn parses the output of volumes.sh into the names of environments.
-func environmentsIn(out []byte) []string {
-	environments := []string{}
+func environmentsIn(out []byte) []string { return valuesOf("files", out) }
+
+// valuesOf returns the rest of each line of a script's output that begins with a keyword. Other lines, such as a login banner, are ignored.
+func valuesOf(keyword string, out []byte) []string {
+	values := []string{}
 	for line := range strings.Lines(string(out)) {
-		if name, ok := strings.CutPrefix(strings.TrimSpace(line), "files "); ok {
-			environments = append(environments, name)
+		if value, ok := strings.CutPrefix(strings.TrimSpace(line), keyword+" "); ok {
+			values = append(values, value)
 		}
 	}
-	return environments
+	return values
 }
 
 // features returns the latest feature version of a binary, and the fleet's active one. It runs the binary on a daemon's

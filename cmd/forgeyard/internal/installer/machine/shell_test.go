@@ -28,7 +28,7 @@ func TestHostnameThatSSHConfigRedirectsIsNotTreatedAsLocal(t *testing.T) {
 	require.False(t, setup.IsThisMachine(t.Context(), "203.0.113.77"))
 }
 
-func TestInspectionScriptsReportTheFolderVersionAndTheVolumes(t *testing.T) {
+func TestInspectionScriptsReportTheFolderVersionVolumesAndCredentials(t *testing.T) {
 	site := t.TempDir()
 	for name, script := range map[string]string{"ssh": `shift 4; echo Welcome; DESTDIR=` + site + ` exec sh -c "$2"`, "sudo": `shift; exec "$@"`} {
 		require.NoError(t, os.WriteFile(filepath.Join(site, name), []byte("#!/bin/sh\n"+script), 0o700))
@@ -66,4 +66,18 @@ func TestInspectionScriptsReportTheFolderVersionAndTheVolumes(t *testing.T) {
 	out, err := Shell{}.Run(t.Context(), "a", Volumes, nil)
 	require.NoError(t, err)
 	require.Equal(t, "Welcome\nfiles db/filled\nfiles web/files\n", string(out))
+
+	const logins, secrets = "/root/.docker/config.json", "/var/lib/forgeyard-host/secrets"
+	require.NoError(t, os.MkdirAll(site+secrets+"/web/files", 0o700))
+	require.NoError(t, os.MkdirAll(filepath.Dir(site+logins), 0o700))
+	for _, step := range []struct{ file, text, want string }{
+		{logins, `{"auths": {}}`, ""},
+		{secrets + "/web/files/KEY", "value", "credentials " + secrets + "\n"},
+		{logins, `{"auths": {"example.org": {"auth": "YTpi"}}}`, "credentials " + secrets + "\ncredentials " + logins + "\n"},
+	} {
+		require.NoError(t, os.WriteFile(site+step.file, []byte(step.text), 0o600))
+		out, err := Shell{}.Run(t.Context(), "a", Credentials, nil)
+		require.NoError(t, err)
+		require.Equal(t, "Welcome\n"+step.want, string(out))
+	}
 }
