@@ -35,7 +35,7 @@ func (u units) upgradeKeeper(ctx context.Context, host string) error {
 		return nil
 	}
 	u.in.Note("%s: replacing the keeper and the proxy, once no rollout, watch or command runs", host)
-	errBehind := errors.New("the keeper is behind")
+	errBehind := errors.New("the keeper does not run the new binary yet")
 	err := poll(ctx, handOverWithin, func() (bool, error) {
 		if state, err := ask(); err != nil || state == "current" {
 			return true, err

@@ -136,7 +136,7 @@ func (r *rebooter) checkRebooted(ctx context.Context, before setup.Rebooting) er
 	case err != nil:
 		return fmt.Errorf("it does not answer (%s)", strings.Join(strings.Fields(err.Error()), " "))
 	case boot.ID == before.Boot:
-		return errors.New("it has not shut down yet")
+		return errors.New("the machine has not shut down yet")
 	}
 	return nil
 }
@@ -159,7 +159,7 @@ func (r *rebooter) awaitService(ctx context.Context, before setup.Rebooting, lim
 			since = time.Now()
 		}
 		if time.Since(since) < settle {
-			return fmt.Errorf("it must be in service for %s, so that a load balancer adds it again", settle)
+			return fmt.Errorf("the machine must stay ready for %s, so that a load balancer adds it again", settle)
 		}
 		return nil
 	})

@@ -222,7 +222,7 @@ func (u units) ready(ctx context.Context, host string, r setup.Role, before proc
 	case err != nil:
 		return err
 	case row.Node.IsZero():
-		return errors.New("it has not joined; daemons need UDP 7443 to each other")
+		return errors.New("the daemon has not joined the cluster; daemons need UDP 7443 to each other")
 	case row.Incarnation.String() == before.id || row.Health != health.MemberHealthy:
 		return errors.New(cmp.Or(row.Reason, "the cluster does not count its new process as healthy yet"))
 	case row.State == fsm.Draining: // Do not wait for a drained daemon, which stays unready until an operator undrains it.

@@ -89,7 +89,7 @@ func (e *executor) installKeys(ctx context.Context, host string) error {
 	}
 	doc, err := call(ctx, e.in, []string{host}, API.SecretKeys)
 	if err != nil {
-		return errHost.Wrap(err, "%s does not say which keys it has", host).Hinted("every daemon must run; then repeat the command")
+		return errHost.Wrap(err, "the daemon on %s has not reported its encryption keys", host).Hinted("every daemon must run; then repeat the command")
 	}
 	switch i := slices.IndexFunc(doc.Keys, func(k secret.Key) bool { return k.ID == e.rotation.key && k.Held }); {
 	case i < 0, e.rotation.preferred && !doc.Keys[i].Encrypts:

@@ -55,7 +55,7 @@ func (a App) Check() error {
 	case a.SettingsFile() == serviceTemplate:
 		return errors.New("an environment named 'service' would need a second service.yaml")
 	case len(a.Domains) == 0:
-		return errors.New("--domain: the application needs at least one")
+		return errors.New("--domain: the application needs at least one domain")
 	case a.Image == "":
 		return errors.New("--image is empty")
 	case len(a.VolumePaths()) < len(a.Volumes):

@@ -46,7 +46,7 @@ func parseAuthority(text []byte) (authority, error) {
 		return authority{}, err
 	}
 	if !pair.Leaf.IsCA {
-		return authority{}, errors.New("it is not the certificate of an authority")
+		return authority{}, errors.New("the file is not a CA certificate")
 	}
 	return authority{certificate: pair.Leaf, key: pair.PrivateKey}, nil
 }
