@@ -68,7 +68,7 @@ func TestMistakesNameFileLineAndCause(t *testing.T) {
 		job + "    timeout: 2d":                                "f:4:14: jobs[0].timeout: 48h0m0s is not between",
 		job + "    lables: [x]":                                "f:4:5: unknown field `lables` in jobs[0]; did you mean `labels`?",
 		job + "    run: again":                                 `f:4:5: "run" is given twice`,
-		job + "    argv: [make]":                               "f:3:10: jobs[0].run: a job has only one of",
+		job + "    argv: [make]":                               "f:3:10: jobs[0].run: a job may have only one of",
 		job + "    argv: make test":                            "f:4:11: argv is a list",
 		job + "    secrets: [TOKEN=hunter2]":                   "f:4:15: jobs[0].secrets[0]: give only a name",
 		job + "    outputs: [{name: o, path: o, when: never}]": `jobs[0].outputs[0].when: "never" is neither`,

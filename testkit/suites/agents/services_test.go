@@ -68,7 +68,7 @@ func TestJobsReachTheirOwnServiceContainers(t *testing.T) {
 	both := inImage + "services: {a: " + webService("first", 81) + ", b: " + webService("second", 82) + "}\n"
 	require.Contains(t, s.succeeds(t, a, both+"run: echo $(wget -qO- $A_HOST:$A_PORT $B_HOST:$B_PORT)"), "first second\n")
 
-	require.Regexp(t, `(?s)service db has ended before it listened on port 1 \(exit status 3\).*no password`,
+	require.Regexp(t, `(?s)service db exited before it listened on port 1 \(exit status 3\).*no password`,
 		s.fails(t, a, "attempt_limit: 1\nrun: 'true'\nservices: {db: {image: "+serverImage+", port: 1, argv: [sh, -c, 'echo no password; exit 3']}}"))
 	require.Empty(t, p.containers(t, a))
 

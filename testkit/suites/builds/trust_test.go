@@ -54,7 +54,7 @@ func TestBuildsNeedRightsForSecretsReleasesAndTrustedAgents(t *testing.T) {
 		branch := w.push("refs/heads/v2", nil) // This branch has a name that matches the pattern of the tags that may release.
 		w.reaches(branch, model.Running)
 		<-time.After(3 * time.Second)
-		require.Equal(t, "job build: its build has no right to secrets, and every agent that fits holds some", w.why("v2").Message)
+		require.Equal(t, "job build: its build has no right to secrets, and every matching agent holds secrets", w.why("v2").Message)
 		w.agent("plain", nil)
 		untrusted(w.reaches(branch, model.Succeeded), "plain")
 		require.Len(t, w.builds(branch)[0].Warnings, 4, "the queue, the secret, the release and the submodule")

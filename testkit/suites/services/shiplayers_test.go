@@ -108,7 +108,7 @@ func TestShipGivesAnImageOneVersionInEveryFormat(t *testing.T) {
 
 		t.Log("a layer with other content than its configuration names is not recorded for later releases")
 		image.layers, image.encode = []string{"new"}, func(string) string { return gzipped("other") }
-		ci.exits(1, "its content is not what the image's configuration names", append(job, image.layout(t))...)
+		ci.exits(1, "the layer's content does not match its digest in the image's configuration", append(job, image.layout(t))...)
 		image.encode = strings.ToUpper
 		ci.exits(cli.ExitUsage, "the image is damaged", append(job, image.archive(t))...)
 		require.Equal(t, 2, w.count(`SELECT count(*) FROM forge.releases`))
