@@ -67,7 +67,7 @@ func (c *containerFlags) apply(ctx context.Context, cfg *runner.AgentConfig, p r
 func inDockerGroup() bool {
 	docker, err := user.LookupGroup("docker")
 	if err != nil {
-		return false // the machine has no Docker
+		return false // The group docker does not exist, so Docker is probably not installed.
 	}
 	groups, _ := os.Getgroups() // The error is ignored, because Getgroups does not fail on Linux.
 	return slices.ContainsFunc(groups, func(id int) bool { return strconv.Itoa(id) == docker.Gid })

@@ -174,7 +174,7 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	}
 	if r.Password() == givenPassword {
 		f.Note(sharedPasswordWarning, s.secrets)
-	} else if s.repository != "" && !generatedPassword.MatchString(r.Password()) { // This also applies after a failed --init.
+	} else if s.repository != "" && !generatedPassword.MatchString(r.Password()) { // A user's password may also have been saved by a failed --init.
 		f.Note(sharedPasswordWarning, "an earlier --init")
 	}
 	if givenPassword != "" && givenPassword != r.Password() {

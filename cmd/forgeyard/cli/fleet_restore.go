@@ -175,7 +175,7 @@ func (f *fleetApp) restore(ctx context.Context, r *installer.Restore, o restoreF
 
 func (f *fleetApp) confirmRestore(ctx context.Context, r *installer.Restore, name string) error {
 	plan, err := r.Plan(ctx)
-	if err == nil && (name == "" || !f.Structured()) { // a script gets one document
+	if err == nil && (name == "" || !f.Structured()) { // With --confirm and structured output, skip the plan, so that a script gets only one document.
 		err = f.printRestorePlan(plan, "plan: restore the fleet "+plan.Name)
 	}
 	if err == nil && name == "" {

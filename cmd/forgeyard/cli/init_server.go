@@ -23,7 +23,7 @@ const (
 	serverLabel = "env=production"
 )
 
-// gap is something that a server still lacks for production.
+// gap is a feature that a server still lacks for production, with the command that adds it.
 type gap struct {
 	What    string `json:"what"`
 	Command string `json:"command"`
@@ -61,7 +61,7 @@ func openPorts(settings config.Config) []openPort {
 	return ports
 }
 
-// dockerWarning is for a server whose only runtime is Docker.
+// dockerWarning is the warning shown on a server whose only container runtime is Docker.
 const dockerWarning = "Docker runs the services here, because it is installed already. Unlike Podman, it gives an environment no user " +
 	"namespace, so treat whoever may deploy an image as root on this server"
 

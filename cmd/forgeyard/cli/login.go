@@ -184,7 +184,7 @@ func (a *app) logoutCommand() *cobra.Command {
 				return a.forgetConnectedToken()
 			}
 			doc, err := shell.Call1(c.Context(), a.App, (*client.Client).Logout, model.LogoutRequest{Token: string(saved)})
-			// The session is already invalid.
+			// A 401 means that the session is already invalid, so treat the logout as successful.
 			if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Status == http.StatusUnauthorized {
 				doc, err = model.SessionRevocation{APIVersion: shell.APIVersion, Kind: "SessionRevocation", At: time.Now().UTC()}, nil
 			}

@@ -90,7 +90,7 @@ func (a *app) createToken(ctx context.Context, f issueFlags) error {
 	}
 	if f.out != "" {
 		if err := writePrivate(f.out, doc.Token+"\n"); err != nil {
-			_, kept := shell.Call1(ctx, a.App, (*client.Client).RevokeServiceToken, doc.ID) // Revoke the token, because nobody has its secret.
+			_, kept := shell.Call1(ctx, a.App, (*client.Client).RevokeServiceToken, doc.ID) // The token could not be saved, so revoke it.
 			return errors.Join(err, kept)
 		}
 		doc.Token = ""

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	demoTimeout  = 10 * time.Minute // for all stages, on a busy machine
+	demoTimeout  = 10 * time.Minute // the timeout for all stages together; it allows for a busy machine
 	demoAttempts = 8                // how often a stage is tried if its kill comes too late
 )
 

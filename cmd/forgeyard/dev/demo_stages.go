@@ -87,7 +87,7 @@ func (d *demoRun) killAmidJobs(ctx context.Context, v victim, n int) error {
 	if err != nil {
 		return err
 	}
-	if took < 0 { // the role had already moved
+	if took < 0 { // The role had already moved to another daemon before the kill.
 		return errMissed
 	}
 	d.print("failover", "%.2fs from the kill to the first lease; epoch %d -> %d", took.Seconds(), v.epoch, epoch)

@@ -107,7 +107,7 @@ func (e *example) push(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("the example is written in Go, and go env fails: %w", err)
 	}
-	// A go.mod file could not be embedded, because it would start another module.
+	// Generate go.mod here. It cannot be embedded with the other files, because it would make their folder a separate module.
 	files := map[string][]byte{"go.mod": []byte("module hello\n\ngo 1.22\n")}
 	entries, err := fs.ReadDir(examples.Hello, "hello")
 	for _, entry := range entries {

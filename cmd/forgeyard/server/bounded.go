@@ -99,7 +99,7 @@ func gather(c prometheus.Collector) (metrics []prometheus.Metric, err error) {
 		<-done
 	}()
 	c.Collect(ch)
-	return // A bare return is needed, because the reader is still appending to metrics.
+	return // Use a bare return, because the goroutine above may still be appending to metrics.
 }
 
 // value is a metric whose value has already been read.

@@ -172,7 +172,7 @@ func (w *streamWriter) FlushError() error {
 	return w.control.Flush()
 }
 
-// Unwrap is for http.ResponseController.
+// Unwrap returns the underlying writer, for http.ResponseController.
 func (w *streamWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // upload lets a request body take any amount of time, as long as bytes keep arriving.

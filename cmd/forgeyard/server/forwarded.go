@@ -64,7 +64,7 @@ func (p PublicName) admit(r *http.Request) (*http.Request, error) {
 	return r, nil
 }
 
-// limitedCallerOf is callerOf with a limit on the wrong tokens that each visitor of the public name may try.
+// limitedCallerOf identifies a request's caller, and limits how many wrong tokens each visitor of the console's public name may try.
 func (s *Server) limitedCallerOf(w http.ResponseWriter, r *http.Request, route access.Route, web bool) (access.Caller, error) {
 	token := r.Header.Get("Authorization")
 	if !web || !isForwarded(r) || token == "" {

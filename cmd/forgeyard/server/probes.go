@@ -54,8 +54,8 @@ func (s *Server) own() []access.Route {
 	}
 }
 
-// livez says that the process serves. It never looks at quorum: a partition
-// must not make a supervisor restart the whole fleet.
+// livez is the liveness probe, which succeeds whenever the process can serve a request. It never looks at quorum: a partition must not make a
+// supervisor restart the whole fleet.
 func (s *Server) livez(w http.ResponseWriter, _ *http.Request) { plain(w, http.StatusOK, "ok\n") }
 
 // readyz says whether this daemon should receive traffic. Programs use the status code; ?verbose lists the checks,

@@ -24,17 +24,17 @@ import (
 
 // These are the server's timeouts and limits.
 const (
-	HeaderTimeout = 5 * time.Second        // to receive a request's header
-	ReadTimeout   = 30 * time.Second       // to receive a whole request, or between two reads of an upload
-	WriteTimeout  = 60 * time.Second       // to handle a request; for an upload, it starts access.StoreTime after the last byte
-	StreamTimeout = 10 * time.Second       // for one write to a stream's client
-	StreamEnd     = 500 * time.Millisecond // for a stream's last write once stopping began
-	IdleTimeout   = 2 * time.Minute        // between requests of a connection
+	HeaderTimeout = 5 * time.Second        // the timeout for receiving a request's header
+	ReadTimeout   = 30 * time.Second       // the timeout for receiving a whole request, or between two reads of an upload
+	WriteTimeout  = 60 * time.Second       // the timeout for handling a request; for an upload, it starts access.StoreTime after the last byte
+	StreamTimeout = 10 * time.Second       // the timeout of one write to a stream's client
+	StreamEnd     = 500 * time.Millisecond // the timeout of a stream's last write during shutdown
+	IdleTimeout   = 2 * time.Minute        // how long a connection may be idle between requests
 	MaxHeader     = 32 << 10               // bytes
 	MaxUploads    = 16                     // concurrent uploads; verifying one may need 100 MiB
 	MaxStreams    = 2048                   // concurrent streams of events, logs and outputs
-	StopTimeout   = 5 * time.Second        // for running requests once stopping began
-	LastBytes     = 200 * time.Millisecond // for clients to receive the last responses when the server stops
+	StopTimeout   = 5 * time.Second        // how long running requests may continue during shutdown
+	LastBytes     = 200 * time.Millisecond // how long clients get to receive the last responses during shutdown
 )
 
 // An upload that is not parsed and is smaller than smallUpload bytes counts against maxSmallUploads instead of MaxUploads.
@@ -60,13 +60,13 @@ type Config struct {
 	Ready      *Checks                // the checks of /readyz; if nil, the server is always ready
 	Collectors []prometheus.Collector // further metrics for /metrics, each given CollectTimeout
 	Version    Version
-	MaxBody    int64 // bytes of a request body; 0 is access.MaxBody
+	MaxBody    int64 // the maximum size of a request body in bytes; 0 means access.MaxBody
 	Logger     *slog.Logger
 	Now        func() time.Time
 
 	Sickness    func() string          // returns why clients should prefer another daemon, or "" if this one is healthy; may be nil
 	Maintenance func() fsm.Maintenance // returns the cluster's maintenance state, which is checked against Route.Activity; nil forbids nothing
-	// receives the audit records of routes that set Route.Audit, without node and epoch; if nil, nothing is recorded
+	// Audit receives the records of routes that set Route.Audit, without node and epoch. If it is nil, nothing is recorded.
 	Audit cluster.Audit
 
 	// Confirmation, if set, is called before a request that changes the database. The function that it returns is called

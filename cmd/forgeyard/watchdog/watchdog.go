@@ -29,8 +29,8 @@ type Watchdog struct {
 	disarm func()
 }
 
-// Arm starts a watchdog. Once the context in the parameter named told is done, the process has the duration bound to stop. After that, the watchdog calls
-// exit with ExitStuck and a reason that names the part last passed to Enter. Call Disarm when everything has stopped.
+// Arm starts a watchdog. Once the given context is done, the process must stop within the given duration. After that, the watchdog calls exit with
+// ExitStuck and a reason that names the part last passed to Enter. Call Disarm when everything has stopped.
 func Arm(told context.Context, bound time.Duration, exit func(code int, reason string)) *Watchdog {
 	w := &Watchdog{}
 	armed, cancel := context.WithCancel(context.WithoutCancel(told))

@@ -145,7 +145,7 @@ var assetVersion = sync.OnceValue(func() string {
 })
 
 func asset(w http.ResponseWriter, r *http.Request) {
-	// During an upgrade, a page of another daemon may ask for a version that this one does not have.
+	// Allow caching only if the requested version is this daemon's. During an upgrade, a page from another daemon may request a different one.
 	w.Header().Set("Cache-Control", "no-cache")
 	if r.URL.Query().Get("v") == assetVersion() {
 		w.Header().Set("Cache-Control", "max-age=31536000, immutable")

@@ -52,7 +52,7 @@ func beginSiteMaintenance(v *visit, q *question, confirmed bool) *access.Problem
 		}
 		return nil
 	}
-	// Somebody else may have begun a maintenance since the page was loaded.
+	// Keep the existing values of the fields that the form does not set, because somebody else may have begun a maintenance since the page was loaded.
 	in, keep := model.MaintenanceRequest{Reason: strings.TrimSpace(q.Fields.Get("reason"))}, []string{"page", "allow", "retry_after"}
 	if in.Reason == "" {
 		keep = append(keep, "reason")

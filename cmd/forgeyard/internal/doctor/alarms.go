@@ -74,7 +74,7 @@ func alarmsOf(in Input) (a diagnosis.Alarms) {
 	listed := func(list []health.Finding, f health.Finding) bool {
 		return slices.ContainsFunc(list, func(g health.Finding) bool { return g.Code == f.Code && g.Subject == f.Subject && g.Severity != note })
 	}
-	for _, f := range all { // the most urgent come first
+	for _, f := range all { // The findings are sorted with the most urgent first.
 		if isAlarm(f) && !explained(f) && !in.hasOtherAlarm(f) && !listed(a.Active, f) {
 			a.Active = append(a.Active, f)
 		}
@@ -90,7 +90,8 @@ func (in Input) examined(f health.Finding) bool {
 	if needsDatabase && noDatabase(in) != "" {
 		return false
 	}
-	// A standby that does not answer may still be missing. If the primary has not answered, nothing is known about the standbys.
+	// Clear the alarm about a missing standby only if no PostgreSQL server was silent. A standby that does not answer may still be missing, and
+	// without the primary's answer nothing is known about the standbys.
 	if f.Code == codeStandby {
 		singleServer := len(in.Locations.PostgresHosts) == 1
 		return len(serversIn(in.Replication, store.ServerSilent)) == 0 && (len(in.Replication.Servers) > 0 || singleServer)

@@ -84,7 +84,7 @@ func (in Input) connected() map[string]time.Time {
 	return all
 }
 
-// connected returns this node's NodeFacts.Connected.
+// connected returns the certificate expiry of each agent and host that is connected to this node, keyed by KIND/ID.
 func (e *Examiner) connected() map[string]time.Time {
 	agents := e.agents.Load()
 	if agents == nil {

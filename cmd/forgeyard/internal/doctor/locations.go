@@ -90,7 +90,7 @@ func (e *Examiner) locate(db DatabaseFacts, replication store.Replication) Locat
 	} else if mounts, err := os.ReadFile("/proc/self/mounts"); err == nil {
 		server, local := fileServer(string(mounts), dir)
 		l.Store = machine(server)
-		if local && (alone || e.cfg.Settings.Installed) { // this machine exports the directory to the others
+		if local && (alone || e.cfg.Settings.Installed) { // In a fleet of several daemons, assume that this machine exports the directory to the others.
 			l.Store = membership.Name(self)
 		}
 	}

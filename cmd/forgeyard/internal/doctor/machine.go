@@ -108,7 +108,7 @@ func verifySnapshot(dir string) (size int64, err error) {
 	if err := json.Unmarshal(text, &meta); err != nil {
 		return 0, fmt.Errorf("%s/meta.json: %w", dir, err)
 	}
-	state, err := os.ReadFile(filepath.Join(dir, "state.bin")) // at most 1 MiB
+	state, err := os.ReadFile(filepath.Join(dir, "state.bin")) // Reading the whole file is safe, because it has at most 1 MiB.
 	if err != nil {
 		return 0, err
 	}

@@ -55,7 +55,7 @@ type Examiner struct {
 	bound   atomic.Pointer[Parts]
 	sources sources
 
-	agents atomic.Pointer[transport.Endpoint] // opened after the module is made
+	agents atomic.Pointer[transport.Endpoint] // the agents' endpoint, which is opened after this module is created
 
 	ownDisk inspector[diagnosis.MachineFacts]
 	store   inspector[storeFacts]

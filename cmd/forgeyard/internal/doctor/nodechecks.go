@@ -165,7 +165,7 @@ func troubledActors(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding)
 func readiness(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding) {
 	for _, u := range n.Unready {
 		if u.Check == "postgresql" && n.PostgresError != "" {
-			continue // Another check reports this.
+			continue // The check of PostgreSQL reports this failure.
 		}
 		found = append(found, health.Finding{Code: CodeUnready, Severity: warning, Summary: "not ready: the check " +
 			u.Check + " fails", Evidence: u.Reason, Fix: "forgeyard explain " + CodeUnready})

@@ -31,7 +31,7 @@ const (
 	peerTimeout   = statusTimeout * 2 / 3 // This is shorter than statusTimeout, to leave the caller time for the round trip.
 )
 
-// sources are where the examiner finds symptoms.
+// sources holds the cached checks from which the examiner collects symptoms.
 type sources struct {
 	symptoms.Asker
 	jobs, channels, peers *symptoms.Look

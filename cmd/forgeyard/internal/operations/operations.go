@@ -36,7 +36,7 @@ type Node struct {
 
 	host     module.Host
 	cfg      Config
-	agents   atomic.Pointer[transport.Endpoint] // opened after the module is made
+	agents   atomic.Pointer[transport.Endpoint] // the agents' endpoint, which is opened after this module is created
 	distrust atomic.Pointer[string]             // why peers would refuse this node's certificate; nil when they would not
 }
 

@@ -27,7 +27,8 @@ const day = 24 * time.Hour
 // Lifetimes of certificates, in days.
 const (
 	machineDays = 5*365 + 1
-	// Apple's systems refuse a certificate that is valid for more than 825 days, even from a private CA. One day less allows for our backdating by an hour.
+	// apiDays is the lifetime of an API certificate. Apple's systems refuse a certificate that is valid for more than 825 days, even from a private
+	// CA. One day less allows for our backdating by an hour.
 	apiDays      = 824
 	adminDays    = 365
 	shortestDays = 90 // a certificate must be due for renewal before doctor warns of its last 30 days

@@ -17,7 +17,7 @@ type keeperFile struct {
 	content []byte
 }
 
-// keeperFiles returns the same files for every deploy host. uninstall.sh names them too.
+// keeperFiles returns the files that take effect without a restart of the keeper. They are the same for every deploy host, and uninstall.sh must list them too.
 func (f Fleet) keeperFiles() (files []keeperFile) {
 	add := func(name, path string, content []byte) {
 		// Put the file below "extra", so that it is deleted from the host's folder when it is no longer generated.

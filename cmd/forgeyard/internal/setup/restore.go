@@ -44,8 +44,8 @@ type Phase int
 // The phases, in order.
 const (
 	NotBegun   Phase = iota
-	Confirmed        // the folder is in place
-	DataLoaded       // the database has the dump
+	Confirmed        // The restored fleet folder has been put in place.
+	DataLoaded       // The dump has been loaded into the database.
 	DaemonsRun
 )
 

@@ -53,7 +53,7 @@ type Init struct {
 	// Amend adds the ACME account, the chat webhook and the heartbeat URL to existing settings that lack them, and sets the console's name.
 	Amend bool
 
-	// These are secrets, so the settings name files that hold them.
+	// These URLs are secrets, so they are stored in separate files, to which the settings refer.
 	ChatURL, HeartbeatURL string
 }
 

@@ -46,7 +46,7 @@ func (p provider) gitHubPerson(ctx context.Context, c connection, tokens *oauth2
 	}
 	var memberOf []string
 	err = eachPage(func(page github.ListOptions) (*github.Response, error) {
-		// A person who is only invited is not a member yet.
+		// List only active memberships, because a person who has only been invited is not a member yet.
 		memberships, res, err := api.Organizations.ListOrgMemberships(ctx, &github.ListOrgMembershipsOptions{State: "active", ListOptions: page})
 		for _, m := range memberships {
 			if m.GetState() == "active" && m.GetRole() != "billing_manager" {

@@ -53,7 +53,7 @@ func (s *Sessions) provider() provider {
 // connection holds the provider's freshly discovered configuration.
 type connection struct {
 	*oidc.Provider                 // nil for GitHub
-	ctx            context.Context // has the HTTP client
+	ctx            context.Context // carries the HTTP client for requests to the provider
 	oauth          oauth2.Config
 }
 

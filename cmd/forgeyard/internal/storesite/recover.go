@@ -41,7 +41,8 @@ func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p model.Stor
 	surveyor := Surveyor{Cluster: k.Self.Cluster, URL: k.URL, Processes: k.Processes}
 	p.Store, err = surveyor.lookAtStore(ctx, store.Inspection{SystemIdentifier: own.System, Name: own.Database}, patience)
 	var cause *cluster.Error
-	if p.Empty = errors.As(err, &cause) && cause == errEmpty; p.Empty { // errors.Is would also match an outage, which has the same code.
+	// Compare by identity, because errors.Is would also match an outage, which has the same code.
+	if p.Empty = errors.As(err, &cause) && cause == errEmpty; p.Empty {
 		err = nil
 	}
 	p.Needed = p.Store.Site != own.StoreSite

@@ -90,7 +90,7 @@ type Keeper struct {
 	alone atomic.Pointer[time.Time] // when this daemon last asked whether another copy of the cluster uses the store, if none answered
 
 	condition atomic.Pointer[Condition] // condition is the last probe of a bucket.
-	suspect   atomic.Bool               // suspect is set if that probe may be outdated.
+	suspect   atomic.Bool               // suspect is set if the result in condition may be outdated.
 }
 
 // Open opens the artifact store, with this Keeper deciding whether it may be claimed and whether blobs may be deleted.

@@ -51,7 +51,7 @@ func (g *Guesses) Begin(address netip.Addr, token string, now time.Time) (done f
 	if !h.allowance.AllowN(now, 1) {
 		return nil, false
 	}
-	h.wrong = remember(h.wrong, tried) // Concurrent requests with the same token count as one guess.
+	h.wrong = remember(h.wrong, tried) // Record the token before it is verified, so that concurrent requests with it count as one guess.
 	return func(valid bool) {
 		g.mu.Lock()
 		defer g.mu.Unlock()

@@ -25,7 +25,7 @@ type Cluster struct {
 	Node     pki.Subject
 	Identity *pki.Identity // the serving node's identity
 	Signer   token.Signer
-	Tokens   *token.Verifier // knows the signer's key
+	Tokens   *token.Verifier // accepts the tokens that this cluster's key has signed
 }
 
 // New makes a cluster.

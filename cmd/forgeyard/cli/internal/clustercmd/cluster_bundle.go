@@ -41,7 +41,7 @@ func (a *app) writeBundle(ctx context.Context, path string, r diagnosis.Report, 
 		if err != nil || l.File == "" {
 			return errors.Join(err, errors.New("no usable configuration file on this machine"))
 		}
-		_, err = io.WriteString(w, l.Show(true)) // with passwords replaced
+		_, err = io.WriteString(w, l.Show(true)) // Show(true) redacts the passwords.
 		return err
 	})
 	if daemon {

@@ -36,7 +36,7 @@ func (f *rightsFlags) add(c *cobra.Command) {
 		"the jobs that make a release wait for a trusted agent, even if none can run them; =false undoes it")
 }
 
-// request returns the rights whose flags were given.
+// request builds a request that changes only the rights whose flags were given.
 func (f *rightsFlags) request(c *cobra.Command) (r model.RightsRequest, err error) {
 	secrets, releases := []model.SecretRight{}, []model.ReleaseRight{}
 	for _, text := range nonEmpty(f.secrets) {

@@ -106,7 +106,7 @@ func compete(a, b v1.Descriptor) bool {
 	}
 }
 
-// add reports whether the blob is new.
+// add adds a blob to the layout's files, and reports whether it was not there yet.
 func (l *layout) add(d v1.Descriptor) (bool, error) {
 	digest, err := artifact.ParseDigest(string(d.Digest))
 	if err != nil {

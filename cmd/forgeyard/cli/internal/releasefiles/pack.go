@@ -63,7 +63,7 @@ func (s *Shipment) packImage(ctx context.Context) (err error) {
 	return err
 }
 
-// withDigest returns the zero File if none has the digest.
+// withDigest returns the file with the given digest, or the zero File if there is none.
 func withDigest(files []File, d artifact.Digest) File {
 	if i := slices.IndexFunc(files, func(f File) bool { return f.Digest == d }); i >= 0 {
 		return files[i]

@@ -71,7 +71,7 @@ type Shipment struct {
 
 	exposed     []int
 	healthcheck healthcheck
-	imageID     *artifact.Digest       // nil if the fleet records none for this image
+	imageID     *artifact.Digest       // the image's ID; nil if the fleet records no ID for this image
 	platforms   release.ImagePlatforms // the image's platforms; nil if no image is uploaded, or if the fleet is too old to record them
 	pushedBy    Origin
 	received    []*os.File // the blobs that were pushed

@@ -59,7 +59,7 @@ func project(t *testing.T) tree {
 
 func gather(t *testing.T, files tree, from Sources) (*Shipment, error) {
 	t.Chdir(t.TempDir())
-	t.Setenv("PATH", "") // neither Podman nor Docker
+	t.Setenv("PATH", "") // With an empty PATH, neither Podman nor Docker is found.
 	for name, text := range files {
 		require.NoError(t, os.MkdirAll(filepath.Dir(name), 0o700))
 		require.NoError(t, os.WriteFile(name, []byte(text), 0o600))

@@ -60,7 +60,7 @@ type logLines struct {
 	job     string
 	attempt int
 	rest    []byte // the buffered part of an unfinished line
-	open    bool   // a part of the line is shown already
+	open    bool   // whether a part of the unfinished line has already been printed
 }
 
 // maxLogLine is the length in bytes at which an unfinished line is printed anyway.

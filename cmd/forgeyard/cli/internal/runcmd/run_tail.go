@@ -52,7 +52,7 @@ type tail struct {
 	job     string
 	attempt int // the attempt that is being shown, or was shown last
 	busy    bool
-	unread  bool               // its log, or a part of it, could not be read
+	unread  bool               // whether the attempt's log, or a part of it, could not be read
 	later   time.Time          // when a later attempt was first seen
 	drain   context.CancelFunc // stops waiting for more output once the existing log is read
 	err     error

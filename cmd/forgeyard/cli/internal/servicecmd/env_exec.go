@@ -133,7 +133,7 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 // errReaderGone means that the reader of our output has exited. It does not wrap EPIPE, which would be mistaken for a lost daemon.
 var errReaderGone = errors.New("the output pipe was closed")
 
-// stop ends a command whose output nobody reads any more, and returns the status of a program that SIGPIPE has ended.
+// stop cancels a remote command whose output is no longer being read. It returns the exit status of a program that was killed by SIGPIPE.
 func (s session) stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

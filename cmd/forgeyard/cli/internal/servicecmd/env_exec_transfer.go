@@ -18,8 +18,8 @@ const (
 	// transferPause is how long no transfer is tried after one has failed. In a fleet older than 0.5.0, every transfer
 	// fails.
 	transferPause = 5 * time.Second
-	// confirmEvery limits how long one bulk transfer of output may last. The host hears from the client only when a transfer begins, and
-	// drops output after a minute of silence. A slow reader could otherwise make one transfer last longer than that.
+	// confirmEvery limits how long one bulk transfer of output may last. The host receives an acknowledgement from the client only when a transfer
+	// begins, and drops output after a minute of silence. A slow reader could otherwise make one transfer last longer than that.
 	confirmEvery = 10 * time.Second
 )
 

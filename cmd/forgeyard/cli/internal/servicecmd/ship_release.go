@@ -128,7 +128,9 @@ func (s *shipper) existingRelease(ctx context.Context, shipment *releasefiles.Sh
 		return r, release.ErrExists.Because("release %s %s exists with other files", s.project, s.version).
 			Hinted("a release never changes; choose a new --version, or leave the flag out")
 	}
-	if s.noDeploy { // No write follows that would wait for PostgreSQL's standby, so read the plan, which confirms that the release has been replicated.
+	// Wait until PostgreSQL's standby has the release. A deployment's own write would ensure that, but with --no-deploy no write follows, so read
+	// the shipment plan, which also waits for the standby.
+	if s.noDeploy {
 		if _, err := s.readPlan(ctx); err != nil {
 			return r, err
 		}

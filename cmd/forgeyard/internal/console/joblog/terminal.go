@@ -102,7 +102,7 @@ func (t *terminal) control(parameters string, final byte) {
 	var numbers []int
 	for p := range strings.SplitSeq(strings.ReplaceAll(strings.ReplaceAll(parameters, "::", ":"), ":", ";"), ";") {
 		n, err := strconv.ParseUint(p, 10, 16)
-		if err != nil && p != "" { // a private sequence
+		if err != nil && p != "" { // Ignore a sequence with invalid parameters, such as a terminal's private one.
 			return
 		}
 		numbers = append(numbers, int(n))
@@ -185,7 +185,7 @@ func sequenceLength(p []byte) int {
 		return 1
 	}
 	switch p[1] {
-	case ']', 'P', 'X', '^', '_': // a string, such as a title or a link's address
+	case ']', 'P', 'X', '^', '_': // These sequences carry a string, such as a window title or a link's address.
 		end := bytes.IndexAny(p[2:], "\a\x1b\n")
 		if end < 0 {
 			return len(p)

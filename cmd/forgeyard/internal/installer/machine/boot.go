@@ -37,7 +37,7 @@ func (s Shell) Boot(ctx context.Context, host string) (Boot, error) {
 	if b.ID == "" {
 		return b, fmt.Errorf("%s did not report its boot id", host)
 	}
-	// The ids also match if ssh reaches this machine through an address that is on none of its interfaces.
+	// Compare the boot IDs, which identifies this machine even if ssh reaches it through an address that is on none of its interfaces.
 	b.Local = b.ID == localBootID() || needsNoLogin(ctx, host)
 	return b, nil
 }
@@ -46,7 +46,7 @@ func (s Shell) Boot(ctx context.Context, host string) (Boot, error) {
 func localBootID() string {
 	kernel, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	stat, _ := os.ReadFile("/proc/1/stat")
-	const startTime = 19 // the index among the fields that follow the program's name
+	const startTime = 19 // the index of the start time in /proc/1/stat, counted from the field after the program's name
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
 	if len(fields) <= startTime {
 		return ""

@@ -68,7 +68,8 @@ type Machines interface {
 // State describes what is installed and running on a machine.
 type State struct {
 	Image string // the SHA-256 of the machine's forgeyard binary; "" if nothing is installed
-	// identifies the fleet and host name as which the machine was installed (see setup.HostFiles.Owner); empty if an early Forgeyard release installed it
+	// Owner identifies the fleet and the host name under which the machine was installed (see setup.HostFiles.Owner). It is empty if an early
+	// Forgeyard release installed the machine.
 	Owner    string
 	Platform string        // such as linux/amd64
 	Member   bool          // whether the machine's daemon has joined the cluster and has its Raft data
@@ -95,8 +96,8 @@ type State struct {
 
 // Process is the process of a unit.
 type Process struct {
-	Outdated   bool // its files have changed since the process started
-	OtherImage bool // it runs another binary than the one now installed on the machine
+	Outdated   bool // whether the unit's files have changed since the process started
+	OtherImage bool // whether the process runs a different binary from the one now installed
 }
 
 // Runs reports whether a unit is running.

@@ -158,7 +158,7 @@ func (f Facts) compareMachine(m Machine, overwrite bool) HostPlan {
 	return h
 }
 
-// planFiles returns the units whose files change.
+// planFiles adds the machine's file changes to the plan, and returns the systemd units whose files change.
 func (h *HostPlan) planFiles(overwrite bool) map[setup.Unit]bool {
 	m, changed := h.machine, map[setup.Unit]bool{}
 	for _, file := range m.Files {

@@ -13,7 +13,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// at returns an environment that is down, and has a backup.
+// at returns a test environment whose data is on the host named home. The environment is down, and has a backup.
 func at(name, home string, used ...string) service.Environment {
 	e := service.Environment{
 		Name: name, Data: &service.Data{Home: home, Volumes: []string{"files"}}, Live: &service.Rollout{ID: "live", Action: service.Deploy},

@@ -165,10 +165,10 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 	for _, host := range slices.Sorted(maps.Keys(replaced)) {
 		add(Succeed, host)
 	}
-	if moves { // The new snapshot tells the old server that it has a successor, so it precedes the first write of a site.
+	if moves { // In a move, back up before the sites accept writes, because the new snapshot tells the old server that it has been replaced.
 		add(ResumeBackups, "")
 		add(Revive, "")
-	} else { // A backup would compete with the restores for the processors.
+	} else { // Otherwise back up last, because a backup would compete with the restores for CPU time.
 		add(Revive, "")
 		add(ResumeBackups, "")
 	}

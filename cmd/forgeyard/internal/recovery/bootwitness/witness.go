@@ -48,7 +48,7 @@ type Witness struct {
 	cfg   Config
 	boots raftnode.Boots // boots is the record that this process read at its start.
 
-	// Set by Bind.
+	// These fields are set by Bind.
 	node  *raftnode.Node
 	start store.NodeProgress // this node's progress at startup; its Founded is zero if the node had no state
 

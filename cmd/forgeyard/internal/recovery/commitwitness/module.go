@@ -29,7 +29,7 @@ type Config struct {
 	ContinueOnLoss bool // recover a database that lacks commits without an operator
 }
 
-// Module connects the witness to the other nodes and to its file.
+// Module returns the daemon module that exchanges the record of acknowledged commits with the other nodes, and saves it to disk.
 func Module(host module.Host, cfg Config) module.Module {
 	w := cfg.Witness
 	var control membership.Control

@@ -35,7 +35,7 @@ type stateHash struct {
 
 func hashOf(s *fsm.State) stateHash { return stateHash{Index: s.View().Index, Hash: s.Hash()} }
 
-// Serve answers the other members.
+// Serve registers the RPC handler that returns the hash of this node's state to other members.
 func (r Replicas) Serve() {
 	r.Control.Handle(transport.FamilyControl, methodStateHash, func(context.Context, transport.Peer, []byte) (any, error) {
 		return hashOf(r.State()), nil
