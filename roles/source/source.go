@@ -38,7 +38,7 @@ func Steps() []Step { return coordinator.Steps() }
 
 // Options are for tests; the zero value is for production.
 type Options struct {
-	Transport http.RoundTripper // reaches the forges' APIs
+	Transport http.RoundTripper // the HTTP transport for requests to the forges' APIs
 	At        func(Step)        // called at each step; it may block to simulate a paused process
 	Limits    artifact.Limits   // the limits of a commit's tree
 }

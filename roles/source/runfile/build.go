@@ -23,7 +23,7 @@ func ReadBuild(path string, r io.Reader) (model.File, error) {
 // buildFields holds the fields that only a build file has. They are removed from the document, so that the rest decodes as a run file.
 type buildFields struct {
 	top  ron.Value
-	only map[int]ron.Value // by the job's index
+	only map[int]ron.Value // each job's `only` field, by the job's index
 }
 
 // takeBuildFields removes and returns the build fields. loosen must already have turned the document's jobs into a

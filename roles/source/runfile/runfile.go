@@ -62,7 +62,7 @@ func readYAML(path string, text []byte) (File, error) {
 	}
 	f, err := decode(path, v)
 	if located := (*ron.Error)(nil); errors.As(err, &located) {
-		// The values have line numbers, but there is no source text to quote in the error.
+		// Use only the error's summary, because the values have line numbers but no source text to quote.
 		err = errors.New(yamlfile.InYAMLTerms.Replace(located.Summary()))
 	}
 	return f, err

@@ -72,7 +72,7 @@ func (c *Coordinator) prune(ctx context.Context, g cluster.RoleGuard) (more bool
 			query.Affected(b, &statuses, `DELETE FROM forge.statuses WHERE ctid IN (
 				SELECT ctid FROM forge.statuses WHERE changed_at < (SELECT coordination.clock()) - $1::interval LIMIT $2)`, c.Retention, pruneBatch)
 		}
-		// The statuses of a removed repository get an hour to reach its forge.
+		// Stop sending a removed repository's commit statuses an hour after its removal.
 		const removed = `SELECT id FROM forge.repositories WHERE removed_at < coordination.clock() - interval '1 hour'`
 		b.Queue(`UPDATE forge.statuses SET due_at = NULL WHERE due_at IS NOT NULL AND repository_id IN (` + removed + `)`)
 		// Keep the last row of a removed repository if it has an agent pool. Otherwise a caller with limited permissions could escape the pool by adding the

@@ -67,7 +67,8 @@ func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (
 		if u.result().Settled || u.Build == "" {
 			done = append(done, u.IDs...)
 		}
-		// The coordinator of Forgeyard before 0.4.0 would finalise a pending status together with its build.
+		// Report these statuses only from feature version 4 on, because the coordinator of Forgeyard before 0.4.0 would finalise a pending status
+		// together with its build.
 		if f := c.Forges[u.Forge]; u.Build != "" && (f == nil || f.API != nil) && c.View().Feature >= fsm.Feature4 {
 			latest[place{u.RepositoryID, u.Commit, u.Environment}] = u
 		}

@@ -40,7 +40,8 @@ func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGua
 	case b.Event != model.PushEvent:
 		return nil, nil
 	case base == "" && b.isTopic():
-		// A branch that was only fast-forwarded to the default branch has no changes of its own, but it has never built the commits that it received.
+		// Compare a new topic branch with its merge base. If the commit is the merge base itself, treat all paths as changed: the branch has no
+		// changes of its own, but it has never built the commits that it received from the default branch.
 		if base, err = commit.MergeBase(calls, b.DefaultBranch); err != nil || base == commit.ID {
 			return nil, err
 		}

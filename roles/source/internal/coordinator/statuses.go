@@ -102,7 +102,8 @@ func (c *Coordinator) queueStatuses(q *pgx.Batch, b build, statuses ...status) {
 	var delay time.Duration
 	var onlyChanges bool
 	if f != nil && f.Rationed {
-		// Schedules build one commit again and again, and GitHub allows only 1,000 statuses per commit and context.
+		// For a scheduled build, send a status only if its state has changed. A schedule builds the same commit repeatedly, and GitHub allows only
+		// 1,000 statuses per commit and context.
 		delay, onlyChanges = pendingStatusDelay, b.Event == model.ScheduleEvent
 	}
 	statuses = slices.DeleteFunc(slices.Clone(statuses), func(s status) bool { return onlyChanges && s.State == model.StatusPending })

@@ -27,7 +27,8 @@ type gitHub struct {
 	app           *ghinstallation.AppsTransport // nil if the forge is accessed with a token instead of as an App
 	mu            sync.Mutex
 	installations map[string]*ghinstallation.Transport // by the repositories' owner
-	// by repository owner, because each App installation has its own rate limit; with a token there is one limiter, under ""
+	// limiters has one limiter for each repository owner, because each App installation has its own rate limit. With a token there is only one,
+	// under the key "".
 	limiters map[string]*rateLimiter
 }
 

@@ -129,7 +129,7 @@ func (p *packer) blob(o objects, e *entry, size int64) error {
 	if _, err := io.CopyBuffer(content, io.LimitReader(o, size), p.buffer); err != nil {
 		return err
 	}
-	_, err = o.Discard(1) // this fails if the content was cut short
+	_, err = o.Discard(1) // Skip the newline after the content. That fails if the content was cut short.
 	return err
 }
 

@@ -36,7 +36,7 @@ type Base struct {
 	files  map[string]entry // by path
 }
 
-// has returns the base's entry if it equals e. A submodule's own entry is only a folder.
+// has returns the base's entry at e's path, and reports whether it equals e. A submodule's commit is not compared, because its own entry only creates a folder.
 func (b *Base) has(e entry) (entry, bool) {
 	if b == nil {
 		return e, false
