@@ -34,7 +34,7 @@ func TestVolumeOnItsOwnDiskIsMeasured(t *testing.T) {
 	m.deploy(m.instance("1", "", model.Service{Run: fill, Volumes: map[string]string{"db": "db"}}, nil), 0)
 	m.until("the disk is full", func() bool { return strings.Contains(m.output(5), "No space left") })
 
-	m.stopLink() // a new connection makes the host measure its disks at once
+	m.stopLink() // Restart the link, because a new connection makes the host measure its disks at once.
 	m.startLink()
 	var disks []model.Disk
 	m.until("the report of both disks", func() bool { m.with(func() { disks = m.disks }); return len(disks) == 2 && disks[1].Contents != nil })

@@ -68,7 +68,7 @@ func TestHostRevertsAnUncommittedRolloutWhenOrdersStopArriving(t *testing.T) {
 			<-time.After(8 * time.Second)
 		}
 		s.answers("2")
-		s.send(s.orders[shop]) // Repeating an order does not extend the time for which the host stays in the rollout.
+		s.send(s.orders[shop]) // Resend the same order, which must not postpone the timeout after which the host reverts.
 		<-time.After(3 * time.Second)
 		s.answers("1")
 		require.Contains(t, s.advance(r, model.Committed).Failure, "token expired")

@@ -74,7 +74,7 @@ type Host struct {
 	cfg        Config
 	stopLink   func()
 	stopKeeper func(planned bool)
-	hidden     string // see HideCapability
+	hidden     string // a capability that the keeper pretends to lack
 
 	mu       sync.Mutex
 	machine  *machine // the machine of the current boot

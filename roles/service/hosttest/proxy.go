@@ -36,7 +36,7 @@ type system struct {
 
 	mu        sync.Mutex
 	lastFD    int
-	addresses map[int]string // by descriptor
+	addresses map[int]string // the listening address of each file descriptor
 	servers   []*server
 }
 

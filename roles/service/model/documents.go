@@ -32,7 +32,7 @@ type Host struct {
 	// Disks lists the host's file systems with their free space. It is set while the host is connected, unless the host
 	// or its daemon runs a Forgeyard release that is too old to report them.
 	Disks []Disk `json:"disks,omitempty"`
-	// Usage is set under the same conditions as Disks.
+	// Usage is the host's CPU and memory usage. It is set while the host is connected, unless the host or its daemon is too old to report it.
 	Usage *Usage `json:"usage,omitempty"`
 	// Notes explain how a change of the host's labels affects the data of environments. They appear only in the
 	// response to that change.

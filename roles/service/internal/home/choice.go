@@ -26,7 +26,7 @@ type Choice struct {
 	Former []string `json:"former,omitempty"`
 	// Pending is true while the home must not start the service yet, because one of the hosts in Former is connected.
 	Pending  bool `json:"pending,omitempty"`
-	Restored bool `json:"restored,omitempty"` // see wire.Home
+	Restored bool `json:"restored,omitempty"` // true if Host got the data through the restore or move in Rollout
 }
 
 // Fleet is what the coordinator knows about the hosts.
@@ -67,7 +67,7 @@ func (c Choice) Adopt(f Fleet) Choice {
 		if r := f.Reports[host].Home; r != nil && r.Number > c.Number && c.trusts(host, f) {
 			c = Choice{
 				Host: r.Host, Number: r.Number, Generation: c.Generation, Rollout: r.Rollout, Request: c.Request, Former: c.former(r.Host, f),
-				Restored: r.Restored, Pending: true, // the old home may have stored the record, and still be stopping
+				Restored: r.Restored, Pending: true, // Pending is set because the previous home host may still be stopping the service.
 			}
 		}
 	}

@@ -112,8 +112,8 @@ func (h Host) nextSwap(a Activity) SwapAction {
 	return SwapBegin
 }
 
-// Follow applies the part of an order that concerns the data.
-// If the host must not run the service on its current volumes, Follow removes the live revision from the order and returns true.
+// Follow updates h from the desired state o that the coordinator has sent. If the host must not run the service on its current volumes, Follow removes the live
+// revision from o and returns true.
 func (h *Host) Follow(o *wire.Order, cluster string) (barred bool) {
 	h.Generation, h.Stop = o.Stamp.Generation, h.Stop.follow(o)
 	h.Record, h.Lost = h.Record.In(cluster).follow(o.Home, cluster, h.Swap)

@@ -26,7 +26,8 @@ func (r Record) In(cluster string) Record {
 	return r
 }
 
-// follow returns the record updated by an order, and whether the order shows that the host has lost its data. The parameter swap is Host.Swap.
+// follow returns the record updated with the coordinator's choice of the home host, and whether that choice shows that this host has lost its data. The
+// parameter swap is the id of the restore whose volumes are provisionally in place, or "".
 func (r Record) follow(ordered *wire.Home, cluster, swap string) (_ Record, lost bool) {
 	switch {
 	case ordered == nil || ordered.Number <= r.Number:
@@ -44,7 +45,8 @@ func (r Record) follow(ordered *wire.Home, cluster, swap string) (_ Record, lost
 // Elsewhere reports whether another host holds the data.
 func (r Record) Elsewhere() bool { return r.Host != "" && !r.Here }
 
-// Outdates reports whether this host is the home although the order does not say so, as after a restore of the database.
+// Outdates reports whether this host has recorded itself as the data's home, and the coordinator's choice is missing, older or conflicting. That happens after
+// a restore of the database.
 func (r Record) Outdates(ordered *wire.Home) bool {
 	if !r.Here {
 		return false
@@ -60,8 +62,8 @@ type Stop struct {
 	Home       uint64 `json:"home"` // the sequence number of the home choice when the service was stopped
 }
 
-// follow returns the Stop updated by an order. A database that was restored meanwhile does not know whether the new home has
-// started, so the stop then lasts until a host's record or a person has chosen a home.
+// follow returns the Stop that applies after the coordinator has sent o. A database that was restored meanwhile has no record of whether the data's new host
+// has started. The service then stays stopped until a host's record or an operator has chosen a home host.
 func (s Stop) follow(o *wire.Order) Stop {
 	var home uint64
 	if o.Home != nil {

@@ -13,7 +13,7 @@ import (
 type Volume struct {
 	Inode   uint64 `json:"inode"`             // the inode of its folder, which differs if the disk is not mounted
 	Filled  bool   `json:"filled,omitempty"`  // it had files when the host last looked
-	Scratch bool   `json:"scratch,omitempty"` // the service has emptied it before, and may have done so again just before a crash
+	Scratch bool   `json:"scratch,omitempty"` // the service has emptied the volume before, and may have done so again just before a crash
 	Lost    bool   `json:"lost,omitempty"`
 }
 

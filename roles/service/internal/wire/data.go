@@ -44,7 +44,7 @@ const (
 	Stopped HandoverStep = "stopped" // the service has ended, and does not start again, even after a reboot, until an order says so
 )
 
-// Handover is the old home's part in a restore or a move to another host.
+// Handover tells the host that has held the data (the old home) which step to take in a restore or a move to another host.
 type Handover struct {
 	Rollout string       `json:"rollout"`
 	Step    HandoverStep `json:"step"`
@@ -67,7 +67,7 @@ type Repository struct {
 	Values map[string]string `json:"values"` // the values of the stored secrets, by name
 
 	Origin   restic.Origin  `json:"origin,omitzero"`    // the origin to record in a new snapshot
-	Extra    bool           `json:"extra,omitempty"`    // see restic.Snapshot
+	Extra    bool           `json:"extra,omitempty"`    // the caller may not delete snapshots, so retention counts the new one separately
 	Last     model.Snapshot `json:"last,omitzero"`      // the last snapshot that the fleet has recorded
 	Restored bool           `json:"restored,omitempty"` // true if the fleet's database has been restored since Last was recorded
 	Doubts
@@ -132,7 +132,7 @@ type BackupResult struct {
 	Snapshots  []model.Snapshot `json:"snapshots,omitempty"` // the most recent of the snapshots that are kept, newest first
 	Older      int              `json:"older,omitempty"`     // the number of kept snapshots that are not listed in Snapshots
 	Took       time.Duration    `json:"took,omitempty"`
-	Shrunk     string           `json:"shrunk,omitempty"` // see Doubts
+	Shrunk     string           `json:"shrunk,omitempty"` // a warning that the snapshot is less than half as large as an earlier one
 	// Oversized says that the snapshot has volumes which other backups leave out, so later ones are not compared with it.
 	Oversized bool `json:"oversized,omitempty"`
 	// The following fields are set only if Repository.Histories is set.

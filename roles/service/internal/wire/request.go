@@ -77,7 +77,7 @@ type Answer struct {
 	Error  string        `json:"error,omitempty"`
 	Next   string        `json:"next,omitempty"`
 	Stream *StreamAnswer `json:"stream,omitempty"`
-	// See model.HostLog for these.
+	// The following fields describe one page of a log search, like those of the same names in model.HostLog.
 	Paged bool   `json:"paged,omitempty"`
 	More  bool   `json:"more,omitempty"`
 	Note  string `json:"note,omitempty"`

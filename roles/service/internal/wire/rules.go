@@ -35,7 +35,7 @@ type Access struct {
 	Addresses []string  `json:"addresses,omitempty"`
 	User      string    `json:"user,omitempty"`     // if empty, any user name is accepted
 	Password  *Verifier `json:"password,omitempty"` // if nil, no password is required
-	Origins   []string  `json:"origins,omitempty"`  // see model.Access
+	Origins   []string  `json:"origins,omitempty"`  // the sites whose CORS preflight requests the proxy answers without a password
 }
 
 // Maintenance answers 503 to all visitors but those with one of the addresses.

@@ -95,7 +95,7 @@ type Instance struct {
 	Revision model.Revision `json:"revision"`
 }
 
-// Order is what a host is to do about one environment.
+// Order is the complete desired state of one environment on one host, which the coordinator sends to that host.
 type Order struct {
 	Environment string   `json:"environment"` // PROJECT/NAME; each part matches [a-z0-9][a-z0-9._-]{0,63}
 	Stamp       Stamp    `json:"stamp"`
@@ -129,13 +129,13 @@ type Order struct {
 
 // Decision identifies the rollout that PostgreSQL has stored as live, with the instance that hosts should run.
 //
-// A host adopts a decision whose Number is above that of its own. Given a lower Number, or the same under another ID,
-// the database has lost what the host runs: the host HOLDS. It keeps its own decision, also as the prior instance of a
-// rollout, and keeps taking part in rollouts.
+// A host adopts a decision whose Number is higher than that of its current one. A lower Number, or the same Number with another ID, means
+// that the database has lost what the host runs. The host then "holds": it keeps its own decision, and continues to take part in rollouts,
+// with its own instance as the one to revert to.
 //
-// To adopt a decision whose instance is neither its candidate nor running, a host converges: it stages, starts, probes
-// and switches, without `before`, and retries with backoff while the old instance keeps serving. If a working instance
-// must be stopped for the attempt, the host tries once, and then reports GaveUp until the next decision.
+// If the instance of a new decision is neither running nor the host's rollout candidate, the host downloads, starts and probes it, and then switches to it. It
+// does not run `before`. It retries with backoff while the old instance keeps serving. If a working instance must be stopped for the attempt, the host tries
+// once, and then reports GaveUp until the next decision.
 type Decision struct {
 	ID       string    `json:"id,omitempty"` // the id of the rollout that went live; "" with Number 0 means that nothing was ever live
 	Number   uint64    `json:"number"`
@@ -205,7 +205,7 @@ type Report struct {
 	Exited  bool   `json:"exited,omitempty"`
 	Remains string `json:"remains,omitempty"`
 
-	Processes string          `json:"processes,omitempty"` // see model.HostStatus
+	Processes string          `json:"processes,omitempty"` // the healthy and desired copies of each process, such as "web 1/1, worker 2/2"
 	Switching bool            `json:"switching,omitempty"` // true until all workers of the serving instance have been steady
 	Commands  []CommandReport `json:"commands,omitempty"`
 

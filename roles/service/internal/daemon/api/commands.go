@@ -318,7 +318,7 @@ func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command
 	answer, err := a.Stream(ctx, host, c.Environment, question)
 	switch {
 	case err != nil:
-		// The rest of the output may still be on a host that is reconnecting to another daemon.
+		// The host is unreachable. Do not give up on a recent command's output, because the host may be reconnecting to another daemon.
 		answer.Unknown = c.FinishedAt != nil && time.Since(*c.FinishedAt) > time.Minute || c.State == model.CommandLost || c.State == model.CommandMissed
 		_ = backoff.Sleep(ctx, 10*pause)
 	case !c.State.Final() && (answer.Unknown || answer.End && len(answer.Chunks) == 0):

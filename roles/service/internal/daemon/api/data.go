@@ -43,7 +43,7 @@ func (p place) portNotes(uses map[string]string) (notes []string) {
 	return notes
 }
 
-// data describes the environment's volumes, home and backup. It returns nil if there is nothing to say.
+// data describes the environment's volumes, the host that holds them, and its backup. It returns nil if there is nothing to report.
 func (p place) data() *model.Data {
 	d := &model.Data{Home: p.Home.Host}
 	if p.Served != nil {

@@ -237,7 +237,7 @@ func pageOf(r *http.Request) (limit, before int, err error) {
 	return cmp.Or(limit, 50), before, err
 }
 
-// number reads a parameter as access.QueryInt does, except that these routes accept 0 and refuse with their own code.
+// number reads an integer query parameter from 0 to most, which defaults to usual. Unlike access.QueryInt, it accepts 0, and fails with model.ErrInvalid.
 func number(r *http.Request, name string, usual, most int) (int, error) {
 	query := r.URL.Query()
 	text := query.Get(name)

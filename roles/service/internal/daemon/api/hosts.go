@@ -62,7 +62,7 @@ func (a API) listHosts(_ http.ResponseWriter, r *http.Request) (int, model.HostL
 	return http.StatusOK, model.HostList{Meta: meta("HostList"), Hosts: hosts}, err
 }
 
-// $3 contains the labels and the label keys to remove.
+// labelSQL adds the labels $2 to the host $1, and creates the host if it is new. It removes the labels and the label keys in $3.
 const labelSQL = `
 INSERT INTO forge.hosts AS h (name, labels) VALUES ($1, $2)
 ON CONFLICT (name) DO UPDATE SET labels = ARRAY(

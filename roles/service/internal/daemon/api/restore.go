@@ -140,7 +140,7 @@ func (a API) mayChangeHome(p place, what string) error {
 	case p.Settings.HomeIsOff():
 		return model.ErrState.Because("%s has home: false, so each host has volumes of its own", p.Name).
 			Hinted("remove that line, and set the environment again")
-	// A restart that passes on a dependency's new address does not block the change, but only delays it.
+	// A running rollout blocks the change, unless it is only the automatic restart after a dependency's address has changed. That restart just delays it.
 	case p.Running != nil && p.Running.RequestedBy != record.ByAddress,
 		slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool { return r.Restore != nil }):
 		return model.ErrState.Because("%s has a rollout in flight", p.Name).Hinted("wait for it, or: forgeyard env abort %s", p.Name)

@@ -126,7 +126,7 @@ func (e *variableEdit) prepareSecrets(ctx context.Context) (err error) {
 	named := model.Revision{Service: model.Service{Secrets: e.in.SecretNames()}}
 	for _, name := range e.in.Unset {
 		if v, set := p.Variables[name]; set && !v.Secret && p.Serves() && slices.Contains(p.Live.Overlay.FileSecrets, name) {
-			named.Service.Secrets = append(named.Service.Secrets, name) // A plain variable of the same name has overridden this secret so far.
+			named.Service.Secrets = append(named.Service.Secrets, name) // The secret applies again, because the plain variable that overrode it is being unset.
 		}
 	}
 	if e.versions, err = e.api.newestSecrets(ctx, p.Name, named); err != nil {

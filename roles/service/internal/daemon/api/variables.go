@@ -34,9 +34,8 @@ func (a API) variableRoutes(environment string) []access.Route {
 	}
 }
 
-// findForVariables is like find, but also accepts a project's first environment before it exists, because `ship` creates and
-// deploys that in one step. The result then counts as deleted. In a project that has environments, an unknown name is more
-// likely a typing mistake.
+// findForVariables reads the named environment. It also accepts a project's first environment before it exists, because `ship` creates and deploys that in one
+// step. The result then counts as deleted. In a project that has environments, an unknown name is more likely a typing mistake.
 func (a API) findForVariables(ctx context.Context, name string) (place, error) {
 	if err := model.CheckName(name); err != nil {
 		return place{}, err

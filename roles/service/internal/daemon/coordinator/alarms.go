@@ -86,8 +86,8 @@ func alarmsOf(s record.Snapshot, counts []record.RequestCount, told map[string]s
 	return all
 }
 
-// diskAlarms is alarmsOf for the disks of hosts. The alarm of a disk that its host does not report stays as it is, because a keeper
-// may be restarting, and reports some disks only after it has started a container.
+// diskAlarms returns the alarms about the disks of hosts, keyed by their subjects in forge.conditions. An alarm stays unchanged while its host does not report
+// the disk: the keeper may be restarting, and reports some disks only after it has started a container.
 func diskAlarms(s record.Snapshot, told map[string]string) map[string]alarm {
 	prefixOf := func(host string) string { return alarmPrefix + host + " " + string(judge.TopicDisks) + " " }
 	alarmOf := func(subject string, d judge.Disk, unsettled bool) alarm {
@@ -170,7 +170,8 @@ type alarms struct {
 
 // news returns the subjects of the alarms whose change has lasted long enough to be announced.
 func (a *alarms) news(all map[string]alarm, byCause bool, now time.Time) (subjects []string) {
-	// A long gap since the last evaluation means that the database was unavailable, so the hosts could not report meanwhile.
+	// Restart the timing after a long gap since the last evaluation. Such a gap means that the database was unavailable, so the hosts could
+	// not report meanwhile.
 	if now.Sub(a.judgedAt).Abs() > 3*judgeEvery {
 		a.since = nil
 	}

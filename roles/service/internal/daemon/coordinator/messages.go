@@ -104,7 +104,7 @@ func (a alarm) message(s record.Snapshot) message {
 	return m
 }
 
-// cause lists the problems, beginning with those not yet announced. The description of an outage covers all the others.
+// cause returns the text that lists an alarm's problems, beginning with those not yet announced. For a new outage it describes only the outage.
 func (a alarm) cause() string {
 	if worst := a.problems[0]; worst.Down && !a.knows(worst) {
 		return worst.Detail

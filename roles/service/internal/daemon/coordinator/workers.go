@@ -36,7 +36,7 @@ type workers struct {
 	*loop.Pool[key]
 	loop   string
 	store  *store.Store
-	stored map[key]string // the rows of forge.environment_failures; nil: unknown
+	stored map[key]string // the failures as stored in forge.environment_failures, or nil if they are unknown
 }
 
 func newWorkers(name string, db *store.Store, pool *loop.Pool[key]) *workers {

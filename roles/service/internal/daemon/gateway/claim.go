@@ -62,14 +62,15 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 			return nil, err
 		}
 		claimed.Repository.Extra = o.Request.Extra
-		if o.Request.Extra || claimed.Repository.Problem(environment) != "" { // a keeper before 0.7.0 ignores both conditions, and would delete snapshots
+		if o.Request.Extra || claimed.Repository.Problem(environment) != "" {
+			// Clear the retention policy, because a keeper before 0.7.0 ignores both conditions, and would delete snapshots.
 			claimed.Repository.Keep = model.Keep{}
 		}
 		claimed.Timeout = o.Backup.Tasks()[o.Task].Timeout
 	} else if o.Task != "" {
 		claimed.Timeout = o.Revision.Service.Tasks[o.Task].Timeout
 	}
-	if claimed.Repository != nil && o.Held != nil { // the host backs up with its own revision
+	if claimed.Repository != nil && o.Held != nil { // A restored database has lost the host's revision, so let the host back up with the one that it runs.
 		o.Instance = claim.Instance
 		o.Revision.ID, o.Revision.Version = "", *o.Held
 	}

@@ -39,7 +39,8 @@ type exchanger struct {
 	savedAt  time.Time                        // when the request counts were last saved
 	rollouts map[string]record.OrderedRollout // the rollouts that the most recently read orders refer to
 	suspects suspects
-	// These are the last errors of side tasks, whose failure does not block the main transaction.
+	// These fields hold the last errors that do not block the main transaction: of storing reports, sending orders, saving request counts and dropping the
+	// counts of deleted environments.
 	refused, withheld, unsavedCounts, staleCounts error
 }
 
@@ -59,7 +60,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 		if err != nil && ctx.Err() == nil {
 			actors.Report(ctx, fmt.Errorf("exchange the hosts' reports and orders: %w", err))
 			x.dropLinksInOutage()
-			wake = nil // wait for the timer
+			wake = nil // After a failure, ignore wake-ups and retry only when the timer fires.
 		} else {
 			x.saveCounts(ctx)
 			busy = x.forgetDeleted(ctx) || busy
@@ -161,7 +162,7 @@ type batch struct {
 	ended   []string
 	news    bool // the batch has changes that concern the coordinator
 
-	needsPeers   bool // a host reports a service that is not serving there
+	needsPeers   bool // a host has a service that is not serving, and so needs the other hosts' readiness
 	newReadiness bool // true if a host's readiness has changed, and the host waits for the next list of its peers to confirm that
 }
 

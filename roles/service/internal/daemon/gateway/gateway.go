@@ -263,7 +263,8 @@ func (l *link) receiveReport(r wire.Report) error {
 		if len(l.reported) > maxEnvironments {
 			return fmt.Errorf("the host reports more than %d environments", maxEnvironments)
 		}
-	case !ordered && len(l.idle) >= maxEnvironments: // keepers of 0.3.0 report every environment that they have ever had
+	case !ordered && len(l.idle) >= maxEnvironments:
+		// Drop the excess without an error, because keepers of 0.3.0 report every environment that they have ever had.
 		return nil
 	default:
 		l.idle[r.Environment] = true

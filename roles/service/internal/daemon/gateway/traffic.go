@@ -65,7 +65,7 @@ func (x *exchanger) saveCounts(ctx context.Context) {
 	if time.Since(x.savedAt) < saveCountsEvery {
 		return
 	}
-	if time.Since(x.savedAt) > time.Minute { // nothing has been counted since the failure
+	if time.Since(x.savedAt) > time.Minute { // Clear an old error, because there have been no counts to save since.
 		x.unsavedCounts = nil
 	}
 	t := &x.Traffic

@@ -173,7 +173,8 @@ func (a *attempt) noteFailure(err error) {
 	pause = max(pause, time.Until(a.notBefore))
 	s.Error, s.RetryAt = store.Text(reason, 1000), a.now().Add(pause)
 	quietRefusals := 0
-	if a.Certificate != nil && a.now().Before(a.Certificate.NotAfter) { // the current certificate is valid for weeks, and the renewal is retried in two minutes
+	if a.Certificate != nil && a.now().Before(a.Certificate.NotAfter) {
+		// Do not notify about the first refusal: the current certificate is still valid, and the renewal is retried in two minutes.
 		quietRefusals = 1
 	}
 	s.Alarm = s.Alarm || s.Refusals > quietRefusals || s.Failures > quietFailures || pause > time.Hour

@@ -154,8 +154,8 @@ func (p Place) regainHost(absent []model.Host) string {
 	return "bring " + record.Names(namesOf(absent)) + " back; if that is not possible, " + advice
 }
 
-// judgeRequests evaluates the error rate, except during a rollout and its watch, which do that themselves. The
-// condition for a recovery is stricter than the absence of a failure.
+// judgeRequests evaluates an environment's rate of failed requests, except during a rollout and its watch period, which check that rate themselves. To count as
+// recovered, the service must meet a stricter condition than merely not failing.
 func (p Place) judgeRequests(j *Judgement, counts []record.RequestCount) {
 	since := *p.Live.FinishedAt
 	if n := p.Newest; n != nil && (n.State == model.Reverted || n.State == model.Failed) && n.FinishedAt.After(since) {

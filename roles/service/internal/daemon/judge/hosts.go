@@ -67,7 +67,7 @@ func (p Place) hostProblem(h model.Host) Problem {
 		return serviceFailure(CodeHolds, "%s runs %s, from a rollout that the database lacks", h.Name, cmp.Or(r.Version, "nothing"))
 	case !h.Present:
 	case p.Deleted || !p.Member(h):
-		if !ordered && r.Serving != "" { // the host serves without an order, so no rollout reaches it
+		if !ordered && r.Serving != "" { // The host still serves, but the coordinator sends it no desired state, so no rollout reaches it.
 			return serviceFailure(CodeNotSwitched, "%s serves %s without the environment's labels, as after host remove or a restore", h.Name, r.Version)
 		}
 	case r.Serving != p.Live.Instance && p.isCatchingUp(h.Name):

@@ -53,8 +53,8 @@ type Judgement struct {
 	Environment *record.Environment // nil if only a host knows the environment
 	State       model.HealthState   // empty if the environment is not meant to run anything
 	Problems    []Problem           // the most urgent first
-	// Unsettled has the topics that are not certainly healthy, even without a problem.
-	// Their alarms stay open, so that a service which hovers around a threshold does not cause repeated notifications.
+	// Unsettled holds the alarm topics that have no problem now, but have not clearly recovered either. Their alarms stay open, so that a service which hovers
+	// around a threshold does not cause repeated notifications.
 	Unsettled map[Topic]bool
 	// Changing is set while a rollout or its watch period monitors the service. Those send their own notifications.
 	Changing bool

@@ -1,7 +1,7 @@
 // This file gives an environment the new address of an environment that it depends on through `uses`.
 //
-// A restart does that without an outage, but would end the live rollout's post-deployment watch period.
-// So during a watch the orders carry the new address, the hosts start the watched processes again in place, and the restart follows the watch.
+// A restart rollout does that without an outage, but would cut short the watch period that follows a deployment. During that period the new address is
+// therefore sent directly to the hosts, which restart the watched processes in place. The restart rollout follows once the period is over.
 
 package plan
 
@@ -58,8 +58,8 @@ func (p *Planner) newAddresses() map[string]string {
 	return nil
 }
 
-// watched reports whether the watch of the live rollout is still running.
-// Before feature version 7 a daemon might drop the addresses from an order, so watched always returns false then.
+// watched reports whether the live rollout's watch period is still running. It returns false before feature version 7, because an older daemon might not
+// forward the new addresses that hosts are sent during that period.
 func (p *Planner) watched() bool {
 	length := p.Live.Policy.WatchTime()
 	if p.term.Feature < fsm.Feature7 || length == 0 {
@@ -69,7 +69,8 @@ func (p *Planner) watched() bool {
 	return p.Live.FinishedAt == nil || p.age(*p.Live.FinishedAt) < length || slices.ContainsFunc(p.snapshot.Hosts, watches)
 }
 
-// addressesInPlace returns record.Wanted.Addresses for a host. A host that has got new addresses keeps them until the restart.
+// addressesInPlace returns the new addresses of dependencies that a host must apply during the watch period, without a rollout, or "" if there are none. Once a
+// host has been sent such addresses, it continues to get them until the restart rollout.
 func (p *Planner) addressesInPlace(host string) string {
 	if !p.Serves() || len(p.Live.Revision.Uses) == 0 {
 		return ""

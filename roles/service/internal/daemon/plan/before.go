@@ -22,8 +22,8 @@ func runsBefore(r *record.Rollout) bool {
 	return r.Action == model.Deploy && r.Instance == r.ID && len(r.Revision.Service.Before) > 0
 }
 
-// ordersBefore reports whether the order of the rollout's i-th host includes `before`. That stops once the candidate starts,
-// because the first host may be left out from then on, and the next one must not repeat the command.
+// ordersBefore reports whether the rollout's i-th host is told to run the `before` command. Only the first host is, and only until the new revision starts.
+// From then on that host may be dropped from the rollout, and the next one must not repeat the command.
 func ordersBefore(r *record.Rollout, i int) bool {
 	return i == 0 && runsBefore(r) && (hasRunNothing(r) || r.Progress.Phase == model.Before)
 }

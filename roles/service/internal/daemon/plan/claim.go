@@ -147,7 +147,7 @@ func (p admission) claim(r *record.Rollout) {
 	if p.Live != nil {
 		r.Progress.Replaces = &record.Replaced{Version: p.Live.Revision.Version, Revision: p.Live.Revision.ID}
 	}
-	r.Progress.Addresses, _ = p.addresses(r) // only a rollback can lack an address here
+	r.Progress.Addresses, _ = p.addresses(r) // The problem is ignored, because only a rollback can get this far with a missing address.
 	if p.term.Feature >= fsm.Feature7 {
 		r.Progress.OtherPorts, _ = p.snapshot.OtherPorts(p.Name, r.Revision.Uses)
 	}
@@ -170,7 +170,8 @@ func (p admission) overrule(r *record.Rollout) {
 	if running := p.Running; running == nil {
 		p.enter(r, model.Stage)
 	} else {
-		r.Progress.Phases = []model.PhaseStart{{Phase: model.Stage, At: p.now()}} // only one rollout can be stored as running
+		// Record only the phase's start, because another rollout is running, and only one can be stored as running.
+		r.Progress.Phases = []model.PhaseStart{{Phase: model.Stage, At: p.now()}}
 		if running.Progress.Phase != model.Revert {
 			f := p.failure(running)
 			if f.blameless {

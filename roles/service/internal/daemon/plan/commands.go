@@ -39,7 +39,7 @@ type CommandChanges struct {
 	Updated   []CommandUpdate
 	Added     []record.Command
 	Schedules []record.Schedule
-	// The entries of Schedules that were moved back after the clock ran ahead; their due times from NextAt on were not really missed.
+	// Rewound lists the entries of Schedules that were moved back after the clock had run ahead. Their due times from NextAt on were not really missed.
 	Rewound   []record.Schedule
 	Removed   []string // the names of removed tasks
 	Backup    *record.LastBackup
@@ -129,7 +129,7 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 		if report.Backup != nil && model.IsBackupTask(c.Task) {
 			p.recordBackup(*report.Backup, c.RequestedAt)
 		}
-	// A backup on a former home host must not block the new home until its lease expires.
+	// Give up on a backup whose host is absent and no longer holds the data. It would block backups on the new host until its lease expired.
 	case running && model.IsBackupTask(c.Task) && p.Waits(c.Host) && !p.hosts[c.Host].Present:
 		c.State, c.Reason = model.CommandLost, c.Host+" is absent, and is no longer the home"
 	case running && p.removed(c.Host):

@@ -1,4 +1,4 @@
-// This file decides when an environment's home changes. Package home has the rules of such a change.
+// This file decides when another host becomes the one that holds an environment's data (its home). Package home has the rules of such a change.
 
 package plan
 
@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// homePlanner decides which host is an environment's home, and updates the planner's environment in place.
+// homePlanner decides which host holds an environment's data (its home), and updates the planner's environment in place.
 type homePlanner struct{ *Planner }
 
 // update changes the home host according to the hosts' reports and the operator's request.
@@ -67,7 +67,7 @@ func (p homePlanner) chooseFirst() {
 	}
 }
 
-// hasYielded reports whether a former home host has stopped the service, in response to an order that names the current home.
+// hasYielded reports whether a host that used to hold the data has stopped the service, after being told which host holds the data now.
 func (p homePlanner) hasYielded(host string) bool {
 	order, report := p.Orders[host], p.Reports[host]
 	return order.Wanted.Leave && order.Wanted.Home.Number == p.Home.Number && report.Left && report.Stamp.Compare(order.Stamp) >= 0

@@ -56,7 +56,8 @@ func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	if r.Restore != nil || p.age(p.term.Since) < reconnectTime {
 		return false
 	}
-	// A coordinator of 0.8.0 or older would order `before` again from the next host, if it took over afterwards.
+	// The first `required` hosts must stay in the rollout. Before feature version 9 those are all hosts that were told to start the new revision. Otherwise a
+	// coordinator of 0.8.0 or older that took over would run `before` again on the next host.
 	required := r.Progress.Applying
 	if r.Progress.Phase == model.Before {
 		required = 1
@@ -132,7 +133,8 @@ func (p *Planner) leaveOutOfWatch() *record.Rollout {
 	return &next
 }
 
-// isLeftOut reports whether the live rollout has left a host out. Such a host catches up, and its watch does not count.
+// isLeftOut reports whether the live rollout has left a host out. Such a host switches to the live revision later, and the result of its
+// watch period is ignored.
 func (p *Planner) isLeftOut(host string) bool {
 	return p.Live != nil && slices.Contains(p.Live.Progress.Absent, host)
 }

@@ -1,4 +1,4 @@
-// This file plans the old home's part of a restore or a move to another host.
+// This file plans what the host that has held the data so far (the old home) must do in a restore or a move to another host.
 
 package plan
 
@@ -18,7 +18,7 @@ type oldHome struct {
 	r *record.Rollout
 }
 
-// said returns what the old home has reported about the rollout.
+// said returns the progress that the data's previous host has reported for this rollout, or the zero value.
 func (o oldHome) said() wire.HandoverReport {
 	if h := o.p.Reports[o.r.Progress.OldHome].Handover; h != nil && h.Rollout == o.r.ID {
 		return *h
@@ -26,7 +26,7 @@ func (o oldHome) said() wire.HandoverReport {
 	return wire.HandoverReport{}
 }
 
-// order returns what the old home is to do, or the zero value.
+// order returns the hand-over step that the data's previous host must take, or the zero value if there is none.
 func (o oldHome) order() wire.Handover {
 	if o.r.Progress.OldHomeStep == "" || o.r.Progress.Phase == model.Revert {
 		return wire.Handover{}
@@ -79,7 +79,7 @@ func (o oldHome) lackOfSpace() string {
 	return fmt.Sprintf("the volumes take %s, and on %s %s; free space there, and move again", units.Bytes(needed), o.r.Restore.To, disks[0])
 }
 
-// down reports whether the old home was stopped for a rollout that reverts, and has not confirmed that it serves again.
+// down reports whether the data's previous host was told to stop the service for a rollout that is now reverting, and has not confirmed that it serves again.
 func (o oldHome) down() bool {
 	p, old := o.p, o.r.Progress.OldHome
 	if o.r.Progress.OldHomeStep != wire.Stopped || o.r.Restore.OldHomeIsOff && !p.hosts[old].Present {

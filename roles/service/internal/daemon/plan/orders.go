@@ -1,4 +1,4 @@
-// This file derives each host's order from an environment's rows alone.
+// This file derives each host's order, which is the desired state of an environment on that host, from the environment's database rows alone.
 
 package plan
 
@@ -16,10 +16,10 @@ import (
 // failover of the coordinator.
 const renewEvery = record.TokenTTL / 6
 
-// orderPlanner derives the orders.
+// orderPlanner computes the desired state (the order) that is sent to each host of an environment.
 type orderPlanner struct{ *Planner }
 
-// Order is the new order of a host.
+// Order is a new desired state of an environment, for one host.
 type Order struct {
 	Host   string        `json:"host"`
 	Wanted record.Wanted `json:"wanted"`
@@ -55,7 +55,7 @@ func (p orderPlanner) orders() (stamp []Order, done []string) {
 	return stamp, done
 }
 
-// wanted returns a host's order, and whether the host belongs to the environment or its rollout.
+// wanted returns the environment's desired state on a host, and whether the host belongs to the environment or its rollout.
 func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 	if p.IsConsole() {
 		member = p.servesConsole(h)

@@ -24,8 +24,8 @@ const (
 type phase struct {
 	name    model.Phase
 	step    model.Step                  // the step that the hosts must reach
-	hosts   func(r *record.Rollout) int // how many hosts must reach step while the others stay prepared; nil means all
-	oldHome wire.HandoverStep           // the step that the old home must reach
+	hosts   func(r *record.Rollout) int // returns how many hosts must reach step, while the others stay at Prepared; nil means all
+	oldHome wire.HandoverStep           // the step that the data's previous host must reach
 	slow    bool                        // true if restic or `load` runs in this phase, so that the backup's time limit is added to the timeout
 
 	needed  func(r *record.Rollout) bool // reports whether the phase applies; nil means always
@@ -147,8 +147,9 @@ func restoreTime(r *record.Rollout) time.Duration {
 	return r.Restore.Backup.TimeLimit() + time.Duration(2*r.Revision.Service.Drain)
 }
 
-// orderedStep is like stepOf, but orders one further step if the rollout has a single host, which has no other host to wait for. That saves two round trips.
-// It is safe because the steps ordered early only check. The host starts the candidate, and commits to it, only after that phase is stored.
+// orderedStep returns the step that the rollout's i-th host is told to reach. The only host of a rollout has no other to wait for, so it may go one step beyond
+// the current phase, which saves two round trips. That is safe because those steps only check. The host still starts the new revision, and commits to it, only
+// after that phase is stored.
 func orderedStep(r *record.Rollout, i int) model.Step {
 	switch phase := r.Progress.Phase; {
 	case !goesAhead(r):

@@ -128,20 +128,21 @@ func (p *Planner) notInFuture(t time.Time) time.Time {
 // age returns how long ago a stored time was.
 func (p *Planner) age(t time.Time) time.Duration { return p.now().Sub(p.notInFuture(t)) }
 
-// report returns what a host has said about a rollout under this epoch. An older report may be outdated.
+// report returns a host's last report, and whether that is about rollout r and was made under this coordinator's epoch. An older report may be outdated.
 func (p *Planner) report(r *record.Rollout, host string) (wire.Report, bool) {
 	report := p.Reports[host]
 	return report, report.Rollout == r.ID && report.Stamp.Generation == p.term.Generation && report.Stamp.Epoch == p.term.Epoch
 }
 
-// lost reports whether this coordinator has seen a host disconnected for as long as a host stays in a rollout without a new order (record.TokenTTL).
+// lost reports whether a host is unknown, or has been disconnected under this coordinator for longer than record.TokenTTL. That is the timeout after which a
+// host reverts an uncommitted rollout by itself.
 func (p *Planner) lost(host string) bool {
 	h, known := p.hosts[host]
 	return !known || !h.Present && h.LastSeen != nil && p.now().Sub(later(*h.LastSeen, p.term.Since)) > record.TokenTTL
 }
 
-// removed reports whether an operator has removed a host, and so has declared that nothing runs there any more. A host that has
-// been labelled since under the same name has never connected.
+// removed reports whether an operator has removed a host, and so has declared that nothing runs there any more. That includes a host that was labelled again
+// under the same name, but has not connected since.
 func (p *Planner) removed(host string) bool {
 	h := p.hosts[host]
 	return !h.Present && h.LastSeen == nil

@@ -92,7 +92,8 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 		return
 	case r.Progress.Phase == model.BackUp && p.awaitBackups(r):
 		return
-	case r.Progress.Phase == model.Fetch && r.Action == model.Restore && p.snapshot.AwaitsUsedRestore(r): // The service could not start yet.
+	case r.Progress.Phase == model.Fetch && r.Action == model.Restore && p.snapshot.AwaitsUsedRestore(r):
+		// Wait, because the service could not start while an environment that it uses is being restored.
 		return
 	default:
 		p.next(r)
@@ -167,9 +168,8 @@ func (p *rolloutPlanner) chosen(r *record.Rollout) bool {
 	return !automatic && r.Action != model.Restart && !r.RequestedAt.Before(p.term.Since)
 }
 
-// downgrades reports whether the rollout would replace a newer revision on a host although nobody has asked for that. A
-// restored database has old requests, and also old reports, which hide the newer revision until the hosts answer in the first
-// phase.
+// downgrades reports whether the rollout would replace a newer revision on a host although nobody has asked for that. That can happen when a database restore
+// brings back an old request. The restored host reports are old too, so the newer revision shows only when the hosts answer in the first phase.
 func (p *rolloutPlanner) downgrades(r *record.Rollout, host string) bool {
 	report, fresh := p.report(r, host)
 	runsNewer := p.Holds(report) && report.Decision != p.LiveID && report.Revision != r.Revision.ID

@@ -27,10 +27,10 @@ type LastBackup struct {
 	// The following are stored from feature version 8 on.
 	Origin   restic.Origin `json:"origin,omitzero"` // the position of the snapshot Taken in the repository's history
 	Fork     restic.Fork   `json:"fork,omitzero"`
-	Overrule bool          `json:"overrule,omitempty"` // see wire.Repository
+	Overrule bool          `json:"overrule,omitempty"` // an operator has accepted this backup history over its rivals; see wire.Repository
 }
 
-// In returns what the record says about the given backup repository.
+// In returns b if it describes the given backup repository, and otherwise an empty record for that repository.
 func (b LastBackup) In(repository string) LastBackup {
 	if b.Repository != repository {
 		return LastBackup{Repository: repository}

@@ -136,7 +136,7 @@ func (s Snapshot) Runners(e *Environment, task string) (names []string) {
 	}
 	t := e.Tasks()[task]
 	hosts := s.Adopted(e)
-	// A home host keeps serving even if a restored database has lost its revision, so its data must still be backed up.
+	// Run a backup on the host that holds the data even if a restored database has lost that host's revision, because the host keeps serving.
 	if home := s.Host(e.Home.Host); model.IsBackupTask(task) && TakesWork(home) && e.Holder() == home.Name {
 		hosts = []model.Host{home}
 	}

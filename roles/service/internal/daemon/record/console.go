@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// IsConsole reports whether e stands for the console's public name.
+// IsConsole reports whether e is the pseudo-environment through which hosts serve the console's public domain name.
 func (e *Environment) IsConsole() bool { return e.Name == wire.ConsoleSite }
 
 // ConsoleName returns the name that hosts are to serve, or "".

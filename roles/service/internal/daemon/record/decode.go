@@ -28,7 +28,7 @@ func queueRows[T any](r reader, what string, list *[]T, scan pgx.RowToFunc[T], s
 	r.batch.Queue(sql, r.environment).Query(decodeRows(r.unreadable, what, list, scan))
 }
 
-// QueueReadable is query.Structs for a query that has a column named environment. It leaves out the rows that cannot be
+// QueueReadable queues a query, and stores its rows in list as structs. The query must have a column named environment. It leaves out the rows that cannot be
 // decoded, and records their errors in unreadable, by environment. The parameter what describes such a row in the error.
 func QueueReadable[T any](b *pgx.Batch, unreadable map[string]error, what string, list *[]T, sql string, args ...any) {
 	b.Queue(sql, args...).Query(decodeRows(unreadable, what, list, pgx.RowToStructByPos[T]))

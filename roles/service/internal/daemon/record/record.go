@@ -149,11 +149,11 @@ func (r Rollout) Document() model.Rollout {
 	return doc
 }
 
-// Wanted is a host's order as it is stored: it has the ids of rollouts in place of their revisions.
+// Wanted is the desired state of an environment on one host (an order), as it is stored: it has the ids of rollouts in place of their revisions.
 type Wanted struct {
 	Live    string     `json:"live,omitempty"` // the id of the rollout that went live last
 	Number  uint64     `json:"number,omitempty"`
-	Runs    bool       `json:"runs,omitempty"` // the host should run the instance of that rollout
+	Runs    bool       `json:"runs,omitempty"` // whether the host should run the instance of the rollout Live
 	Leave   bool       `json:"leave,omitempty"`
 	Rollout string     `json:"rollout,omitempty"` // the rollout in progress
 	Step    model.Step `json:"step,omitempty"`
@@ -174,7 +174,7 @@ type Wanted struct {
 	TrackVolumes bool   `json:"track_volumes,omitempty"`
 	Addresses    string `json:"addresses,omitempty"` // pairs NAME=ADDRESS, which replace those of the live instance
 
-	// LeftOut is set from feature version 9 on. See wire.Decision.
+	// LeftOut is true if the host is excluded from the live rollout's watch period. It is set from feature version 9 on.
 	LeftOut bool `json:"left_out,omitempty"`
 	// Rules is the digest of the access rule and the maintenance. They need feature version 9.
 	Rules string `json:"rules,omitempty"`
@@ -183,7 +183,7 @@ type Wanted struct {
 	Editions    wire.Editions `json:"editions,omitzero"`
 }
 
-// Order is a row of forge.host_orders.
+// Order is a row of forge.host_orders, which holds the desired state of one environment on one host.
 type Order struct {
 	Environment, Host string
 	Wanted            Wanted
@@ -211,12 +211,12 @@ type Environment struct {
 	HomeRequest        HomeRequest
 	LastBackup         LastBackup
 	Maintenance        *model.Maintenance
-	PasswordVersion    int64         // see PasswordVersionSQL
-	StoredEditions     wire.Editions // see RuleEditions
+	PasswordVersion    int64         // the version of the secret that holds the access password, or 0
+	StoredEditions     wire.Editions // the stored version numbers of the access rule and the maintenance; use RuleEditions
 	Variables          Variables     // the variables set by `env var`; never nil in a row that was read
 
 	Live      *Rollout               `db:"-"`
-	Served    *Rollout               `db:"-"` // Live, or if that is a stop the rollout before it; never a rollout of a deleted environment of this name
+	Served    *Rollout               `db:"-"` // the live rollout or, if that is a stop, the one before it; never one of a deleted environment of this name
 	Running   *Rollout               `db:"-"`
 	Waiting   []Rollout              `db:"-"` // oldest first
 	Newest    *Rollout               `db:"-"`
@@ -296,8 +296,8 @@ type Snapshot struct {
 	// Generation is the current generation. Read does not set it, so the caller must.
 	Generation uint64
 
-	Used          []UsedEnvironment       // see readUsed
-	UsedStates    map[string]*Environment // by name; see readUsedStates
+	Used          []UsedEnvironment       // the environments named under `uses`, and those that could be confused with them
+	UsedStates    map[string]*Environment // the environments that a failing rollout depends on, by name
 	BackupSources map[string]BackupSource // by the id of the backup's run
 }
 
@@ -356,7 +356,7 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (Snapshot, error) {
 	return s, err
 }
 
-// readEnvironments is like Read, but leaves out what the environments need to know about others.
+// readEnvironments reads the rows of one environment, or of all if name is "". Unlike Read, it does not load the other environments that they depend on.
 func readEnvironments(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err error) {
 	var rollouts []Rollout
 	var orders []Order

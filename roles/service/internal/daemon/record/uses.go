@@ -117,7 +117,7 @@ func (s Snapshot) ownCopyObstacle(environment string, hosts []string, feature fs
 	if missing := s.missingCopy(environment, hosts); missing != "" {
 		return missing
 	}
-	// An absent host may return with another keeper or address. The gateway and the keeper check both then.
+	// Check only the present hosts. An absent one may return with another keeper or address, which the gateway and the keeper check then.
 	present := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !s.Host(host).Present })
 	for _, host := range present {
 		if wire.PrivateAddressOf(s.Host(host)) == "" {
@@ -181,7 +181,7 @@ func (s Snapshot) shareAnAddress(a, b UsedEnvironment) bool {
 	if ipA == ipB && ipA != model.PrivateAddress && ipA != model.LocalAddress {
 		return true
 	}
-	// The other addresses are equal only on a host that runs both environments.
+	// In the remaining cases, the two environments share an address only if some host runs both.
 	return slices.ContainsFunc(s.hostsOf(a), func(host string) bool {
 		own := []string{model.PrivateAddress, wire.PrivateAddressOf(s.Host(host))}
 		return slices.Contains(s.hostsOf(b), host) && (ipA == ipB || slices.Contains(own, ipA) && slices.Contains(own, ipB))

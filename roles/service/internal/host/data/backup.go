@@ -95,14 +95,15 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	if reread {
 		b.rereadAt = began
 	}
-	if settings.Sound.ID != "" && !job.Stopped { // The size of this snapshot decides whether the warning about a shrunken backup remains.
+	if settings.Sound.ID != "" && !job.Stopped { // Clear the warning about a shrunken backup. It is set again if this snapshot is also too small.
 		settings.Shrunk = ""
 	}
 	settings.Shrunk = cmp.Or(settings.Shrunk, b.shrunk)
 	policy := restic.Retention{Keep: restic.Keep(settings.Keep), Wait: settings.Problem(settings.Of) != "" || c.killed != ""}
 	if settings.Sound.ID != "" {
 		policy.Baseline = &settings.Sound.Bytes
-	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump { // Forgeyard before 0.7.0 recorded the last snapshot
+	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump {
+		// Forgeyard before 0.7.0 recorded no baseline, so compare with the last snapshot.
 		policy.Baseline = &settings.Last.Bytes
 	}
 	outcome, err := restic.Conclude(ctx, repository, c.snapshot, policy)

@@ -62,7 +62,7 @@ type Runner interface {
 	KilledSince(t time.Time) string
 }
 
-// Facts are what the other parts of the keeper are doing.
+// Facts describes the state of the environment's processes and rollout, from which a Guard decides what may use the volumes.
 type Facts struct {
 	home.Activity
 	Base     *wire.Instance // the instance that the host last adopted as live, or nil
@@ -91,13 +91,13 @@ type Guard struct {
 	mark     useMark
 	handover handover
 
-	tracks      bool // see wire.Order.TrackVolumes
+	tracks      bool // whether to record which volumes have had files
 	used        bool // a process has run since the last survey of the volumes
 	swapProblem string
 	swept       string // identifies the rollouts after which Sweep last deleted downloaded files
 }
 
-// New returns a guard that permits nothing until its first Advance.
+// New returns a Guard, which lets no process use the volumes until Advance has been called.
 func New(cfg Config) *Guard {
 	r := &repositories{Config: cfg}
 	return &Guard{
@@ -133,10 +133,10 @@ func (g *Guard) Load(s Stored, running bool) {
 // Host returns what the host knows about the data.
 func (g *Guard) Host() home.Host { return g.host }
 
-// Permit returns the permit of the last Advance.
+// Permit returns what the host may do with its volumes, as the last call of Advance decided.
 func (g *Guard) Permit() home.Permit { return g.permit }
 
-// Follow applies an order; see home.Host.Follow.
+// Follow applies the parts of the coordinator's desired state that concern the data. It returns true if the service must not run on this host's volumes.
 func (g *Guard) Follow(o *wire.Order, cluster string) (barred bool) {
 	g.tracks = o.TrackVolumes
 	g.handover.follow(o.Handover)

@@ -1,4 +1,4 @@
-// This file implements the old home's part of a restore or a move to another host. It copies the volumes, and confirms
+// This file implements what the host that has held the data (the old home) does in a restore or a move to another host. It copies the volumes, and confirms
 // that the service has stopped.
 
 package data
@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// handover takes the steps that an order asks of the old home. home.Host.Stop keeps the service stopped.
+// handover carries out the steps with which this host passes its data to another host. It does not keep the service stopped; home.Host.Stop does that.
 type handover struct {
 	*repositories
 

@@ -88,7 +88,7 @@ func (a *setAside) sizes() []model.SetAside {
 type useMark struct {
 	path    string
 	written time.Time
-	crash   time.Time // see home.Survey.UsedUntil
+	crash   time.Time // after a crash, the latest time at which processes may have used the volumes
 }
 
 func (m *useMark) load() {

@@ -73,7 +73,8 @@ func (r *repositories) ofRollout(ctx context.Context, id string, rev model.Revis
 	})
 }
 
-// withSettings is like ofRollout, but passes only the repository's settings to f, which opens the repository itself.
+// withSettings fetches the backup repository's settings for the restore or move with the given id, and retries temporary failures. It then calls f with them,
+// and with a context that has the backup's time limit.
 func (r *repositories) withSettings(ctx context.Context, id string, f func(context.Context, wire.Repository) error) error {
 	for pause := (backoff.Pause{First: 25 * time.Millisecond, Limit: 2 * time.Second}); ; {
 		settings, err := r.Daemon.Repository(ctx, r.Folder.Environment(), id)

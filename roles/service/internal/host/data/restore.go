@@ -1,5 +1,4 @@
-// This file implements the new home's part of a restore or a move. It chooses the snapshot, and downloads it beside the
-// volumes in use.
+// This file implements what the receiving host does in a restore or a move. It chooses the snapshot, and downloads it beside the volumes in use.
 
 package data
 

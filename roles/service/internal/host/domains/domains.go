@@ -53,7 +53,7 @@ type fetchState struct {
 	problem  string
 }
 
-// Order is what the last order says about the domains.
+// Order is the part of the coordinator's latest desired state that concerns the domains.
 type Order struct {
 	Digest  string // "": the environment has no domains
 	Holds   bool   // a restored database has lost the revision that the host runs
@@ -69,7 +69,8 @@ const (
 	fetchAgain // Fetch again after the backoff.
 )
 
-// decide compares the served domains with an order, which is nil until the first one has come.
+// decide returns whether to keep, remove or fetch the domains. It compares the digest of the served domains with the desired state o, which is nil until the
+// coordinator has sent one.
 func decide(o *Order, served string, f fetchState) action {
 	switch {
 	case o == nil || o.Holds && o.Digest == "": // keep the domains if the database has lost the environment
@@ -84,7 +85,7 @@ func decide(o *Order, served string, f fetchState) action {
 	return fetchAgain
 }
 
-// Sync updates the domains to match an order, and opens their ports unless all services behind them are still starting.
+// Sync updates the domains to match the desired state o, and opens their ports unless all services behind them are still starting.
 func (s *Set) Sync(o *Order, service Service) {
 	s.service = service
 	if !s.loaded {

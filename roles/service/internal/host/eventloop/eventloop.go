@@ -30,10 +30,10 @@ func New(ctx context.Context) *Loop {
 	return &Loop{ctx: ctx, end: end, events: make(chan func()), wake: make(chan struct{}, 1)}
 }
 
-// Context ends when the loop does.
+// Context returns a context that is cancelled when the loop stops.
 func (l *Loop) Context() context.Context { return l.ctx }
 
-// End ends the loop.
+// End stops the loop, and cancels its context.
 func (l *Loop) End() { l.end() }
 
 // Next waits for one posted change, wake-up or deadline, and applies the change. It reports false once the loop has ended.

@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
-// ackSeconds is how many seconds a proxy may take to acknowledge an order before it is killed.
+// ackSeconds is how many seconds a proxy may take to acknowledge a message from the keeper before it is killed.
 const ackSeconds = 10
 
 // Process is a running proxy.
@@ -32,7 +32,7 @@ type child struct {
 	gone chan struct{}
 	has  map[int64]bool // the ports whose listening sockets this proxy has received
 
-	ignoresRules bool // see Proxy.KnowsRules
+	ignoresRules bool // true for a proxy of 0.8.0 or older, which ignores access rules and maintenance
 }
 
 func newChild(p Process) *child {
@@ -62,7 +62,7 @@ func (p *child) read(addUsage func(routes.Usage)) {
 	}
 }
 
-// ask sends an order and the listeners that it needs, and returns the answer. It kills the proxy if that does not answer in time.
+// ask sends the proxy a message with the listening sockets that it needs, and returns the acknowledgement. It kills a proxy that does not answer in time.
 func (p *child) ask(o routes.Order, listeners []int) routes.Ack {
 	sent := make(chan struct{})
 	defer func() { <-sent }()

@@ -72,7 +72,7 @@ func (b *boot) afterHandOver(hasBase bool) {
 	}
 }
 
-// ordersArrived records that the daemon has sent its orders.
+// ordersArrived records that the daemon has sent the desired state of all environments, so that the boot no longer waits for it.
 func (b *boot) ordersArrived() { b.ordersUntil = time.Time{} }
 
 func (b *boot) holdsBase() bool   { return b.base != baseFree }

@@ -32,7 +32,7 @@ type Config struct {
 	LogSize int64 // the size limit of each log in bytes; 0 selects the default
 	Machine Machine
 	Logger  *slog.Logger
-	// Succession replaces the keeper's binary after each value from Replace. Both may be nil.
+	// Succession re-executes the keeper's binary each time the channel Replace receives a signal. Both fields may be nil.
 	Succession Succession
 	Replace    <-chan os.Signal
 	// Closing Stop begins a planned stop: the keeper waits until a load balancer has removed the host, and then exits. It may be nil.

@@ -56,7 +56,7 @@ func (e *environment) advanceData() {
 	}
 }
 
-// within returns the intent without the instances that the permit forbids to run on the current volumes.
+// within returns a copy of in without the instances that p forbids to run on the current volumes.
 func (in intent) within(p home.Permit) intent {
 	switch p.Runs {
 	case home.Candidate:

@@ -26,8 +26,8 @@ const keepRevisions = 3
 // A host that has just booted then starts its previous revision. The value equals the timeout of a rollout's stage phase.
 const catchUpLimit = 15 * time.Minute
 
-// decision tracks which instance the coordinator has made live.
-// It starts and stops no process, but records in the intent which instance is the base (the one that the host has adopted) and which should replace it.
+// decision tracks which instance the coordinator has made live. It starts and stops no process. It only determines which instance the host runs as live (the
+// base), and which newer one should replace it.
 type decision struct {
 	loop      *eventloop.Loop
 	log       *slog.Logger
@@ -46,7 +46,7 @@ type decision struct {
 // healthy candidate.
 type convergence struct {
 	decision wire.Decision
-	finalize bool      // true if the instance was this host's candidate, so the watch period applies
+	finalize bool      // true if this host took part in the instance's rollout, so the watch period applies
 	overdue  time.Time // the time after which the first attempt counts as overdue
 	job      *job
 	staged   bool
@@ -61,7 +61,7 @@ type convergence struct {
 // watch is the period after a rollout has gone live, during which the host itself monitors the newly live instance for failures.
 type watch struct {
 	prior *wire.Instance // the instance to switch back to; if nil, a failure is only reported
-	trial *trial         // nil until the live instance has a running unit
+	trial *trial         // detects failures of the live instance; nil until that instance is running
 	until time.Time
 }
 
@@ -115,7 +115,7 @@ func (d *decision) leaveWatch(live wire.Decision) (switchedBack bool) {
 	if d.Rejected == "" || live.Instance == nil {
 		return false
 	}
-	// The revision works on the other hosts, so a failed attempt is repeated. See triesOnce.
+	// Drop the revision from the recently live ones, so that triesOnce allows retries of a failed start. The revision works on the other hosts.
 	if id := live.Instance.Revision.ID; d.Base == nil || d.Base.Revision.ID != id {
 		d.Recent = slices.DeleteFunc(d.Recent, func(recent string) bool { return recent == id })
 	}
@@ -135,7 +135,7 @@ func (d *decision) followPlacement(live *wire.Instance) bool {
 	return true
 }
 
-// intend records in the intent which instance is adopted, and which newer live instance should replace it.
+// intend adds to in the instance that the host runs as live, and the newer live instance that should replace it.
 func (d *decision) intend(in *intent) {
 	in.base, in.recent = d.Base, d.Recent
 	if d.watch != nil {
@@ -212,7 +212,7 @@ func (d *decision) converge(p plan) {
 			c.blocked = u.Status().PortError != ""
 			d.retryLater(why)
 		}
-	case c.staged: // There is no unit yet, but serving.arrange is about to start it.
+	case c.staged: // The instance is not running yet, but serving.arrange is about to start it.
 	case c.job == nil:
 		c.job = eventloop.Start(d.loop, d.steps.stage(want.Revision, d.Base, true))
 	case c.job.Done && c.job.Result.err != nil:
@@ -294,7 +294,7 @@ func (d *decision) judgeWatch() {
 	w.trial.countErrors(d.Watch.MaxErrors, d.loop.Wake)
 	why, status := w.trial.failure(), u.Status()
 	lostHealth := status.WasSteady && !status.Healthy && status.Unresponsive == ""
-	// The instance already served traffic as a candidate, and died between the host's commit and going live.
+	// Also catch a failure from before the watch period: the instance already served traffic, and died between the host's commit and going live.
 	if lostHealth && (!w.trial.exitsOnly || status.Backend == nil) {
 		why = cmp.Or(why, status.Problem, "it is not healthy")
 	}

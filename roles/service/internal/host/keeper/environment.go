@@ -1,4 +1,4 @@
-// This file implements the loop of one environment. The loop passes each order to the environment's parts, and calls
+// This file implements the loop of one environment. The loop passes each desired state from the coordinator (an order) to the environment's parts, and calls
 // them in a fixed sequence after each event.
 
 package keeper
@@ -122,7 +122,7 @@ func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 		}
 		e.reconcile()
 	}
-	if !found { // see host.expect
+	if !found { // There is no stored state, so stop counting the environment as starting; see host.expect.
 		e.domains.Close()
 		e.readiness.SetCopy(e.name, "")
 	}
@@ -191,7 +191,7 @@ func (e *environment) accept(o wire.Order, cluster string) {
 			return u.ID == live.ID && (otherWeb || !maps.Equal(u.Revision.Addresses, live.Revision.Addresses))
 		})
 	}
-	// Update the live instance before the rollout, because the order may finish the rollout whose state the call of committed reads.
+	// Update the live instance first. The call of committed reads the rollout's state, and rollout.follow may finish that rollout.
 	e.decision.follow(o.Live, e.rollout.committed(o.Live.Instance))
 	e.rollout.follow(o, age > 0, e.decision.Number)
 }
@@ -206,9 +206,8 @@ func (e *environment) acceptRules(o wire.Order, holds bool) {
 	e.Rules, e.NewestRules = o.Rules, e.rules.Follow(o.Editions, holds)
 }
 
-// join discards the orders of a previous fleet. Otherwise the version stamps of that fleet's orders would cause the new fleet's orders to be
-// rejected, and its service could not be stopped. A stored state that names no cluster is assigned to the first cluster
-// that the host connects to.
+// join resets the environment if its state came from another fleet. Otherwise that fleet's version stamps would make the new fleet's messages look outdated,
+// and the old service could not be stopped. A stored state that names no cluster is assigned to the first cluster that the host connects to.
 func (e *environment) join(cluster string) {
 	if cluster == "" || e.Cluster == cluster || e.Stamp == (wire.Stamp{}) {
 		return

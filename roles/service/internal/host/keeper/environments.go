@@ -70,7 +70,7 @@ func (es *environments) all() []*environment {
 	return slices.Collect(maps.Values(es.byName))
 }
 
-// give hands an order to its environment's loop.
+// give passes a desired state from the coordinator to its environment's loop, and starts that loop if necessary.
 func (es *environments) give(o wire.Order, cluster string) {
 	for es.life.Err() == nil { // retry, because a loop that is being removed accepts no order
 		e := es.start(o.Environment)

@@ -24,7 +24,7 @@ type intent struct {
 	base       *wire.Instance
 	recent     []string       // the revisions that were most recently live here, oldest first
 	converging *wire.Instance // a newer live instance that the host is switching to, once its files are staged
-	finalizing *wire.Instance // a newer live instance that was this host's candidate
+	finalizing *wire.Instance // a newer live instance in whose rollout this host has taken part
 	move       *ports.Move    // the switch to the port of a newer live instance
 	prior      *wire.Instance // the instance to which the watch would switch back
 
@@ -32,7 +32,7 @@ type intent struct {
 	booting bool // the live instance must not start yet: it waits for the first orders, a newer live revision or its dependencies
 }
 
-// plan is an intent together with what is running now.
+// plan combines the instances that should run (the intent) with those that are running now.
 type plan struct {
 	intent
 	serving   *wire.Instance

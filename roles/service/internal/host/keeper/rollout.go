@@ -16,8 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// rollout tracks the host's progress in a rollout. It starts and stops no process, but records in the intent whether
-// the candidate should run.
+// rollout tracks the host's progress in a rollout. It starts and stops no process, and only determines whether the new instance (the candidate) should run.
 type rollout struct {
 	loop      *eventloop.Loop
 	log       *slog.Logger
@@ -28,7 +27,7 @@ type rollout struct {
 
 	progress progress
 	ordered  *wire.Rollout // the rollout in the last order, or nil
-	lease    string        // see wire.Order.Lease
+	lease    string        // the rollout whose `before` command may run to completion even after that rollout has finished
 	attempt  attempt
 	before   *beforeRun // may still be running after its rollout has ended
 }
@@ -59,14 +58,14 @@ func (r *rollout) resume(p progress) {
 	}
 }
 
-// reset forgets the rollout of another fleet.
+// reset discards all rollout state. It is called when the host has joined another fleet.
 func (r *rollout) reset() {
 	r.dropAttempt()
 	r.progress, r.ordered, r.lease = progress{}, nil, ""
 }
 
-// follow applies the rollout part of an order. The parameter renewed is true if the order's stamp is higher than the last one. The parameter adopted is the
-// number of the live rollout that the host has adopted.
+// follow starts, continues or finishes the host's rollout according to the desired state o. The parameter renewed is true if o has a higher version stamp than
+// the previous one. The parameter adopted is the number of the live rollout that the host has switched to.
 func (r *rollout) follow(o wire.Order, renewed bool, adopted uint64) {
 	p, next := &r.progress, o.Rollout
 	r.ordered, r.lease = next, o.Lease
@@ -159,8 +158,8 @@ func (r *rollout) dropAttempt() {
 	r.attempt = attempt{}
 }
 
-// judgeBefore stops a `before` whose rollout is over, unless it has a lease. A migration that is cut off halfway can do
-// more harm than one that finishes.
+// judgeBefore cancels a `before` command whose rollout is over, unless the coordinator has allowed it to finish (r.lease). A migration that is cut off halfway
+// can do more harm than one that finishes.
 func (r *rollout) judgeBefore() {
 	switch b := r.before; {
 	case b == nil:
@@ -201,7 +200,7 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 	o, candidate := r.active(), process.Status{}
 	if r.applying() {
 		u := r.processes.Unit(o.Candidate.ID)
-		if u == nil || !r.passesTrial(u) { // If there is no unit yet, serving.arrange is about to start one.
+		if u == nil || !r.passesTrial(u) { // If the candidate is not running yet, serving.arrange is about to start it.
 			return
 		}
 		candidate = u.Status()
@@ -242,7 +241,7 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 	}
 }
 
-// passesTrial reports whether the candidate's unit is free of failures. If it is not, passesTrial fails the rollout.
+// passesTrial reports whether the rollout's new instance has run without a failure so far. Otherwise it fails the rollout.
 func (r *rollout) passesTrial(u *process.Unit) bool {
 	if r.attempt.trial == nil {
 		r.attempt.trial = newCandidateTrial(u)
@@ -250,7 +249,7 @@ func (r *rollout) passesTrial(u *process.Unit) bool {
 	if why := r.attempt.trial.failure(); why != "" {
 		lines, ofWorker := u.LastLines()
 		lines = withAdvice(lines, r.processes.Len() > 1 && !ofWorker)
-		// A restore needs no advice, because it deletes its new volumes when it fails.
+		// Add advice about half-initialized volumes, except for a restore, which deletes its new volumes when it fails.
 		if advice := u.FirstStartAdvice(); advice != "" && r.ordered.Restore == nil {
 			lines = append(lines, "== advice: "+advice)
 		}

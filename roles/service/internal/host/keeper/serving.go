@@ -31,13 +31,13 @@ type serving struct {
 	ports       *ports.Set
 
 	unit        *process.Unit   // the unit that serves requests or is about to; it may be nil
-	activated   *model.Revision // see state.Activated
+	activated   *model.Revision // the file-only revision whose `deactivate` command must run when it stops serving
 	undoError   error           // the failure of the last `deactivate`
 	delaysPorts bool            // no further port is opened, because the service does not answer yet
 	unlinked    bool            // the symlink `current` is known not to exist
 }
 
-// plan adds what is running now to an intent.
+// plan combines the instances that should run with those that are running now.
 func (s *serving) plan(in intent) plan {
 	p := plan{intent: in, exclusive: s.processes.StoppingExclusive(), workersOf: s.processes.WorkersOf(), running: map[string]bool{}}
 	if s.unit != nil {
@@ -49,8 +49,8 @@ func (s *serving) plan(in intent) plan {
 	return p
 }
 
-// arrange starts and stops units to match the intent. It reports whether it has begun to replace the prior instance by
-// the rollout's candidate.
+// arrange starts and stops processes so that the instances listed in the parameter in are running. It reports whether it has begun to replace the prior
+// instance by the rollout's candidate.
 func (s *serving) arrange(in intent) (switched bool) {
 	p, before := s.plan(in), s.unit
 	target, wanted := p.target(), p.wanted()
@@ -106,7 +106,7 @@ func (s *serving) stop(in intent, unwanted func(*process.Unit) bool) {
 	}
 }
 
-// close stops everything.
+// close stops all instances and workers of the environment, and closes its ports.
 func (s *serving) close() {
 	s.stop(intent{}, func(*process.Unit) bool { return true })
 	s.processes.ArrangeWorkers(nil, false)

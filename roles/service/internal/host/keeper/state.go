@@ -23,7 +23,7 @@ import (
 type state struct {
 	authority
 	adopted
-	// Activated is the revision of files whose `deactivate` must run when the host stops serving files.
+	// Activated is the revision of a file-only service whose `deactivate` command must run when the host stops serving those files.
 	Activated *model.Revision `json:"activated,omitempty"`
 	Rollout   progress        `json:"rollout,omitzero"`
 	// Ended lists the finished commands whose results the coordinator has not stored yet.
@@ -31,7 +31,7 @@ type state struct {
 	StoppedFor home.Stop            `json:"stopped_for,omitzero"`
 }
 
-// authority says which orders the host obeys.
+// authority records the newest desired state that the host has accepted: its version stamp, the fleet that sent it, and the access rules that it requires.
 type authority struct {
 	Stamp   wire.Stamp `json:"stamp"`
 	Cluster string     `json:"cluster,omitempty"` // the cluster that issued Stamp

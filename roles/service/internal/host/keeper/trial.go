@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// trial detects failures of a unit that occur after the trial has begun.
+// trial monitors a running instance, and detects the failures that occur after the monitoring has begun.
 type trial struct {
 	unit  *process.Unit
 	began process.Status
@@ -18,13 +18,13 @@ type trial struct {
 	tally     *front.Tally
 }
 
-// newCandidateTrial returns a trial for a rollout's candidate.
+// newCandidateTrial starts monitoring a rollout's new instance for failures. It cuts short any restart backoff of that instance.
 func newCandidateTrial(u *process.Unit) *trial {
 	u.Hurry()
 	return &trial{unit: u, began: u.Status()}
 }
 
-// newTrial returns a trial for a live instance.
+// newTrial starts monitoring a live instance for failures. For a tcp service only exits count, and not failed probes.
 func newTrial(u *process.Unit) *trial {
 	t := newCandidateTrial(u)
 	t.exitsOnly = u.Revision.Service.Protocol == model.ProtocolTCP

@@ -343,7 +343,7 @@ func (s *session) download(ctx context.Context, need local.Need) {
 	}
 }
 
-// fetch asks one daemon. The stream is nil if the answer is an error.
+// fetch requests a download from the daemon at address. The returned stream is nil if the answer is an error.
 func (s *session) fetch(ctx context.Context, address string, f wire.Fetch) (_ *transport.Stream, answer wire.FetchAnswer) {
 	stream, first, _, err := s.open(ctx, address, downloadPriority, wire.Opening{Fetch: &f})
 	if err == nil {

@@ -22,7 +22,7 @@ import (
 // attachment is the keeper's side of a command's standard streams. Its methods do nothing if it is nil.
 type attachment struct {
 	*process.Attachment
-	ours, theirs *os.File // the two ends of the input, or of the terminal
+	ours, theirs *os.File // the keeper's end and the command's end of the input pipe or the terminal
 	copying      sync.WaitGroup
 }
 

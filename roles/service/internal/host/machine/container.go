@@ -32,7 +32,7 @@ const ownerLabel = "forgeyard.keeper"
 // containers manages a keeper's containers.
 type containers struct {
 	dir     string   // the keeper's folder
-	command []string // the runtime's command with its global options; if empty, see defaultRuntime
+	command []string // the runtime's command with its global options; if empty, defaultRuntime chooses one
 	runArgs []string
 
 	launchers container.Launchers

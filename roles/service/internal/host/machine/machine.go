@@ -38,7 +38,7 @@ const killTimeout = 10 * time.Second
 type Machine struct {
 	dir    string
 	users  *users   // nil: everything runs as the keeper's user
-	images []string // see Config
+	images []string // patterns of the environments that may run images; nil allows all
 	log    *slog.Logger
 	lock   *os.File
 

@@ -167,7 +167,7 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 	return outcome(c, readReports(reports, c.Started), mark, cmd.Process, cmd.Wait)
 }
 
-// containerName returns "" for a task without a container.
+// containerName returns the name of a task's container, or "" if the task has none.
 func containerName(task supervisor.Task) string {
 	if task.Container == nil {
 		return ""

@@ -31,7 +31,7 @@ func addUser(spec *container.Spec, user account, rootless bool) {
 	if user.subordinate != 0 {
 		spec.Namespace = &container.UserNamespace{First: user.subordinate, Size: namespaceSize}
 	}
-	if rootless || spec.Namespace != nil { // see account.containerGroup
+	if rootless || spec.Namespace != nil { // Inside a user namespace, the group that may access the environment's folders has the id 0.
 		spec.Groups[0] = 0
 	}
 }

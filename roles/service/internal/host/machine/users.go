@@ -78,7 +78,7 @@ func (r userRecord) follow(found owner) userRecord {
 type account struct {
 	name        string
 	credential  *syscall.Credential // nil means the keeper's own user
-	subordinate uint32              // see userRecord.Subordinate; 0: containers get no user namespace
+	subordinate uint32              // the first host id of the containers' user namespace, or 0 if they get none
 }
 
 // group returns the group that may use the environment's folders.

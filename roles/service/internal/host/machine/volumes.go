@@ -31,7 +31,8 @@ func (m *Machine) prepareVolumes(ctx context.Context, c process.Command, user ac
 		return err
 	}
 	defer unlock()
-	// A runtime reaches a volume as the root of the user namespace. That id may own the folder only if no process of the service has it.
+	// Choose the owner of the volumes' parent folder. The runtime passes through that folder as the root of the user namespace. That id may own the folder only
+	// if the service's processes do not run under it.
 	passer := os.Geteuid()
 	if user.subordinate != 0 && user.subordinate != user.credential.Uid {
 		passer = int(user.subordinate)

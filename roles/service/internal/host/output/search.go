@@ -202,7 +202,7 @@ func (s *search) backwards() error {
 	return nil
 }
 
-// begin starts at the end of the log.
+// begin positions the cursor at the end of the log, to search backwards for the last n matching lines, or for all if n is 0.
 func (s *search) begin(n int) {
 	end := s.snapshot.end()
 	s.cursor = cursor{at: end, wanted: int64(cmp.Or(n, math.MaxInt32)), oldest: end, end: end}

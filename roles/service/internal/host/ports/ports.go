@@ -34,7 +34,7 @@ type Host struct {
 	Bind    string // the IP address to use for a `listen` setting that has none
 
 	mu      sync.Mutex
-	private atomic.Pointer[[]string] // see SetPrivate
+	private atomic.Pointer[[]string] // the host's private IP addresses, the current one first
 	awaited map[*Set]string          // for every set, the address that it is waiting for, or ""
 }
 

@@ -27,7 +27,7 @@ type Lines struct {
 	omitted    bool
 }
 
-// NewLines returns the Lines of a process. It calls the function note once, when it omits the first line.
+// NewLines returns a filter for the lines that one process logs about health probes. It calls the function note once, when it omits the first line.
 func NewLines(health model.Health, note func(string)) *Lines {
 	return &Lines{path: health.HTTP, note: note}
 }

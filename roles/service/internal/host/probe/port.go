@@ -157,7 +157,8 @@ func (p *portProbe) connect(ctx context.Context) error {
 	}
 	answers := p.visitorAnswers()
 	err := p.network.Ping(ctx, p.Address)
-	// A slow close is excused while visitors get responses, because an overloaded server has a long accept queue.
+	// Accept a connection that stays open if this server has never closed one, or if visitors still get responses, because an overloaded
+	// server has a long accept queue.
 	if errors.Is(err, ErrNotClosed) && (!p.closes || p.visitorAnswers() != answers) {
 		return nil
 	}

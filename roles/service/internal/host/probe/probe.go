@@ -35,7 +35,7 @@ type Probe struct {
 	run   func(context.Context) error
 	least time.Duration // the minimum interval between probes while the process starts
 	every time.Duration // the interval between probes once the process is steady
-	// Once the process is steady, the function watch is called instead of run, at the interval watchEvery instead of every. Both are optional.
+	// watch and watchEvery are the probe function and the interval to use once the process is steady. Both are optional, and replace the fields run and every.
 	watch      func(context.Context) error
 	watchEvery time.Duration
 	silence    *silence // optional

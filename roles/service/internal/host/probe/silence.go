@@ -17,7 +17,7 @@ const unresponsiveAfter = 2
 // It is generous, because the process's only thread may be working on an export or a batch job, even after the visitor has left.
 const pingPatience = 10 * time.Minute
 
-// silence follows the timeouts of one process's probes. Its methods do nothing on a nil value.
+// silence tracks the timeouts of one process's probes, to tell a busy process from a hung one. Its methods do nothing on a nil value.
 type silence struct {
 	target   Target
 	observer Observer

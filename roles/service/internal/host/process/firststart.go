@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// monitor probes the unit's process, as probe.Probe.Monitor does.
+// monitor probes the health of the unit's process. It allows more time if this is the first start of a database on new volumes.
 func (u *Unit) monitor(ctx context.Context, check probe.Probe, o observer) error {
 	r, s := u.cfg.Runner, u.Revision.Service
 	if u.worker != "" || !s.InitializesVolumes() || !r.Folder.BeginFirstStart(s.Volumes) {
@@ -42,7 +42,7 @@ func FirstStartAdvice(f folder.Folder, s model.Service) string {
 		"Unless you have put data there, move these folders away on the host, and deploy again: " + strings.Join(paths, " ")
 }
 
-// FirstStartAdvice calls the package's FirstStartAdvice with the unit's folder and service.
+// FirstStartAdvice says what to do about the volumes of the unit's service if its first start has not finished, and otherwise returns "".
 func (u *Unit) FirstStartAdvice() string {
 	return FirstStartAdvice(u.cfg.Runner.Folder, u.Revision.Service)
 }

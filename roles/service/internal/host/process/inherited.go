@@ -41,7 +41,7 @@ func (i *Inherited) takeHealthy(key string) bool {
 	return was
 }
 
-// secrets calls Predecessor.InheritedSecrets. It finds nothing if i is nil.
+// secrets returns the values of the named secrets in the inherited process with the given key. It finds nothing if i is nil.
 func (i *Inherited) secrets(key string, names []string) (values map[string]string, found bool) {
 	if i == nil {
 		return nil, false

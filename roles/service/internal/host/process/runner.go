@@ -150,7 +150,8 @@ func (r *Runner) LearnSecrets(i wire.Instance) {
 	}
 }
 
-// unitKey returns the key of a unit. The key is the same in every keeper binary, so that a new binary can adopt the unit's process.
+// unitKey returns the key that identifies a Unit, which runs an instance's main process or one of its workers. The key is the same in every keeper binary, so
+// that a new binary can adopt the unit's process.
 func (r *Runner) unitKey(instance, worker string) string {
 	return r.Environment + " " + instance + " " + worker
 }

@@ -36,7 +36,7 @@ func NewSet(cfg Config) *Set {
 	return &Set{cfg: cfg, units: map[string]*Unit{}, workers: map[string]*Unit{}}
 }
 
-// Unit returns the main unit of an instance; nil if the instance is not running.
+// Unit returns the Unit that runs an instance's main process, or nil if the instance is not running.
 func (s *Set) Unit(instance string) *Unit { return s.units[instance] }
 
 // Units returns the main units of all running instances.
@@ -178,7 +178,7 @@ func (s *Set) HealthyKeys() (keys []string) {
 	return keys
 }
 
-// ReportWorkers adds the workers to a report about the unit that serves. The parameter target is the instance whose workers are to run.
+// ReportWorkers adds the workers' health and restarts to the report about the serving instance. The parameter target is the instance whose workers are to run.
 func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance) {
 	healthy := map[string]int{}
 	if serving.Status().Healthy {

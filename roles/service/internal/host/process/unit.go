@@ -145,7 +145,7 @@ func (u *Unit) processName() string {
 	return cmp.Or(u.worker, model.Web)
 }
 
-// idle reports whether the unit stands for an instance that has only workers on this host.
+// idle reports whether this is the main unit of a service that has only workers on this host, so that it has no process of its own.
 func (u *Unit) idle() bool {
 	return u.worker == "" && len(u.Revision.Service.Processes) > 0 && !u.Revision.Service.HasWeb()
 }
@@ -360,7 +360,7 @@ func (o observer) Unresponsive(why error) {
 	o.cfg.Loop.Post(func() { o.status.Unresponsive = problem })
 }
 
-// Blocked implements Command.Blocked.
+// Blocked records and logs why the process cannot connect to an environment that it uses. An empty problem means that it can connect again.
 func (o observer) Blocked(problem string) {
 	o.cfg.Loop.Post(func() {
 		if o.status.Blocked != problem {

@@ -68,7 +68,8 @@ func (s *Session) Run() (err error) {
 	return err
 }
 
-// obey applies the keeper's orders until the keeper exits. It closes the channel retired once the proxy will open no more ports.
+// obey applies the routing tables and ports that the keeper sends, until the keeper exits. It closes the channel retired once the proxy
+// will open no more ports.
 func (s *Session) obey(ctx context.Context, retired chan<- struct{}) error {
 	retire := sync.OnceFunc(func() { close(retired) })
 	defer retire()

@@ -163,8 +163,8 @@ func hasNoMore(a, b map[string]damage) bool {
 	return true
 }
 
-// replacedBy reports whether some hosts serve one of this host's environments better, and none of them worse. An environment
-// that no other host has is left out, because it cannot be behind a balancer that these hosts share.
+// replacedBy reports whether the given hosts serve at least one of this host's environments better, and none of them worse. It ignores an environment that runs
+// on no other host, because that cannot be behind a balancer that these hosts share.
 func (f Facts) replacedBy(hosts []wire.Peer) (gains bool) {
 	for environment, state := range f.Copies {
 		if _, shared := best(environment, f.Peers.Others); !shared {

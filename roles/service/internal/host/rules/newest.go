@@ -16,7 +16,8 @@ type Newest struct {
 	Maintenance *kept[wire.Maintenance] `json:"maintenance,omitempty"`
 }
 
-// kept is a rule that the host keeps in place of the older one in its order. Rule is nil if the newest change removed the rule.
+// kept is an access or maintenance rule that the host enforces in place of an older one from a restored database. Rule is nil if the newest
+// change removed the rule.
 type kept[T any] struct {
 	Rule *T `json:"rule,omitempty"`
 }
@@ -46,7 +47,7 @@ func (n Newest) follow(ordered *wire.Editions, enforced wire.Rules, holds bool) 
 	return next
 }
 
-// over returns the rules of an order, with the host's newer kept rules substituted.
+// over returns the rules that the coordinator has sent, with each replaced by the host's own if that is newer.
 func (n Newest) over(ordered wire.Rules) wire.Rules {
 	if n.Access != nil {
 		ordered.Access = n.Access.Rule

@@ -78,8 +78,8 @@ func (s *Set) current() wire.Rules {
 	return s.newest.over(s.have.Rules)
 }
 
-// Follow returns what the host must store and pass to Sync after an order with the given editions. The parameter holds is true if a restored database has lost
-// the host's last deployment.
+// Follow returns the updated record of the newest rules, given the rules' version numbers from the coordinator. The caller must store the record and pass it to
+// Sync. The parameter holds is true if a restored database has lost the host's last deployment.
 func (s *Set) Follow(ordered *wire.Editions, holds bool) Newest {
 	return s.newest.follow(ordered, s.current(), holds)
 }

@@ -52,7 +52,7 @@ type BackupJob struct {
 	Repository wire.Repository
 	Revision   model.Revision
 	Stopped    bool      // the environment is stopped
-	Until      time.Time // see process.Command
+	Until      time.Time // the deadline at which the task's processes are killed
 	Log        io.Writer
 }
 
@@ -77,7 +77,7 @@ type Set struct {
 	streams  sync.Map             // maps a command's id to its *stream
 }
 
-// command is a command that the order lists, or that is still running.
+// command is the state of a task or an `env exec` command that the coordinator has offered to this host, or that is still running.
 type command struct {
 	nonce    string
 	revision *model.Revision // set while the host is asking for the right to run the command, and while the command runs
@@ -108,8 +108,8 @@ func (s *Set) MayWrite() bool {
 	return false
 }
 
-// Sync claims the commands that an order lists, and runs them with the instance in the parameter live. It forgets those whose results the coordinator has
-// stored. If the parameter stopped is true, the environment is stopped, and live is the instance that was live last.
+// Sync asks for the right to run the commands with the ids in named, and runs them with the instance in the parameter live. It forgets those whose results the
+// coordinator has stored. If the parameter stopped is true, the environment is stopped, and live is the instance that was live last.
 func (s *Set) Sync(named []string, live *wire.Instance, stopped bool) {
 	s.ended = slices.DeleteFunc(s.ended, func(r wire.CommandReport) bool { return !slices.Contains(named, r.ID) })
 	maps.DeleteFunc(s.commands, func(id string, c *command) bool { return c.revision == nil && !slices.Contains(named, id) })

@@ -51,8 +51,8 @@ func (h *Host) Trust() *Trust { return h.trust.Load() }
 
 func (h *Host) answer() routes.Readiness { return routes.Readiness(h.readiness.Load()) }
 
-// ShedsClients reports whether answers must ask their clients to close the connection. A TCP balancer keeps the open
-// connections of a host that it has removed. Without a balancer the clients would only come back to this host.
+// ShedsClients reports whether responses must ask their clients to close the connection. That is needed because a TCP balancer keeps the open connections of a
+// host that it has removed. A host without a balancer does so only when it stops, because its clients would just reconnect to it.
 func (h *Host) ShedsClients() bool {
 	readiness := h.answer()
 	return readiness == routes.Stopping || readiness != routes.Ready && h.balanced()
