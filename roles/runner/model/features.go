@@ -32,7 +32,7 @@ var featureLabels = []string{
 	FeatureImages,
 }
 
-// The reserved variables. Each holds names, separated by commas. No step sees them.
+// These reserved environment variables carry job fields, as names separated by commas. They are hidden from the job's steps.
 const (
 	SecretsVariable = "FORGEYARD_JOB_SECRETS"
 	alwaysVariable  = "FORGEYARD_JOB_ALWAYS"

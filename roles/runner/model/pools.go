@@ -29,8 +29,8 @@ type Confinement struct {
 	Pool      string `json:"pool,omitempty"`       // restricts the job to the agents of this pool
 	NoSecrets bool   `json:"no_secrets,omitempty"` // restricts the job to agents that hold no secrets
 
-	CacheScope    string `json:"cache_scope,omitempty"`    // see Extras.CacheScope
-	CacheFallback string `json:"cache_fallback,omitempty"` // see Extras.CacheFallback
+	CacheScope    string `json:"cache_scope,omitempty"`    // the namespace, such as a branch, whose caches the jobs read and write
+	CacheFallback string `json:"cache_fallback,omitempty"` // a namespace whose caches the jobs may copy if their own are empty
 	GroupScope    string `json:"group_scope,omitempty"`    // the namespace of the run's concurrency group
 }
 

@@ -14,7 +14,7 @@ import (
 // less is accepted.
 func TestTotalRunSizeIsLimited(t *testing.T) {
 	text := func(n int) string { return strings.Repeat("x", n-textCost) }
-	steps := func(n int) (s []Step) { // It returns steps with n bytes in total.
+	steps := func(n int) (s []Step) { // This function returns steps with n bytes in total.
 		for ; n > 0; n -= min(n, 512) {
 			s = append(s, Step{Argv: []string{text(min(n, 512) - textCost)}})
 		}

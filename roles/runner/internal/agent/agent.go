@@ -25,8 +25,7 @@ type Agent struct {
 	hurryOnce sync.Once
 }
 
-// NewAgent checks the configuration and picks a session id, which stays the same across links for as
-// long as the agent runs.
+// NewAgent checks the configuration and picks a session id, which stays the same across reconnects for as long as the agent runs.
 func NewAgent(cfg AgentConfig) (*Agent, error) {
 	cfg, err := complete(cfg)
 	if err != nil {

@@ -26,8 +26,7 @@ import (
 const (
 	// ownerLabel is the container label that tells which agent owns a container. Its value is the parent directory of Task.Root.
 	ownerLabel = "forgeyard.work"
-	// ownProcesses counts the processes that are not the job's: the runtime's client, its monitor, and two for the
-	// script.
+	// ownProcesses is the number of helper processes that do not count against a job's limit: the runtime's client, its monitor, and two for the script.
 	ownProcesses = 4
 	// threadsPerProcess turns Limits.Processes into the runtime's limit, which counts threads.
 	threadsPerProcess = 8

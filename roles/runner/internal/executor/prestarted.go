@@ -116,7 +116,7 @@ func (p *Prestarted) refill() {
 // fill starts an idle supervisor. If that fails, the next task reports the error.
 func (p *Prestarted) fill() {
 	s, err := p.process.start()
-	// Both changes happen under one lock, so that a task which takes this supervisor can ask for the next one.
+	// Clear p.filling and add the supervisor under one lock, so that a task which takes this supervisor can start the next spare one.
 	p.mu.Lock()
 	p.filling = false
 	unwanted := err == nil && !p.keepLocked(s)

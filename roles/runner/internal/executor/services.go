@@ -41,7 +41,7 @@ type service struct {
 	pid             int
 	stop            context.CancelFunc
 	ended           chan struct{}
-	// These are valid once ended is closed.
+	// The following fields are valid once the channel ended is closed.
 	exit Exit
 	log  *tail.Buffer
 }

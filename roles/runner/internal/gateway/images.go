@@ -26,8 +26,8 @@ WITH own AS (
   SELECT j.run_id, j.needs, j.outputs, coalesce(j.env->>'=cache-scope', '') AS scope, coalesce(j.env->>'=cache-fallback', '') AS fallback
     FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE l.id = $1::text::uuid AND l.agent_id = $2 AND l.state = 'active')`
 
-// claimableSQL also selects the size of the blob $3, if it belongs to a stored image that the job needs or whose cache
-// scope the job may read.
+// claimableSQL extends ownJobSQL with the size of the blob $3, if the job may use that blob without uploading it. The blob must belong to a stored image that
+// the job depends on, or whose cache scope the job may read.
 const claimableSQL = ownJobSQL + `, claimable AS (
   SELECT b.size, own.scope FROM own, forge.image_blobs b
    WHERE b.digest = $3 AND b.image IS NOT NULL AND b.scope <> '' AND b.scope IN (own.scope, own.fallback) AND forge.image_blob_needed(b)

@@ -71,7 +71,7 @@ func (us *uploads) join(key uploadKey, put putFunc, interrupt func()) *upload {
 	return u
 }
 
-// start must be called with the mutex held.
+// start registers a new upload, and runs put for it in the background. The caller must hold the mutex.
 func (us *uploads) start(key uploadKey, put putFunc) *upload {
 	ctx, cancel := context.WithCancel(context.Background())
 	r, w := io.Pipe()

@@ -89,8 +89,8 @@ func candidates(pushes []push, all []declared, i int) []push {
 	return filter(tagged, func(p push) bool { return p.program != "" })
 }
 
-// choose returns the image of an output, which is the last of its candidates. Several programs are an error. replaced
-// reports that ko has pushed several images under one name, where they cannot be told apart.
+// choose returns the image of an output, which is the last of its candidates. It fails if the build tool ko has pushed images of several programs for this
+// output. replaced reports that ko has pushed several images under one name, where they cannot be told apart.
 func choose(output string, candidates []push) (image v1.Descriptor, replaced bool, err error) {
 	last := candidates[len(candidates)-1]
 	for _, p := range candidates {

@@ -50,8 +50,8 @@ type blobSet struct {
 	cancel       context.CancelFunc
 	storing      sync.WaitGroup
 	turns        chan struct{}
-	waitForStore atomic.Bool // see Session.WaitForStore
-	ignoreSizes  atomic.Bool // see Session.IgnoreSizes
+	waitForStore atomic.Bool // requests wait for the daemons' answer without a timeout
+	ignoreSizes  atomic.Bool // accept manifests whose blob sizes differ from the store's
 
 	mu             sync.Mutex
 	known          map[digest.Digest]*blob

@@ -91,8 +91,8 @@ func (s *manifestSet) Tagged(tag string) (v1.Descriptor, bool) {
 	return image, ok
 }
 
-// resolve looks up a tag like Tagged, but prefers an image that was pushed to the given repository. needed is true if the
-// image comes from a job that this job depends on.
+// resolve returns the image that a tag names, and prefers one that was pushed to the given repository. needed is true if the image comes
+// from a job that this job depends on.
 func (s *manifestSet) resolve(repository, tag string) (image v1.Descriptor, needed bool) {
 	image, needed = s.Tagged(tag)
 	for _, p := range s.Pushes() {

@@ -25,7 +25,7 @@ type upload struct {
 	file     string
 	size     int64
 	digester digest.Digester
-	copy     io.WriteCloser // see Session.Tee; may be nil
+	copy     io.WriteCloser // receives a copy of the uploaded bytes; may be nil
 }
 
 var errNoUpload = &refusal{http.StatusNotFound, "BLOB_UPLOAD_UNKNOWN", "the upload has finished or was interrupted; start it again"}

@@ -40,7 +40,7 @@ func (a *API) SubmitConfined(ctx context.Context, spec model.RunSpec, key string
 	return a.SubmitProtected(ctx, spec, key, c, rerun, model.Protection{})
 }
 
-// SubmitProtected is SubmitConfined for a build, whose protected jobs are restricted to trusted agents according to p.
+// SubmitProtected submits a build's run, which only the agents allowed by c may take. The parameter p says which of its jobs also need a trusted agent.
 func (a *API) SubmitProtected(
 	ctx context.Context, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun, p model.Protection,
 ) (id string, err error) {

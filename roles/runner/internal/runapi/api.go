@@ -41,12 +41,12 @@ type SourceStore interface {
 type APIConfig struct {
 	Store   gateway.Database
 	Blobs   gateway.Blobs    // nil: sources and outputs are refused with ErrNoArtifactStore
-	Sources SourceStore      // may be nil, like Blobs
-	Logs    gateway.LogStore // may be nil, like Blobs
+	Sources SourceStore      // stores uploaded sources; nil without an artifact store
+	Logs    gateway.LogStore // stores job logs; nil without an artifact store
 	Images  artifact.Kept    // stores the blobs of container images; if nil, jobs that push an image are refused
 
 	Notify    func(topic string)              // notifies other components after a database commit; must not block
-	Subscribe func(topic string, wake func()) // has the contract of events.Bus.Subscribe
+	Subscribe func(topic string, wake func()) // registers wake for a topic's notifications, like events.Bus.Subscribe
 
 	Audit cluster.Audit                             // records actions on agents
 	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // returns the node and the epoch for audit records

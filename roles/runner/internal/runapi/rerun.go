@@ -51,7 +51,7 @@ func (a *API) rerun(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	// Only a build has its repository's rights, pool and commit statuses, so its run must be repeated through the build.
+	// Refuse to repeat a build's run directly. Only a rerun of the build gets the repository's rights, pool and commit statuses.
 	if strings.HasPrefix(by, buildCaller) {
 		return errRerun.Because("run %s belongs to build %s", req.rerun.Of, spec.Name).Hinted("repeat the build: forgeyard build rerun %s", spec.Name)
 	}

@@ -43,7 +43,7 @@ type Stream struct {
 	daemon wire.Uplink
 }
 
-// Open waits for a free stream and for a daemon, which then has timeout to accept the transfer.
+// Open starts a transfer. It waits for a free stream and for a connected daemon, which must then accept the transfer within timeout.
 func (s *Streams) Open(ctx context.Context, request wire.Transfer, timeout time.Duration) (Stream, error) {
 	return s.openAt(ctx, nil, request, timeout)
 }

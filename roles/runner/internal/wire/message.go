@@ -143,7 +143,7 @@ type Release struct {
 
 // Welcome is the daemon's reply to Hello, built from the database. The agent has lost every lease in Hello.Known that is not in Keep.
 type Welcome struct {
-	Node  string        `cbor:"1,keyasint"` // the daemon
+	Node  string        `cbor:"1,keyasint"` // the daemon's node ID
 	Link  string        `cbor:"2,keyasint"` // the ID of this connection, which changes at each reconnect
 	TTL   time.Duration `cbor:"3,keyasint"` // how long a heartbeat extends a lease
 	Every time.Duration `cbor:"4,keyasint"` // heartbeat interval

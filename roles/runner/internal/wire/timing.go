@@ -8,16 +8,16 @@ import (
 
 // Timing holds the durations of the lease protocol. Zero fields take the defaults.
 type Timing struct {
-	LeaseTTL  time.Duration // 60 s; how long a heartbeat extends a lease
-	Heartbeat time.Duration // 10 s
-	Margin    time.Duration // 5 s; how long before its own deadline an agent kills a job
-	Retry     time.Duration // 2 s; how often an unanswered acceptance or report is resent
-	Poll      time.Duration // 1 s; how often a daemon with agents polls for dispatches
-	Claim     time.Duration // 5 s; how long an offer may stay unanswered before it is resent
-	Request   time.Duration // 5 s; the timeout of one request or database call
-	Blind     time.Duration // 5 s; how long a daemon that cannot reach the database keeps the links of its agents
-	Still     time.Duration // 25 s; how long an attempt may show no progress; see Progress
-	Transfer  time.Duration // 1 h; the timeout for fetching all inputs, and again for storing all outputs
+	LeaseTTL  time.Duration // how long a heartbeat extends a lease; default 60 s
+	Heartbeat time.Duration // the interval between heartbeats; default 10 s
+	Margin    time.Duration // how long before its own deadline an agent kills a job; default 5 s
+	Retry     time.Duration // how often an unanswered acceptance or report is resent; default 2 s
+	Poll      time.Duration // how often a daemon with agents polls for dispatches; default 1 s
+	Claim     time.Duration // how long an offer may stay unanswered before it is resent; default 5 s
+	Request   time.Duration // the timeout of one request or database call; default 5 s
+	Blind     time.Duration // how long a daemon that cannot reach the database keeps its agents connected; default 5 s
+	Still     time.Duration // how long an attempt may show no progress (see Progress); default 25 s
+	Transfer  time.Duration // the timeout for fetching all inputs, and again for storing all outputs; default 1 h
 }
 
 // WithDefaults fills the zero fields.

@@ -8,7 +8,7 @@ import (
 // The parts of a workspace, as paths below its root.
 const (
 	Job   = "job"   // the working directory
-	Home  = "home"  // HOME
+	Home  = "home"  // the job's home directory
 	Stage = "stage" // the agent's staging area for archives
 	temp  = "tmp"
 )
