@@ -95,7 +95,7 @@ type endpoint struct {
 	names    lookup.Cache
 	lookedUp atomic.Bool
 
-	insistUntil atomic.Pointer[time.Time] // see insistFor
+	insistUntil atomic.Pointer[time.Time] // until this time, the daemon may not decline requests for being slow
 }
 
 // lookUp resolves the endpoint's name before its first request, whose timeout is too short for a slow name server.
@@ -238,7 +238,8 @@ func (c *Client) Post(ctx context.Context, path, key string, in, out any) error 
 	return c.postTo(ctx, path, key, key != "", in, out)
 }
 
-// postTo is like Post. The parameter repeatable marks a request that is safe to repeat even without a key, because it changes nothing.
+// postTo sends the value in as JSON, and decodes the response into out. If repeatable is true, the request is safe to send twice, so it goes to the next
+// endpoint even after an unknown outcome.
 func (c *Client) postTo(ctx context.Context, path, key string, repeatable bool, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {

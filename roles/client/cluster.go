@@ -41,7 +41,7 @@ func (c *Client) TransferLeader(ctx context.Context, in cluster.MemberRequest) (
 	return postChange[cluster.Change](ctx, c, v1("cluster", "transfer-leader"), in.DryRun, in)
 }
 
-// Trust lets one node accept a leader that it has never heard of. Only its administration socket serves this.
+// Trust lets one node accept a leader that is unknown to it. Only that node's administration socket serves this.
 func (c *Client) Trust(ctx context.Context, in cluster.TrustRequest) (cluster.Trusted, error) {
 	return postOnce[cluster.Trusted](ctx, c, v1("cluster", "trust"), in)
 }

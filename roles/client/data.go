@@ -23,7 +23,7 @@ func (c *Client) MoveEnvironment(ctx context.Context, key, environment string, i
 	return post[service.Rollout](ctx, c, below("environments", environment)+"/move", key, in)
 }
 
-// SetHome asks to make a host an environment's home without copying anything. It returns before the home has changed.
+// SetHome asks to make a host the one that holds an environment's data (its home), without copying any data. It returns before the change has taken effect.
 func (c *Client) SetHome(ctx context.Context, environment string, in service.HomeRequest) (service.Environment, error) {
 	return post[service.Environment](ctx, c, below("environments", environment)+"/home", "", in)
 }

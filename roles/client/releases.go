@@ -18,13 +18,13 @@ func (c *Client) UploadReleaseFile(ctx context.Context, digest artifact.Digest, 
 	return upload[release.Upload](ctx, c, v1("release-files")+"?digest="+digest.String(), header, file)
 }
 
-// UploadLayer is UploadReleaseFile for a blob of an image. It lets CreateRelease verify the image sooner.
+// UploadLayer stores one blob of a container image for CreateRelease. Unlike UploadReleaseFile, it lets CreateRelease verify the image sooner.
 func (c *Client) UploadLayer(ctx context.Context, digest artifact.Digest, blob Content) (release.Upload, error) {
 	header := http.Header{"Content-Type": {octetStream}, "Expect": {"100-continue"}}
 	return upload[release.Upload](ctx, c, v1("release-files")+"?layer=true&digest="+digest.String(), header, blob)
 }
 
-// StreamReleaseFile is UploadReleaseFile for bytes that are still being produced. It tries only the endpoint that answered last.
+// StreamReleaseFile uploads a file of a release whose size and digest are not known yet. It tries only the endpoint that answered last.
 func (c *Client) StreamReleaseFile(ctx context.Context, file io.ReadCloser) (stored release.Upload, err error) {
 	err = (&Client{endpoints: c.from()[:1]}).Upload(ctx, Upload{
 		Path: v1("release-files") + "?layer=true", Header: http.Header{"Content-Type": {octetStream}}, Size: -1,

@@ -50,7 +50,7 @@ func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogRea
 	return readers, 0, err
 }
 
-// Trouble returns the Error of the last page.
+// Trouble returns the error that was reported with the last page of the host's log, or "".
 func (r *LogReader) Trouble() string { return r.trouble }
 
 // Next returns the next page. After a page with an Error it resumes where it stopped.

@@ -167,7 +167,7 @@ func (c *Client) CommandOutput(ctx context.Context, environment, id string, afte
 	return get[service.CommandOutput](ctx, c, below("environments", environment+"/commands/"+id)+"/output", query("after", number(after)))
 }
 
-// SendCommandInput gives an Exec input, a signal or a window size. Send it again until it is taken.
+// SendCommandInput sends input, a signal or a window size to a command that Exec has started. Repeat the call until the result has Taken set.
 func (c *Client) SendCommandInput(ctx context.Context, environment, id string, in service.CommandInput) (service.CommandInputResult, error) {
 	return post[service.CommandInputResult](ctx, c, below("environments", environment+"/commands/"+id)+"/input", "", in)
 }

@@ -52,7 +52,7 @@ func instant(t time.Time) string {
 	return t.UTC().Format(time.RFC3339)
 }
 
-// v1 is the path of these segments, each of them escaped.
+// v1 returns the API path /v1/ followed by the given segments, each of them escaped.
 func v1(segments ...string) string {
 	path := "/v1"
 	for _, s := range segments {
@@ -80,13 +80,13 @@ func postOnce[T, In any](ctx context.Context, c *Client, path string, in In) (do
 	return doc, err
 }
 
-// postChange is postOnce, except that a dry run may be repeated at another daemon.
+// postChange sends a change that must not be sent twice. If dryRun is true, the request changes nothing, and may be repeated at another daemon.
 func postChange[T, In any](ctx context.Context, c *Client, path string, dryRun bool, in In) (doc T, err error) {
 	err = c.postTo(ctx, path, "", dryRun, in, &doc)
 	return doc, err
 }
 
-// post sends a change that may be repeated at another daemon.
+// post sends a change with an idempotency key, so that it can be repeated at another daemon. It generates a key if key is "".
 func post[T, In any](ctx context.Context, c *Client, path, key string, in In) (doc T, err error) {
 	err = c.Post(ctx, path, cmp.Or(key, rand.Text()), in, &doc)
 	return doc, err

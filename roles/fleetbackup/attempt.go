@@ -73,8 +73,8 @@ func (a *attempt) run(ctx context.Context) error {
 	return a.results.conclude(ctx, repo, a.row, taken, size)
 }
 
-// continueHistory returns the origin of the new snapshot. It stores the origin before the dump begins, so that a fleet which is
-// restored from this snapshot knows where it has branched off.
+// continueHistory returns the new snapshot's position in the backup history (its origin). It stores that position before the dump begins, so that a fleet
+// restored from this snapshot can tell where its own history branches off.
 func (a *attempt) continueHistory(ctx context.Context, repo restic.Repository) (restic.Origin, error) {
 	view := a.host.Coordination.View()
 	origin := restic.Origin{Fleet: a.host.Self.Cluster.String(), Generation: uint64(view.Generation), Number: uint64(a.row.Attempt)}
@@ -141,7 +141,7 @@ func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed 
 		return err
 	}
 	r.list(outcome.Snapshots)
-	if r.Origin.Fleet != "" { // Report a fork only from feature version 8 on, because before that it could not be resolved.
+	if r.Origin.Fleet != "" { // Report rival backup histories only from feature version 8 on, because an operator could not resolve them before.
 		r.Fork = outcome.Fork.Description
 	}
 	if doubt != "" {

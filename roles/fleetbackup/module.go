@@ -105,7 +105,7 @@ func (s *service) wakeUp() {
 	}
 }
 
-// read returns the zero row if no backup is set up.
+// read returns the backup's database row, or the zero row if no backup is set up. It also caches the time of the newest snapshot.
 func (s *service) read(ctx context.Context) (row, error) {
 	r, err := s.table.read(ctx)
 	if err == nil {

@@ -70,7 +70,8 @@ func (r results) lastTime() time.Time {
 	return r.Snapshots[0].Time
 }
 
-// before returns the results with which an attempt begins.
+// before returns the results with which a backup attempt begins. It clears the last problem and, if the request accepts the present state,
+// the size baseline and the recorded damage.
 func (r results) before(request model.FleetBackupRequest) results {
 	r.Problem = ""
 	if request.Accept {

@@ -51,7 +51,7 @@ const (
 
 type table struct{ db *store.Store }
 
-// query returns the zero row if the statement has no result.
+// query runs a statement that returns the backup's row. It returns the zero row if the statement has no result.
 func (t table) query(ctx context.Context, sql string, args ...any) (row, error) {
 	rows, err := t.db.Query(ctx, sql, args...)
 	if err != nil {

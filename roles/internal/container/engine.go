@@ -45,7 +45,7 @@ type engine struct {
 	oldPodman       bool // whether Podman is older than version 4
 	containerdStore bool // Docker keeps its images in containerd
 	oneUser         bool // the runtime's user has no subordinate ids, so a container has only one user
-	stacksProfiles  bool // see Runtime.NeedsLauncher
+	stacksProfiles  bool // crun adds its own AppArmor profile to a container's; see Runtime.NeedsLauncher
 	unenforced      []Controller
 	why             string // why the limits are not enforced
 	store           string // the folder of its images

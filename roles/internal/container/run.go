@@ -37,7 +37,7 @@ type Spec struct {
 	AsRoot    bool
 	Namespace *UserNamespace // the container's user namespace; allowed only if Runtime.MapsUsers is true
 	Groups    []int          // the supplementary group ids, as the container sees them
-	// Threads bounds the container's threads where the runtime can enforce that; 0: the runtime's default.
+	// Threads limits the container's threads, if the runtime can enforce that. Zero selects the runtime's default.
 	Threads int
 
 	// SharedMemory is the size of /dev/shm in bytes; if it is 0, the operator's option applies, or else the size is Memory, but at least 1 GiB.
@@ -147,7 +147,7 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	for _, p := range s.Publish {
 		args = append(args, "--publish", p.option())
 	}
-	add(!s.launched, "--security-opt", "no-new-privileges") // see NeedsLauncher
+	add(!s.launched, "--security-opt", "no-new-privileges") // A Launcher forbids new privileges itself; see NeedsLauncher.
 	add(s.Hostname != "" && !r.operatorSets("--uts") && !r.operatorSharesNetwork(), "--hostname", s.Hostname)
 	add(s.HideVolumes, "--image-volume", "ignore")
 	add(s.SharedMemory == 0 && !r.operatorSets("--ipc", "--shm-size"), "--shm-size", strconv.FormatInt(max(s.Memory, minSharedMemory), 10))

@@ -23,7 +23,7 @@ type Facts struct {
 	Version        string     `json:"version"`
 	Now            time.Time  `json:"now"`
 	Follows        string     `json:"follows"`         // the channel that the environment follows
-	ChannelVersion string     `json:"channel_version"` // the version that this channel points to now
+	ChannelVersion string     `json:"channel_version"` // the version that the followed channel points to now
 	Published      bool       `json:"published"`       // that channel has published the version at some time
 	Stopped        bool       `json:"stopped"`         // the environment is stopped now
 	RollingBack    bool       `json:"rolling_back"`    // a rollback has been requested, but is not live yet
@@ -195,7 +195,7 @@ func (f Facts) failedWatch() (failed *Decision) {
 		case d.Failure == "":
 			failed, provenAt = nil, d.FinishedAt.Add(d.Policy.WatchTime())
 		case d.Action == service.Restart && failed == nil && !d.FinishedAt.Before(provenAt):
-			// The version had passed its watch, so the fault lies with what the restart has changed, such as a secret.
+			// Ignore this failed restart. The version had passed its watch period, so the fault lies with what the restart changed, such as a secret.
 		default:
 			failed = &f.Decisions[i]
 		}

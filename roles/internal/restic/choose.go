@@ -51,7 +51,8 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	}
 	newest, rivals := own[0], l.rivals(history)
 	if !e.Restored {
-		// A running fleet knows its own history. The only snapshot of its own that can lie outside that history is one that a move took during an upgrade.
+		// The database was not restored, so its record of the backup history is reliable, and other histories can be ignored. The exception is a newer snapshot
+		// taken to move data to another host during an upgrade, which can be the fleet's own although it lies outside that history.
 		rivals = matching(rivals, func(s Snapshot) bool {
 			upgrading := s.Origin.History == 0 || history.History == 0
 			return upgrading && s.Origin.Generation == e.Origin.Generation && s.Origin.Number > newest.Origin.Number

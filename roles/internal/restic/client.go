@@ -227,7 +227,7 @@ func (c Client) Restore(ctx context.Context, id, dir string) error {
 	return c.RestoreFolder(ctx, id, "", dir)
 }
 
-// RestoreFolder is Restore for one of the snapshot's folders, such as /volumes. An empty folder name restores the whole snapshot.
+// RestoreFolder writes one of a snapshot's folders, such as /volumes, into dir. An empty folder name restores the whole snapshot.
 func (c Client) RestoreFolder(ctx context.Context, id, folder, dir string) error {
 	args := []string{"restore", id, "--no-lock"}
 	if folder != "" {

@@ -56,7 +56,7 @@ type Origin struct {
 	// History tells apart two recoveries that have reached the same generation. It is 0 in the first generation, and before
 	// feature version 8.
 	History uint32 `json:"history,omitempty"`
-	// After has the points at which this history and its ancestors branched off.
+	// After lists the positions in earlier snapshot histories from which this history and its ancestors branched off.
 	After Points `json:"after,omitempty"`
 	// Overrules lists the rival histories that an operator has rejected in favour of this one.
 	Overrules Points `json:"overrules,omitempty"`

@@ -63,8 +63,8 @@ type Contents struct {
 	Version string
 	Dump    bool   // true if the snapshot holds a dump, which a restore must load
 	Partial bool   // the files may be changing, so the snapshot serves only to speed up the next one
-	Extra   bool   // see Snapshot.Extra
-	Move    int64  // see Snapshot.Move
+	Extra   bool   // the caller may not delete snapshots, so retention counts this one separately
+	Move    int64  // for a move to another host, the size of its first copy; see Snapshot.Move
 	Reread  bool   // the files' times cannot be trusted, so every file is read
 	Parent  string // the snapshot with which the files' times are compared; "": restic chooses one
 	// Urgent says that a service is down during the copy. The backup then waits for no lock, and fails after a minute

@@ -34,14 +34,14 @@ const ExecAtInit = childmode.ExecArgument
 const (
 	ContainedDir  = "/forgeyard/run"
 	ContainedFile = "command.json" // holds a Contained in JSON; the first process locks it, see HasFirstProcess
-	LifelineFile  = "lifeline"     // see Container.Lifeline
+	LifelineFile  = "lifeline"     // locked by the supervisor for as long as it is alive
 )
 
 // Contained is the command of a container.
 type Contained struct {
 	Argv       []string `json:"argv"`
 	Env        []string `json:"env"`         // environment variables in addition to the image's
-	SignalMain bool     `json:"signal_main"` // see Task
+	SignalMain bool     `json:"signal_main"` // send SIGTERM only to the command's own process
 	// StopSignal, if set, is sent to the command's own process instead of SIGTERM. If it is 0, SignalMain decides which processes get SIGTERM.
 	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
 	Copy       *ContainedCopy `json:"copy,omitempty"` // if set, the container copies files instead of running a command

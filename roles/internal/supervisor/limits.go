@@ -65,10 +65,10 @@ func (w *watch) stop() {
 	<-w.ended
 }
 
-// due fires when it is time to call check or, while the tree is being killed, to repeat the kill.
+// due returns a channel that fires when it is time to count the job's processes or, while they are being killed, to repeat the kill.
 func (w *watch) due() <-chan time.Time { return w.count.C }
 
-// again makes due fire after d.
+// again schedules the next count of processes, or the next kill, after the delay d.
 func (w *watch) again(d time.Duration) { w.count.Reset(d) }
 
 // check counts the tree's processes, and returns the exceeded limit, or "".

@@ -406,7 +406,7 @@ func (s *supervisor) ended(ws syscall.WaitStatus) {
 	}
 	switch {
 	case s.client != nil && !s.dying:
-		// Killing the runtime's helpers while they clean up would leave mounts and records behind.
+		// Give the runtime's helper processes time to clean up. Killing them now would leave mounts and records behind.
 		s.client.removed, s.stopping = ws.Exited() && ws.ExitStatus() < runtimeFailed, true
 		s.grace.Reset(cleanupGrace)
 	case s.stopping && s.task.SignalMain:

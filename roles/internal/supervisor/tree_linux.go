@@ -214,7 +214,8 @@ func KillByLease(leases []string, bound time.Duration) error {
 	return KillMarked(marks, bound)
 }
 
-// KillMarked is KillByLease for any variables, each given as NAME=VALUE.
+// KillMarked kills the processes whose initial environment contains one of marks, each given as NAME=VALUE. It repeats until it finds none, or until the
+// timeout bound has passed.
 func KillMarked(marks []string, bound time.Duration) error {
 	quiet := 0
 	for began := time.Now(); time.Since(began) < bound; {
@@ -238,7 +239,8 @@ func KillMarked(marks []string, bound time.Duration) error {
 	return errors.New("leftover processes could not be killed")
 }
 
-// killOnce scans every process once, and kills those that have a mark. The result unclear is true if one of them could not be classified yet.
+// killOnce scans every process once, and kills those whose environment contains one of the NAME=VALUE entries in marks. The result unclear is true if one of
+// them could not be classified yet.
 func killOnce(marks []string, bound time.Duration) (found, unclear bool, err error) {
 	procs, err := os.ReadDir("/proc")
 	if err != nil {
@@ -293,8 +295,8 @@ func awaitEnd(fd int, bound time.Duration) {
 	}
 }
 
-// hasMark reports whether a process's environment has one of the marks. The result starting is true for an empty environment, as in the middle of execve, so
-// the process must be checked again.
+// hasMark reports whether a process's environment contains one of the NAME=VALUE entries in marks. The result starting is true for an empty environment, as in
+// the middle of execve, so the process must be checked again.
 func hasMark(pid int, marks []string) (has, starting bool) {
 	dir := "/proc/" + strconv.Itoa(pid)
 	b, err := os.ReadFile(dir + "/environ")

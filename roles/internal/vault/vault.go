@@ -139,7 +139,7 @@ func (v *Vault) Prepare(ctx context.Context, scope Scope, values map[string]stri
 	w, names := Write{scope: scope, by: by, held: keys.IDs(), replaces: map[string]int64{}}, slices.Sorted(maps.Keys(values))
 	var have []version
 	var highest map[string]int64
-	// Keep the reads in this order, so that a concurrent write between them is visible in the variable named have.
+	// Read the highest version numbers before the current values, so that a write between the two reads shows up in the values.
 	err = v.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Row(b, &highest, highestSQL, scope.Kind, scope.Name, names)
 		query.Structs(b, &have, newestSQL, scope.Kind, scope.Name, names)

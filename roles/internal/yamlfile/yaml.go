@@ -48,7 +48,7 @@ func Parse(path string, text []byte, kind Document) (ron.Value, error) {
 	if root == nil {
 		return ron.Value{}, fmt.Errorf("%s: it is empty; %s", path, kind.Needs)
 	}
-	// Only a parsed value knows its file, so every value starts as a copy of this one.
+	// Parse a dummy value to get one that records the file's path. Only the parser can set that path, so every converted value starts as a copy of this one.
 	blank, err := ron.Parse(path, []byte("0"))
 	if err != nil {
 		return ron.Value{}, err
