@@ -40,7 +40,8 @@ func TestDeadLeaderIsReplacedBeforeTheElectionTimeout(t *testing.T) {
 					}
 					return false
 				})
-				// The timeout counts from the last append, which may be up to a fifth of the timeout ago.
+				// Compare with four fifths of the timeout. A follower's timeout counts from the last append, which may have arrived up to a fifth
+				// of it before the fault.
 				require.Equal(t, c.early, time.Since(at) < raftnode.DefaultTimers().HeartbeatTimeout*4/5, "after %s", time.Since(at))
 			})
 		})

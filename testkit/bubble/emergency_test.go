@@ -116,7 +116,7 @@ func TestCommandsSkipAPartitionedDaemon(t *testing.T) {
 		o.Await("the first daemon has lost its leader", func() bool { return o.Nodes[0].Coordination().View().KnownLeader.IsZero() })
 		o.run("token revoke old")
 		o.run("token create new --permission run.read")
-		o.run("token revoke new") // the first daemon has never heard of this token
+		o.run("token revoke new") // The first daemon does not know this token.
 		revoked := o.Leader().Coordination().View().Index
 		require.Less(t, o.Nodes[0].Coordination().View().Index, revoked)
 

@@ -26,7 +26,7 @@ func TestKilledDaemonCommitsNothing(t *testing.T) {
 		c, err := pgx.Connect(t.Context(), db.Super)
 		require.NoError(t, err)
 		defer func() { require.NoError(t, c.Close(context.Background())) }()
-		// The server sleeps in real time, so no virtual time passes.
+		// sessions counts the owner's PostgreSQL sessions. It waits in pg_sleep, which takes real time, so no virtual time passes.
 		sessions := func() (count int) {
 			require.NoError(t, c.QueryRow(t.Context(), `SELECT count(*) FROM pg_sleep(0.01), pg_stat_activity
 				WHERE datname = current_database() AND application_name LIKE 'forgeyard ' || $1 || ' %'`, owner.Name).Scan(&count))

@@ -57,7 +57,7 @@ func TestClusterGrowsAndShrinksDespiteLeaderFaults(t *testing.T) {
 				}
 				for voters := 4; voters >= 3; voters-- {
 					leaving := f.Leader()
-					if leaving == f.Nodes[0] { // The agent is configured with only this daemon.
+					if leaving == f.Nodes[0] { // Never remove the first daemon, because it is the only one that the agent knows.
 						leaving = f.running()[1]
 					}
 					interrupted("remove", removal(leaving, false))

@@ -45,7 +45,7 @@ type Node struct {
 	daemon  *daemon.Daemon
 	exited  chan string
 	ending  chan error        // receives the last incarnation's result, which is nil after a requested stop
-	killed  bool              // it was ended by Kill
+	killed  bool              // whether the last incarnation was ended by Kill
 	traces  []*trace.Recorder // the traces of all incarnations
 }
 

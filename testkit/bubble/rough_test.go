@@ -79,7 +79,7 @@ type slowConn struct {
 	*machine
 }
 
-// Read delays the answers. A delayed write would make pgx start a read, which stops virtual time.
+// Read delays PostgreSQL's replies. Writes are not delayed, because pgx would then start a background read, which stops virtual time.
 func (c slowConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	c.postgres.wait(1)

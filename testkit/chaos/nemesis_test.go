@@ -159,7 +159,7 @@ func (n *nemesis) hitAgents(ctx context.Context, b Blow) error {
 func (n *nemesis) hitFirst(ctx context.Context, b Blow) error {
 	first := n.f.Agents()[0]
 	for working := 0; working == 0 && ctx.Err() == nil; wait(ctx, 50*time.Millisecond) {
-		// If PostgreSQL is down, the loop retries.
+		// The error is ignored, because the loop retries while PostgreSQL is down.
 		_ = n.f.Query(ctx, `SELECT count(*) FROM forge.leases WHERE state = 'active' AND accepted_at IS NOT NULL AND agent_id = $1`, []any{first.Name}, &working)
 	}
 	if ctx.Err() != nil {

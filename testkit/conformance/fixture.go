@@ -71,7 +71,7 @@ func (f *fixture) propose(c fsm.Command) cluster.Commit {
 	return commit
 }
 
-// refuse proposes what must be refused, and returns the error.
+// refuse proposes a command, asserts that the engine refuses it, and returns the error.
 func (f *fixture) refuse(c fsm.Command) *cluster.Error {
 	f.Helper()
 	before := f.View()

@@ -113,7 +113,7 @@ func TestDiskOperationsAreRecorded(t *testing.T) {
 		}
 		seen[loss.String()] = found
 	}
-	x := func(from, to int) string { // It reports which bytes of the write are there.
+	x := func(from, to int) string { // x returns the file's content if only the bytes in [from, to) of the unsynced write have survived.
 		b := append([]byte("durable"), make([]byte, to-7)...)
 		for i := from; i < to; i++ {
 			b[i] = 'x'

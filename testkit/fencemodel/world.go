@@ -23,7 +23,7 @@ type session struct {
 	task   task
 	pc     uint8 // the next step
 	snap   uint8 // the fence's value in the session's snapshot
-	lock   Op    // the lock it holds; Snap for none
+	lock   Op    // the lock that the session holds; Snap means none
 	heard  bool  // its owner is still connected and waits for the result
 	fence  bool  // has written the fence row
 	wrote  bool  // has written leader-owned rows
@@ -34,7 +34,7 @@ type session struct {
 // owner is a process that owns the role. Owner n has epoch n, for n from 1 to 3.
 type owner struct {
 	done uint8 // 0 until the fence is raised, and then 1 plus the number of finished mutations
-	gone bool  // it crashed, was FENCED, does not know an outcome, or has finished
+	gone bool  // whether the owner has stopped, because it crashed, was FENCED, lost an outcome, or has finished
 }
 
 // world is one state of the model. It is comparable, and equal worlds have the same successors.

@@ -44,7 +44,7 @@ func (n *Node) call(ctx context.Context, method, path string, req, resp any) err
 	return n.send(ctx, method, path, nil, req, resp)
 }
 
-// send is call with a header.
+// send sends one request with extra headers to the daemon, and decodes the response into resp unless that is nil.
 func (n *Node) send(ctx context.Context, method, path string, header http.Header, req, resp any) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

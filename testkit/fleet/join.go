@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// notReady is the code of a promotion that has to wait.
+// notReady is the error code with which a daemon refuses to promote a node that is not ready to vote yet.
 const notReady = "FY-MEMBER-002"
 
 // readyTimeout is how long each step of the start may take.

@@ -101,7 +101,7 @@ func (n *Node) open(f *Fleet) (err error) {
 	if err := f.relay.Serve(n.agentAddr, n.Name, n.ownAgents, agentParty); err != nil {
 		return err
 	}
-	// A Unix socket is reachable from every network namespace.
+	// The proxy listens on a Unix socket, because that is reachable from every network namespace.
 	if n.proxy, err = listenProxy("unix", filepath.Join(n.dir, socketName), "unix", f.socket(), net.Dial, f.opts.LoseReplies); err != nil {
 		return err
 	}

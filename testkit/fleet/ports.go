@@ -12,9 +12,9 @@ import (
 
 // Ports says where a fleet listens. Zero values mean free ports.
 type Ports struct {
-	Cluster int // UDP, the first node's; each further node adds Step
-	Agents  int // UDP
-	HTTP    int // TCP
+	Cluster int // the first node's UDP port for other daemons; each further node adds Step
+	Agents  int // the first node's UDP port for agents and hosts
+	HTTP    int // the first node's TCP port for the API
 	Step    int
 }
 

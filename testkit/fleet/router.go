@@ -173,7 +173,7 @@ func (r *router) dropped() (uint64, error) {
 	return vanished + refused + r.downs, err
 }
 
-// sent counts the packets that left by a link of this thread's network.
+// sent returns the number of packets sent on a network device in the calling thread's network namespace.
 func sent(link string) (n uint64, err error) {
 	text, err := os.ReadFile("/proc/thread-self/net/dev")
 	if err != nil {
@@ -192,7 +192,7 @@ func sent(link string) (n uint64, err error) {
 	return 0, fmt.Errorf("no link %s", link)
 }
 
-// unreachables counts the refusals that this thread's network sent.
+// unreachables returns the number of ICMP "destination unreachable" messages that the calling thread's network namespace has sent.
 func unreachables() (n uint64, err error) {
 	text, err := os.ReadFile("/proc/thread-self/net/snmp")
 	if err != nil {

@@ -23,7 +23,7 @@ const (
 	Assign  GrantKind = iota // the role, which was at epoch Expected, was assigned to Owner under Epoch
 	Renew                    // Owner, who held epoch Expected, got Epoch instead
 	Release                  // Owner gave up Epoch
-	Vacate                   // Owner lost the role if it had it: its process was replaced
+	Vacate                   // Owner's process was replaced, so it lost the role if it had it
 	Remove                   // the node named by Owner was removed, so none of its processes has the role or can ever get it again
 	Raise                    // Owner raised the fence to Epoch
 	Observe                  // somebody read that Owner has Epoch; an empty Owner is a vacant role

@@ -14,8 +14,8 @@ type LeaseKind uint8
 // These are the operations on a lease.
 const (
 	Take     LeaseKind = iota // Holder got the lease
-	Complete                  // Holder ended it with a result; a repetition is answered as the first time was
-	Expire                    // it was ended without its holder
+	Complete                  // Holder ended the lease with a result; a repetition gets the same answer as the first call
+	Expire                    // the lease was ended without a result from its holder
 )
 
 var leaseNames = [...]string{"take", "complete", "expire"}

@@ -168,7 +168,7 @@ func TestRealHistoryIsLinearizableUntilTampered(t *testing.T) {
 	grants, leases = verdicts()
 	require.ErrorContains(t, grants, "not linearizable")
 	require.NoError(t, leases, "the job was free")
-	// Record this write after that lease.
+	// Record the job's completion a second time, after the planted lease.
 	exec(`INSERT INTO hist (kind, subject, attempt, state) SELECT kind, subject, attempt, state FROM hist WHERE kind = 'complete'`)
 	_, leases = verdicts()
 	require.ErrorContains(t, leases, "not linearizable")

@@ -25,7 +25,7 @@ type Network struct {
 	lags  map[netip.AddrPort]time.Duration
 	lossy map[netip.AddrPort]float64
 	holds map[netip.AddrPort]time.Time // when each Hold expires
-	last  map[link]uint64              // the newest packet that arrived, in the order of sending
+	last  map[link]uint64              // the highest sequence number of any packet that has arrived in each direction
 	rate  int                          // bytes per second in each direction; 0 is unlimited
 	busy  map[link]time.Time           // until when each direction is busy transmitting earlier packets
 	seq   uint64
@@ -58,7 +58,7 @@ type Stats struct {
 	Sent      int // packets that were written to a socket
 	Delivered int // packets that reached a receiver's queue
 	Lost      int // packets lost to the loss rate, a cut, a full queue or a missing listener
-	Refused   int // written by connected sockets to where nobody listens, or to where they are rejected
+	Refused   int // packets from connected sockets to an address at which nobody listens, or which rejects them
 
 	Dropped    int // the part of Lost that is due to the loss rate
 	Cut        int // the part of Lost that is due to partitions, including packets in flight
@@ -323,7 +323,7 @@ func (n *Network) Stopped(from, to string) int {
 	return n.spent[link{parse(from), parse(to)}]
 }
 
-// arrive says whether a packet that is due reaches its reader, and notes the order.
+// arrive reports whether a packet that is due reaches its reader. It also counts the packet as overtaken if it was held back and a later one has arrived first.
 func (n *Network) arrive(p *packet, to netip.AddrPort) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

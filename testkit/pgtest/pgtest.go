@@ -18,8 +18,8 @@ import (
 // Database is one test's own database. It is dropped, sessions and all, when the test ends.
 type Database struct {
 	Name   string
-	Owner  string // DSN of forgeyard_owner: migrations
-	App    string // DSN of forgeyard_app: the pool
+	Owner  string // DSN of forgeyard_owner, for migrations
+	App    string // DSN of forgeyard_app, for the connection pool
 	Direct string // DSN of forgeyard_app without a pooler: fence work, LISTEN, locks
 	Super  string // DSN of the superuser, for faults that a test injects
 	Host   string // directory of the server's socket

@@ -22,7 +22,7 @@ func (s *Server) Bootstrap(ctx context.Context, db string) error {
 	return Bootstrap(ctx, conn, db)
 }
 
-// bootstrapLock serialises Bootstrap between processes ("FY", database bootstrap).
+// bootstrapLock is the key of the advisory lock that serialises Bootstrap between processes. Its first two bytes spell "FY".
 const bootstrapLock = 0x46590003
 
 // Bootstrap does the work of (*Server).Bootstrap over a superuser's connection to the database postgres.

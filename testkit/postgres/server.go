@@ -23,7 +23,7 @@ import (
 // Superuser is the name of the bootstrap superuser of every server this package makes.
 const Superuser = "postgres"
 
-// socketPort names the socket of a server without a TCP port.
+// socketPort is the port number in the name of the Unix socket if the server has no TCP port.
 const socketPort = 5432
 
 // maxSocketDir keeps the socket's path below the 107 bytes the kernel accepts.

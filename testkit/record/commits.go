@@ -25,7 +25,7 @@ func Commits(ctx context.Context) ([]string, error) {
 			return nil, fmt.Errorf("%s=%s: %w", SinceEnv, since, err)
 		}
 		if len(first) > 0 {
-			args = append(args, "--not", first[0]+"^@") // Exclude its parents, if it has any.
+			args = append(args, "--not", first[0]+"^@") // Exclude the first commit's parents, if it has any.
 		}
 	}
 	return git(ctx, args...)

@@ -52,7 +52,7 @@ func TestEveryTargetCountRefersToAFaultThatASuiteInjects(t *testing.T) {
 		})
 		return nil
 	}))
-	span := regexp.MustCompile(`\d+ms$`) // The duration at the end of a name is not part of its literal.
+	span := regexp.MustCompile(`\d+ms$`) // Strip the duration from the end of a fault's name, because the string literal in the source lacks it.
 	seen := map[string]bool{}
 	for _, c := range Owed() {
 		require.Positive(t, c.Owed, c.Fault)

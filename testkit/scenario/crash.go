@@ -70,7 +70,7 @@ func crash(t testing.TB, n *fleet.Node, kind actors.Kind) {
 	ctx := bounded(t)
 	eventually(t, n.Name+" has a living "+string(kind), func() bool {
 		forest, err := n.Actors(ctx)
-		if err != nil { // This also happens if the previous crash request got no response.
+		if err != nil { // If the daemon has exited, an earlier request has crashed the root actor without getting a response.
 			return kind == actors.KindRoot && n.State() != "running"
 		}
 		for _, a := range forest.Actors {

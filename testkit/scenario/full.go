@@ -88,7 +88,7 @@ func (w *World) entries(t testing.TB) (seen func() acknowledged, stop func()) {
 		defer close(done)
 		for i := 0; ctx.Err() == nil; i++ {
 			nodes := w.Nodes()
-			// The request fails while there is no leader.
+			// Ignore a failed request, which is expected while there is no leader.
 			if n := nodes[i%len(nodes)]; n.State() == "running" && n.Call(ctx, http.MethodPost, "/v1/gc", nil, nil) == nil {
 				if s, err := n.Status(ctx); err == nil {
 					mu.Lock()

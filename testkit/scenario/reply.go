@@ -133,7 +133,7 @@ func (w *World) waitReplyLost(t testing.TB, n *fleet.Node, before uint64) {
 func LoseSubmissionReply(t testing.TB, w *World) {
 	nodes, key := w.Nodes(), fmt.Sprintf("lost-%d", now())
 	runs := func() int { return w.count(t, `SELECT count(*) FROM forge.runs WHERE idempotency_key = $1`, key) }
-	// After a PostgreSQL outage, a daemon refuses submissions for up to 2 s, until it has counted the queue again.
+	// First wait until every daemon accepts a run. After a PostgreSQL outage, a daemon refuses submissions for up to 2 s, until it has counted the queue again.
 	for i := range nodes {
 		w.ended(t, w.Accepted(t, i, fleet.ShellRun("before", 1, "true")).ID, runner.RunSucceeded)
 	}

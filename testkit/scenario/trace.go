@@ -110,7 +110,7 @@ func checkIncarnation(t testing.TB, name string, life []trace.Event) {
 	first := func(epoch fsm.Epoch, kind trace.Kind) int {
 		return slices.IndexFunc(life, func(e trace.Event) bool { return e.Epoch == epoch && e.Kind == kind })
 	}
-	loops := map[fsm.Epoch]int{} // loops that run
+	loops := map[fsm.Epoch]int{} // the number of running loops of each epoch
 	var before fsm.Epoch
 	for at, e := range life {
 		switch e.Kind {

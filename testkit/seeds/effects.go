@@ -56,7 +56,7 @@ func (l *listener) hear(message string, attr func(name string) uint64) {
 	case saysCampaign:
 		l.campaign = attr("term")
 	case saysLeads:
-		if l.campaign > 0 && attr("term") == l.campaign+1 { // Any other election would have a different term.
+		if l.campaign > 0 && attr("term") == l.campaign+1 { // The term shows whether the daemon has won its early election, or a later one.
 			l.tally.Add(LedEarly, 1)
 		}
 	case saysCompacted:

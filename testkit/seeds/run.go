@@ -51,7 +51,7 @@ const (
 	deployEvery  = time.Second     // the pause between two deployments
 	pushEvery    = 8 * time.Second // the pause between two pushes; each costs real time, in git
 	rolloutEvery = 8 * time.Second
-	// the pause between two rounds of the application workload, each of which stores a secret, adds a domain, runs a task and promotes a release
+	// roundEvery is the pause between two rounds of the application workload. Each round stores a secret, adds a domain, runs a task and promotes a release.
 	roundEvery = 4 * time.Second
 
 	// These are the numbers of log entries between snapshots and kept after one. They are small, so that a node that is
@@ -323,7 +323,7 @@ func (w *world) start(n *bubble.Node) {
 	}
 }
 
-// kill ends a daemon as a signal does.
+// kill simulates a crash of the daemon. It first unblocks any writes that hang on the daemon's disk.
 func (w *world) kill(n *bubble.Node) {
 	w.disks[n.Place()].release()
 	n.Kill()

@@ -35,7 +35,7 @@ const (
 	leastLeases     = 4
 	leastPromotions = 1
 	leastEntries    = 5 // the minimum number of entries that are compared between replicas
-	leastTakeover   = 1 // the minimum number of the administrator's operations
+	leastTakeover   = 1 // the minimum number of exclusive operations that the simulated administrator has started
 )
 
 // These count the runs and leases that the method recover itself adds.

@@ -53,7 +53,8 @@ func run(args []string) (code int, err error) {
 		return 1, err
 	}
 	defer func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // An overloaded machine takes long to remove the files of many databases.
+		// Allow a minute, because an overloaded machine is slow to remove the files of many databases.
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		if serr := srv.Stop(ctx); serr != nil {
 			code, err = max(code, 1), errors.Join(err, serr)

@@ -72,14 +72,14 @@ func New(t testing.TB, dir string) *Traffic {
 	}
 }
 
-// Configure gives a daemon the key for secrets, the authority and the receiver.
+// Configure sets the key for secrets, the ACME certificate authority and the notification receiver in a daemon's configuration.
 func (t *Traffic) Configure(cfg *config.Config) {
 	cfg.Secrets.Keys = []config.SecretRef{t.keyFile}
 	cfg.ACME = config.ACME{Email: "ops@blog.test", Directory: "https://authority.test" + wfe.DirectoryPath}
 	cfg.Notify.Receivers = []config.Receiver{{Kind: config.WebhookReceiver, Name: "hook", URL: "http://hook.test/", Secret: t.hookFile}}
 }
 
-// Equip connects a daemon to the authority and the receiver.
+// Equip routes a daemon's requests to the test's certificate authority and notification receiver.
 func (t *Traffic) Equip(out *daemon.Outside) { out.Service.Authority, out.Receivers = t.authority, t }
 
 // RoundTrip receives a notification.

@@ -158,7 +158,7 @@ func (s *Server) Try(as, method, path string, in Object) (status int, body []byt
 	return answer.StatusCode, body
 }
 
-// Call is Try for a request that must succeed. out may be nil.
+// Call calls the API as a user, and fails the test unless the request succeeds. It decodes the response into out, unless that is nil.
 func (s *Server) Call(as, method, path string, in Object, out any) {
 	s.t.Helper()
 	status, body := s.Try(as, method, path, in)

@@ -119,7 +119,7 @@ func TestBalancerRemovesAHostAfterThreeFailedChecks(t *testing.T) {
 	first, second, visit := startBalancer(t, Balancer{CheckPath: checkPath, ProxyProtocol: true})
 	require.ElementsMatch(t, []string{first.ip() + " for " + visitorAddress, second.ip() + " for " + visitorAddress}, []string{visit(), visit()})
 
-	// HAProxy removes a host at its first miss unless an earlier check has succeeded.
+	// Wait for a successful check first. Without one, HAProxy would remove the host at its first failed check.
 	require.Eventually(t, func() bool { return first.checks.Load() >= 2 }, time.Minute, 50*time.Millisecond)
 	first.unready.Store(true)
 	require.Eventually(t, func() bool { return len(slices.Compact([]string{visit(), visit()})) == 1 }, time.Minute, 50*time.Millisecond)

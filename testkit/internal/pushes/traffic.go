@@ -35,7 +35,7 @@ func NewTraffic(t testing.TB, dir, argv string) *Traffic {
 	return &Traffic{repo: NewRepo(t, filepath.Join(dir, "app.git")), file: "jobs: {test: {argv: " + argv + "}}"}
 }
 
-// Configure gives a daemon the forge.
+// Configure adds the forge that holds the repository to a daemon's configuration.
 func (t *Traffic) Configure(cfg *config.Config) {
 	cfg.Source.Forges = []config.Forge{{Kind: config.GitForge, Name: "local", URL: filepath.Dir(t.repo.Dir), Poll: time.Second}}
 }

@@ -55,7 +55,7 @@ func (r *Runtime) SecondStore(t testing.TB) *Runtime {
 	second := &Runtime{Kind: r.Kind, dir: dir}
 	if r.Kind == Docker {
 		second.Env = []string{"DOCKER_HOST=unix://" + dir + "/docker.sock"}
-		// Two engines cannot share a bridge or the rules of iptables.
+		// Give the second engine its own bridge, because two engines cannot share a bridge or iptables rules.
 		r.Sh(t, "ip link add second type bridge; ip address add 10.213.0.1/24 dev second; ip link set second up")
 		second.engineArgs = strings.Fields(fmt.Sprintf(
 			"--data-root %s/root --exec-root %[1]s/run --pidfile %[1]s/pid --host unix://%[1]s/docker.sock --bridge second --iptables=false", dir))
@@ -63,7 +63,7 @@ func (r *Runtime) SecondStore(t testing.TB) *Runtime {
 		return second
 	}
 	conf := filepath.Join(dir, "storage.conf")
-	// Without root, Podman 4.3 ignores graphroot.
+	// Set rootless_storage_path too, because Podman 4.3 ignores graphroot without root.
 	text := fmt.Appendf(nil, "[storage]\ndriver = 'overlay'\ngraphroot = '%s/root'\nrootless_storage_path = '%[1]s/root'\nrunroot = '%[1]s/run'\n", dir)
 	require.NoError(t, os.WriteFile(conf, text, 0o644))
 	second.Env = []string{"CONTAINERS_STORAGE_CONF=" + conf}
