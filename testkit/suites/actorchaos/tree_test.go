@@ -89,7 +89,7 @@ func withBusyFleet(t *testing.T, size int, equip func(*daemon.Outside), test fun
 		app.Start(ctx, client, d.Hosts, 2*time.Second)
 		t.Cleanup(func() { builds.Wait(); releases.Wait(); deployments.Wait(); app.Wait() })
 		for _, pattern := range []string{"services/host-links/*", "services/agent-sessions/agent:*", "roles/DeploymentCoordinator/*/certificates/*"} {
-			if size == 1 { // In a larger fleet, the hosts and agents may be connected to any daemon.
+			if size == 1 { // Wait only in a fleet of one daemon. In a larger one, the hosts and agents may be connected to any daemon.
 				d.await(pattern)
 			}
 		}

@@ -27,7 +27,7 @@ func askEnvironments(w *world) {
 	conclude := func(id string) {
 		var validated model.Rollout
 		w.Await("the rollout ends", func() bool {
-			// Validation is slow, so it is done once in each state and phase.
+			// Poll without the validating client, which is slow, so that each state and phase is validated only once.
 			var now model.Rollout
 			w.Nodes[0].Call(http.MethodGet, "/v1/rollouts/"+id, nil, &now)
 			if now.State == validated.State && now.Phase == validated.Phase {

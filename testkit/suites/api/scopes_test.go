@@ -94,7 +94,7 @@ func (s scoped) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	} else {
 		assert.Contains(s.t, string(text), access.ErrDenied.Code, "%s lets an outsider in", pattern)
 	}
-	if pattern == "GET /v1/hosts" { // Other tests also list hosts that belong to no environment.
+	if pattern == "GET /v1/hosts" { // Use the unscoped caller here, because other tests also list hosts that belong to no environment.
 		return s.next.RoundTrip(again())
 	}
 	return s.insider.RoundTrip(again())

@@ -30,7 +30,7 @@ type shippingFleet struct {
 	*fleet.Fleet
 	b       *testing.B
 	db      *pgx.Conn
-	cliPeak float64 // in MiB
+	cliPeak float64 // the CLI's peak memory, in MiB
 }
 
 const seedProjects = `
@@ -49,7 +49,7 @@ func startShipping(b *testing.B, perDay int, o fleet.Options) *shippingFleet {
 	f := &shippingFleet{Fleet: startFleetWith(b, o), b: b}
 	require.NoError(b, f.Postgres().Configure(b.Context(), "shared_preload_libraries", "pg_stat_statements"))
 	require.NoError(b, f.StopPostgres(b.Context()))
-	// After an outage that the daemons have not noticed, the first write could get a closed session from a pool.
+	// Wait until the daemons have noticed the outage. Otherwise their first write afterwards could get a closed session from a pool.
 	f.awaitReadiness(http.StatusServiceUnavailable)
 	require.NoError(b, f.StartPostgres(b.Context()))
 	f.awaitReadiness(http.StatusOK)

@@ -26,7 +26,7 @@ import (
 
 const (
 	trials = 7
-	// Early elections are at least ten seconds apart.
+	// These are the number of trials with early elections and the pause between them. Early elections must be at least ten seconds apart.
 	earlyTrials = 13
 	earlyRest   = early.Rest + 300*time.Millisecond
 	// settle is the time that every voter gets to find its leader and have a probe answered, which an early election requires.
@@ -146,7 +146,7 @@ type steps struct {
 
 	noticed, campaigned, elected, barrier, granted, raised, reconciled, leased time.Duration
 	active                                                                     time.Duration // when the last of the lost daemon's roles became active
-	// when the last agent reconnected to another daemon; 0 if none had to
+	// moved is when the last agent reconnected to another daemon, or 0 if none had to.
 	moved time.Duration
 }
 

@@ -36,8 +36,8 @@ type grove struct {
 	lib      *pushes.Repo
 	libHeads []string
 	history  []string
-	seen     map[string][]string    // by commit; guarded by the mutex of the test's world
-	bulk     map[string]fs.FileInfo // by commit; guarded by the mutex of the test's world
+	seen     map[string][]string    // the files that the jobs saw, by commit; guarded by the mutex of the test's world
+	bulk     map[string]fs.FileInfo // the file "bulk" that a job saw, by commit; guarded by the mutex of the test's world
 	kinds    map[string]int
 }
 

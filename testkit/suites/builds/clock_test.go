@@ -26,7 +26,7 @@ func TestScheduleGoesOnAfterTheClockWasAhead(t *testing.T) {
 		scheduled := func(state string) int {
 			return w.count(`SELECT count(*) FROM forge.builds WHERE cause = 'schedule' AND state = $1`, state)
 		}
-		// The database's clock begins at midnight.
+		// The database's clock begins at midnight, so this schedule is first due in three hours.
 		w.reaches(w.push(trunk, pushes.Files{buildFile: "on: {schedule: [{name: nightly, cron: '0 3 * * *'}]}\njobs: {test: {argv: [test]}}"}), model.Filtered)
 		w.Await("the schedule is stored", func() bool { return len(w.repository(shop).Schedules) == 1 })
 		setClockAhead(8 * time.Hour)

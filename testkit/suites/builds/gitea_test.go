@@ -213,7 +213,7 @@ func TestDailyBuildWorkflowWorksAgainstARealGitea(t *testing.T) {
 	repo.Git("push", m.gitea.PushURL("reader", "reader/shop"), "idea")
 	m.gitea.Call("reader", http.MethodPost, "/repos/acme/shop/pulls", giteatest.Object{"title": "Idea", "head": "reader:idea", "base": "main"}, nil)
 	b = m.reaches("pull/2", forked, model.Waiting)
-	for _, topic := range []string{"a", "b"} { // The third open pull request is on the second page of Gitea's list.
+	for _, topic := range []string{"a", "b"} { // Open two more pull requests, so that one is on the second page of Gitea's list.
 		repo.Commit("refs/heads/agit", fixed, pushes.Files{topic: ""})
 		repo.Git("push", m.gitea.PushURL("reader", shop), "agit:refs/for/main/"+topic)
 	}

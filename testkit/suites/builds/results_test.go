@@ -158,7 +158,7 @@ func (s *staged) promotionOf(commit string, state release.State, says string) (p
 	return p
 }
 
-// hears waits for the chat's next message, and requires that the webhook's next one is of that kind.
+// hears waits for the chat's next message, and requires that the webhook's next notification has the given kind.
 func (s *staged) hears(kind release.News) (text string, n release.Notification) {
 	s.t.Helper()
 	s.Await("the message "+string(kind), func() bool {

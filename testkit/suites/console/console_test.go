@@ -60,7 +60,7 @@ func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 	api, home := nodeA.Endpoint(), nodeC.Endpoint()+"/console/"
 	runID := s.fill(api)
 	b := newBrowser(t)
-	signIn := func(endpoint string, flags ...string) { // It signs in at node-c with a link from node-a.
+	signIn := func(endpoint string, flags ...string) { // signIn signs in at node-c with a link that the given endpoint has issued.
 		b.open(s.cli(endpoint, append([]string{"console", "--address", nodeC.Endpoint()}, flags...)...))
 		b.await("header", "Sign out")
 	}

@@ -112,7 +112,8 @@ func TestOneCommandRecoversFromLostCommitsOrAReplacedDatabase(t *testing.T) {
 	s.recover()
 
 	stop()
-	// The load's last run may have been stored after the dump, and so be lost. A follower accepts the new server a moment after the leader.
+	// Submit a new run, because the load's last one may have been stored after the dump, and so be lost. Retry, because a follower accepts the new
+	// server a moment after the leader.
 	var id string
 	require.Eventually(t, func() bool {
 		run, err := s.Submit(t.Context(), 0, fleet.ShellRun("moved", 1, "true"))

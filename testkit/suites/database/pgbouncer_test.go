@@ -68,7 +68,7 @@ func TestDaemonWorksThroughPgBouncer(t *testing.T) {
 			stop()
 			require.Empty(t, s.settle().Problems())
 
-			// The health check must go through the pooler, as real work does.
+			// Without the pooler no daemon may stay ready, because the health check must use the same path as real work.
 			require.NoError(t, pooler.Process.Kill())
 			require.Eventually(t, func() bool { return s.ready() == 0 }, patience, poll)
 		})

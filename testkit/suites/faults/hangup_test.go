@@ -20,7 +20,7 @@ import (
 )
 
 func TestProcessesSurviveSIGHUP(t *testing.T) {
-	// Under nohup the fleet would inherit an ignored signal. One that this process catches is not inherited.
+	// Catch SIGHUP here, so that the fleet's processes start with its default action. Under nohup they would otherwise inherit it as ignored.
 	caught := make(chan os.Signal, 1)
 	signal.Notify(caught, syscall.SIGHUP)
 	defer signal.Stop(caught)

@@ -53,7 +53,7 @@ func TestMixedFleetSurvivesPausesAndSlowDisks(t *testing.T) {
 		loseLeader(n, func() error { return n.Pause(ctx) })
 		require.NoError(t, n.Resume(ctx))
 	}
-	// One daemon of each build is left.
+	// After this fault, the quorum consists of one daemon of the old release and one of this build.
 	loseLeader(nodes[2], func() error {
 		slowdisk.Delay(t, 150*time.Millisecond, nodes[0].PID(), nodes[1].PID())
 		return nodes[2].Kill()

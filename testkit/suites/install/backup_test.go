@@ -31,7 +31,7 @@ func TestSingleDaemonFleetIsRestoredFromItsBackup(t *testing.T) {
 	s := newBackupSite(t, debianRestic(t))
 	s.init("--daemon 10.0.0.11 --agent 10.0.0.21")
 	s.run("forgeyard fleet apply")
-	// Retry, because doctor's checks have a timeout.
+	// Retry, because doctor's checks may time out on a busy machine.
 	s.await(asAdmin + "forgeyard cluster doctor >report || true; ! grep -E 'FY-CHECK-024|did not answer' report")
 	require.Contains(t, s.run("cat report"), "FY-FLEET-012")
 	s.refuses("forgeyard fleet backup", "--init")
@@ -206,7 +206,7 @@ func halvedDumpIsRefusedUntilAccepted(s backupSite) {
 	s.sqlIn("forgeyard", "SET ROLE forgeyard_owner; CREATE TABLE forge.ballast AS SELECT repeat('x', 1 << 20) FROM generate_series(1, 40)")
 	whole := s.backUp("")
 	s.sqlIn("forgeyard", "TRUNCATE forge.ballast")
-	for range 2 { // Back up twice, because the second backup must not compare itself with the first.
+	for range 2 { // Back up twice. The second backup must fail too, instead of taking the first one's small dump as the normal size.
 		s.refuses("forgeyard fleet backup", "the dump has")
 	}
 	s.refuses(drill, "before the loss with --snapshot "+whole)

@@ -40,7 +40,8 @@ func storeAndRotate(s *site) {
 	for call := 1; call <= 6; call++ {
 		s.refuses(fmt.Sprintf("echo %d >fuse; PATH=$SITE/killing:$PATH forgeyard fleet renew --secrets; exit", call), "")
 		require.Equal(s.t, "0\n", s.run("cat fuse"))
-		for _, host := range []string{"13", "12", "11"} { // Each daemon refuses if it lacks the key that the previous one has used.
+		// Set the secret through each daemon in turn. A daemon would refuse if it lacked the key that the previous one has used.
+		for _, host := range []string{"13", "12", "11"} {
 			s.run(fmt.Sprintf("%secho canary %d %s | forgeyard secret set PASSWORD --env shop/production --endpoint https://10.0.0.%[3]s:7480", env, call, host))
 		}
 	}

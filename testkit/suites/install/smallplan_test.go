@@ -25,7 +25,8 @@ func TestOneDaemonFitsASmallPostgresConnectionLimit(t *testing.T) {
 	require.Contains(t, unwrapped(s.run("forgeyard fleet plan")), warning)
 
 	t.Log("with the smallest pools, a busy daemon stays within their limit")
-	s.sql(postgres.Superuser, "ALTER ROLE forgeyard_app CONNECTION LIMIT 14") // A closed session counts until its process has exited.
+	// Allow two spare connections, because a closed session counts until its process has exited.
+	s.sql(postgres.Superuser, "ALTER ROLE forgeyard_app CONNECTION LIMIT 14")
 	require.NotContains(t, s.run(`sed -i 's/^    postgres: ($/& connections: 12,/' fleet/settings.ron; forgeyard fleet apply`), "connections for the fleet")
 	require.NotContains(t, s.run(". fleet/env; forgeyard cluster doctor"), "FY-CHECK-072")
 	s.run(`. fleet/env; seq 24 | xargs -P 24 -I N sh -c 'echo N >fileN && forgeyard release create shop N --file fileN && forgeyard run exec -- echo N'`)

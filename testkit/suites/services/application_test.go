@@ -132,7 +132,7 @@ func TestApplicationGuideWorksAsWritten(t *testing.T) {
 	var shown string
 	for _, line := range lines {
 		switch {
-		case strings.HasPrefix(line, "curl "): // the fleet signs a name below localhost itself
+		case strings.HasPrefix(line, "curl "): // Trust the fleet's own CA, which signs the certificates of .localhost domains.
 			curl := fmt.Sprintf("forgeyard domain authority >ca.crt; curl -sS --retry 20 --retry-all-errors --retry-delay 1 --noproxy '*' --cacert ca.crt --connect-to ::%s:%d https://shop.localhost", m.Hosts()[2].Address, m.Hosts()[2].HTTPSPort())
 			require.True(t, strings.HasSuffix(m.sh(curl), "one"))
 			require.True(t, strings.HasSuffix(m.sh(curl+"/scheme"), "https"), "gunicorn must believe X-Forwarded-Proto")

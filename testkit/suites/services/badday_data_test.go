@@ -123,7 +123,7 @@ func (d *dataDay) recover() (home *hosttest.Host) {
 		d.giveLabel(h)
 	}
 	<-time.After(5 * time.Second)
-	// All hosts are connected, so no other one has become the home unnoticed.
+	// Confirming the recorded home is safe here: all hosts are connected, so no other one can have become the home unnoticed.
 	if e := d.environment(); slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return strings.Contains(h.Problem, "has lost how that ended") }) {
 		d.via.Call(http.MethodPost, envPath+"/home", model.HomeRequest{Host: e.Data.Home}, nil)
 		<-time.After(5 * time.Second)

@@ -156,7 +156,7 @@ func TestNewerOfTwoConcurrentDeploymentsSupersedesTheOther(t *testing.T) {
 		var requests [4]model.Rollout
 		var errs [4]error
 		var asking sync.WaitGroup
-		for i := range requests { // each operator's request reaches two daemons
+		for i := range requests { // Send each of two requests twice, to different daemons.
 			asking.Go(func() {
 				key := http.Header{access.IdempotencyHeader: {versions[i%2]}}
 				_, errs[i] = w.Nodes[i%3].Ask(t.Context(), http.MethodPost, envPath+"/deploy", key, model.RolloutRequest{Version: versions[i%2]}, &requests[i])

@@ -116,7 +116,7 @@ func environmentDir(h *hosttest.Host, elem ...string) string {
 
 // rowsOn returns the rows in the volume that a host would serve, sorted.
 func rowsOn(h *hosttest.Host) (rows []string) {
-	entries, _ := os.ReadDir(environmentDir(h, "volumes/rows")) // the host may have no volume
+	entries, _ := os.ReadDir(environmentDir(h, "volumes/rows")) // The error is ignored, because the host may have no volume.
 	for _, entry := range entries {
 		rows = append(rows, entry.Name())
 	}

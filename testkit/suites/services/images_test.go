@@ -93,7 +93,7 @@ func TestImagesBehaveAsUnderDocker(t *testing.T) {
 			"image: image\nrun: [sh, -c, 'x=x; while :; do x=$x$x; done']\nlimits: {memory: 48MiB, cpus: 0.5}"))
 		code, out := m.try("env", "deploy", production, "4", "--wait", "-o", "json")
 		require.Equal(t, 1, code, out)
-		if rt.Kind == runtimes.RootlessPodman { // rootless Podman has no systemd in this test
+		if rt.Kind == runtimes.RootlessPodman { // Rootless Podman cannot enforce the limits here, because the test has no systemd.
 			require.Contains(t, out, "would ignore them")
 		} else {
 			require.Contains(t, out, "killed for lack of memory")

@@ -55,7 +55,7 @@ func TestLogsAreSearchedOnEachHost(t *testing.T) {
 	}
 	m.rollout("deploy", m.release("", chatty), "--wait")
 	logs := func(args ...string) string { return m.run(append([]string{"env", "logs", production}, args...)...) }
-	for range m.Hosts() { // the hosts take turns
+	for range m.Hosts() { // Run the task once for each host. Successive runs go to different hosts.
 		m.run("env", "tasks", production, "--run", "chatter", "--wait")
 	}
 	require.True(t, m.holds(`SELECT count(DISTINCT host) = 3 FROM forge.commands`))

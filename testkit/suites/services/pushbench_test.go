@@ -47,7 +47,7 @@ func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
 		s.push(page)
 		pushed := time.Now()
 		if i == 0 {
-			// The whole base is pulled, pushed and loaded, which can take longer than a test waits.
+			// Wait up to ten minutes in the first round, because pulling, pushing and loading the whole base image can exceed the usual timeout.
 			for began := time.Now(); time.Since(began) < 10*time.Minute && !s.holds(firstEndedSQL); {
 				<-time.After(time.Second)
 			}

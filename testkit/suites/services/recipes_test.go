@@ -52,7 +52,7 @@ func newRecipeTeam(t *testing.T, rt *runtimes.Runtime) recipeTeam {
 	rt.Sh(t, "ip address add "+model.LocalAddress+"/32 dev lo") // Add the local address, as the keeper's systemd unit does.
 	m := recipeTeam{team: newSoloTeam(t, rt, fleet.Options{Secrets: true, KeeperFlags: []string{"--users", "--private-address", model.LocalAddress}}, "")}
 	m.bucket = "s3:" + m.newBucket()
-	// Debian's redis-server is a link to redis-check-rdb.
+	// Add redis-check-rdb to the image, because Debian's redis-server is only a link to it.
 	postgres := postgresImage(t, rt, "/usr/bin/redis-cli", "/usr/bin/redis-check-rdb")
 	tools := rt.Build(t, "localhost/tools", "RUN ln -s /usr/bin/redis-check-rdb /bin/redis-server; ln -s /usr/lib/postgresql/*/bin/psql /bin; "+
 		"echo redis:x:998:998::/:/bin/sh >>/etc/passwd; echo redis:x:998: >>/etc/group\nENV PATH=/usr/bin:/bin")

@@ -53,7 +53,7 @@ func TestPreviousReleaseDoesNotWidenATokensScope(t *testing.T) {
 		answer, err := http.DefaultClient.Do(r)
 		require.NoError(t, err)
 		require.NoError(t, answer.Body.Close())
-		// An authorized request fails too, because the daemon has no database.
+		// An authorized request gets 503 instead of 200, because the daemon has no database.
 		want := map[bool]int{true: http.StatusForbidden, false: http.StatusServiceUnavailable}[denied]
 		require.Equal(t, want, answer.StatusCode, permission)
 	}
