@@ -1,6 +1,9 @@
 // This file parses and applies patches. A fault is the file testdata/NAME.mutant in the package of its test.
 //
-// # A comment. in roles/store -text that occurs exactly once +what replaces it
+//	# A comment.
+//	in roles/store
+//	-text that occurs exactly once
+//	+what replaces it
 //
 // "in" names a file, or a folder whose Go files are searched without its tests. A text may be part of a line, or go on over several lines. There are no line
 // numbers and no context, so a patch survives edits around it.
