@@ -14,7 +14,7 @@ type lifecycle struct {
 	instance  grant          // the grant of the role instance in this process, or zero if there is none
 	phase     GuardState     // the instance's state; GuardRevoked while it is stopping
 	taken     bool           // whether the actor system has been told about the instance; if so, it must report TreeEnded
-	// the highest epoch that this process has used or declined; no guard is ever created again for this epoch or a lower one
+	// highestEpoch is the highest epoch that this process has used or declined. No guard is ever created again for this epoch or a lower one.
 	highestEpoch fsm.Epoch
 	pending      pendingCommand // the command that renews or releases view.epoch if this process may no longer use that epoch
 	proposal     proposalState  // the progress of proposing the pending command to Raft

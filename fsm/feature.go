@@ -165,7 +165,7 @@ type RaiseGeneration struct {
 	Expected Generation `cbor:"1,keyasint"`
 	To       Generation `cbor:"2,keyasint"`
 	MinEpoch Epoch      `cbor:"3,keyasint"`
-	// set in a recovery from a lost quorum, which starts a new Raft log; View.FoundedGeneration then returns To
+	// Refound is set in a recovery from a lost quorum, which starts a new Raft log. View.FoundedGeneration then returns To.
 	Refound bool `cbor:"4,keyasint"`
 }
 

@@ -160,7 +160,7 @@ func (o *Operator) vacated(v fsm.View, n fsm.NodeID, waited time.Duration) bool 
 	return n != o.self() && !owns && (fresh && len(r.Roles) == 0 || !fresh && waited > cluster.OwnerSilence+o.cfg.Backend.View().Condition.Grace)
 }
 
-// report is a node's health report, if the leader has a recent one.
+// report returns a node's newest health report. The second result is false if the leader has none that is newer than cluster.OwnerSilence.
 func (o *Operator) report(n fsm.NodeID) (cluster.HealthReport, bool) {
 	for _, r := range o.cfg.Backend.Reports() {
 		if r.Node == n {

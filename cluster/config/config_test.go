@@ -253,8 +253,8 @@ func TestSecretReferencesAreResolved(t *testing.T) {
 	require.Error(t, err)
 }
 
-// There is no cluster-wide shared secret anywhere in the configuration:
-// every secret is a reference or a connection string, and no setting is named like one.
+// The configuration must have no cluster-wide shared secret. A setting whose name suggests a secret must be a reference to one, or a connection
+// string.
 func TestConfigurationHasNoSettingForASharedSecret(t *testing.T) {
 	for _, s := range Settings() {
 		typ := reflect.TypeFor[Config]().FieldByIndex(s.index).Type

@@ -12,8 +12,8 @@ import (
 // finding.
 type Alarms struct {
 	Active []health.Finding
-	// Ended reports whether an earlier finding that is no longer in Active is known to be resolved. Its absence does not prove
-	// that: its node may not have answered, or it may be hidden behind another finding that is its cause.
+	// Ended reports whether an earlier finding is known to be resolved. A finding can also be missing from Active because its node has not
+	// answered, or because only its cause is reported, as another finding.
 	Ended func(health.Finding) bool
 }
 

@@ -18,7 +18,7 @@ type NodeFacts struct {
 	Name string     `json:"name"`
 
 	Clock time.Time `json:"clock"`
-	// the smallest difference between this node's clock and the asking node's that the round-trip time cannot explain
+	// Skew is the smallest difference between this node's clock and the asking node's that the round-trip time cannot explain.
 	Skew   time.Duration `json:"skew_ns"`
 	Leader string        `json:"leader"` // the leader that the node knows; "" if none
 	Term   uint64        `json:"term"`

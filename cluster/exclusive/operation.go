@@ -59,9 +59,9 @@ func (op *Operation) Inspect(ctx context.Context, look func(context.Context) err
 	return nil
 }
 
-// Check returns nil if the operation may take its next step. It reads only atomics and the cached view, so call it
-// before each step. It returns FENCED once the operation is completed or abandoned, and ErrUninspected before Inspect.
-// While this node cannot confirm its view it returns FY-ROLE-002, and the operation may continue later.
+// Check returns nil if the operation may take its next step. It reads only atomics and the cached view, so call it before each step. It returns
+// an error of kind [cluster.Fenced] once the operation is completed or abandoned, and ErrUninspected before Inspect. While no quorum confirms
+// this node's view it returns [cluster.ErrUnconfirmed], and the operation may continue later.
 func (op *Operation) Check() error {
 	if err := op.authority(); err != nil {
 		return err
@@ -123,9 +123,9 @@ func (op *Operation) heldIn(v cluster.View) bool {
 	return v.Epoch < op.epoch || held && x.Epoch == op.epoch && !v.Abandoned(x)
 }
 
-// Complete frees the scope. Call it only when the operation's effects are known; an operation whose effects are unknown
-// stays held until they are. Complete may be called again after a retryable error. FENCED is final, and leaves the
-// operation for a successor to inspect.
+// Complete releases the cluster-wide lock. Call it only once the operation's effects are known; until then the lock must stay held. Complete may
+// be called again after a retryable error. An error of kind [cluster.Fenced] is permanent, and the lock's next holder must then inspect what
+// this operation did.
 func (op *Operation) Complete(ctx context.Context) error {
 	switch {
 	case op.completed.Load():

@@ -132,7 +132,7 @@ func (in Input) age() (time.Duration, bool) {
 	return max(0, in.Now.Sub(in.View.Confirmed)), true
 }
 
-// current reports whether a majority confirmed this view just now.
+// current reports whether this node knows a leader, and a quorum has confirmed its view recently enough for the view to be trusted.
 func (in Input) current() bool {
 	age, ok := in.age()
 	return ok && age <= in.View.Condition.ConfirmationBound() && !in.View.KnownLeader.IsZero()

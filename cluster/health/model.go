@@ -165,7 +165,8 @@ const (
 	NotKnown Fact = "unknown"
 )
 
-// RoleRow describes one role. Whether it is owned, fenced and active are three separate facts.
+// RoleRow describes one role. It reports separately whether the role has an owner, whether the database accepts that owner's writes, and whether
+// the role's loops are running.
 type RoleRow struct {
 	Role        fsm.Role          `json:"role"`
 	RoleName    string            `json:"role_name,omitempty"` // the name of a custom role, if the responding daemon has its module

@@ -233,8 +233,8 @@ func (o *Observer) Local() Input {
 	return in
 }
 
-// ask returns the leader's facts, or none when it does not answer in time or
-// no longer leads; the status then rests on this node's own probes.
+// ask fetches the members' health reports and replication progress from the leader. It returns the zero Facts if that node does not answer in
+// time or no longer leads. The status is then based on this node's own probes.
 func (o *Observer) ask(ctx context.Context, leader fsm.NodeID) Facts {
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()

@@ -145,7 +145,7 @@ func TestRunProbesMembersAndRecordsLeaderChanges(t *testing.T) {
 				dead := down[n]
 				mu.Unlock()
 				if dead {
-					<-ctx.Done() // a dead node answers nothing
+					<-ctx.Done() // Block until the probe times out, as a dead node would make it.
 					return errors.New("dial 10.0.0.3:7443:\ntimeout")
 				}
 				return nil

@@ -45,12 +45,12 @@ func count(rows []MemberRow) tally {
 //	no cluster yet, or this node has no member entry   Unknown
 //	view confirmed, every voter healthy                Healthy
 //	view confirmed, otherwise                          Degraded
-//	not confirmed, for less than two elections         Unknown: one may be running
-//	not confirmed, and not a voter                     Unknown: it hears from the leader alone
+//	not confirmed, for less than two elections         Unknown: an election may be running
+//	not confirmed, and not a voter                     Unknown: a non-voter has contact only with the leader
 //	not confirmed, and another leads                   Unknown: there is a quorum, this node is behind
 //	not confirmed for longer                           Lost
 //
-// The reasons say why it is not Healthy.
+// The second result lists the reasons why the quorum is not Healthy.
 func quorum(in Input, rows []MemberRow) (QuorumStatus, []string) {
 	t := count(rows)
 	q := QuorumStatus{VotersTotal: t.total, VotersHealthy: t.healthy, Needed: t.total/2 + 1, HighlyAvailable: t.total >= 3}

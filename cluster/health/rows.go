@@ -41,8 +41,8 @@ func memberRow(in Input, m fsm.Member) MemberRow {
 	return row
 }
 
-// contact determines a member's health. For other members it uses the leader's facts or this node's own probes. The
-// leader's facts count only while they are fresh, so that stale ones cannot show a dead node as healthy.
+// contact sets a member's health and the time since its last contact. It uses what the leader has reported about the member, and otherwise this
+// node's own probes. A contact counts only within ContactLimit, so that an old one cannot show a dead node as healthy.
 func (row *MemberRow) contact(in Input) {
 	peer, known := in.peer(row.Node)
 	switch {
@@ -79,7 +79,7 @@ func (row *MemberRow) lag(in Input, p PeerFact, known bool) {
 	}
 }
 
-// byProbe determines a member's health without the leader's facts.
+// byProbe sets a member's health from this node's own probes. It is used when the leader has reported nothing about the member.
 func (row *MemberRow) byProbe(in Input) {
 	p, ok := in.probe(row.Node)
 	if !ok || p.Since.IsZero() {
@@ -102,7 +102,7 @@ func (row *MemberRow) byProbe(in Input) {
 	row.probed(in)
 }
 
-// probed adds the result of this node's own probe of the member.
+// probed replaces the row's Reason with the error of this node's own probe of the member, if that probe has failed.
 func (row *MemberRow) probed(in Input) {
 	p, ok := in.probe(row.Node)
 	if !ok || p.Err == "" {

@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// The files of the directory. The lock file also marks that a state was written once: an emptied directory must not be
-// mistaken for a new one.
+// These are the names of the files in the state directory. The lock file also records that a state was once written, so that a directory whose
+// state file was deleted is not mistaken for a new one.
 const (
 	stateFile = "state"
 	lockFile  = "lock"

@@ -47,7 +47,8 @@ type Admission struct {
 	trustEnds      time.Time
 }
 
-// engine holds the dependencies that are created after the endpoint, which itself needs this policy.
+// engine holds the dependencies that Admission.Bind sets. NewAdmission cannot take them, because they need the transport endpoint, which in turn
+// needs the Admission.
 type engine struct {
 	knowledge Knowledge
 	control   Control

@@ -179,7 +179,8 @@ func (m *machine) member() fsm.Member {
 	}
 }
 
-// start brings the node up as a daemon does: policy, endpoint, Raft transport, engine, registrar.
+// start starts the node's components in the same order as a daemon: the admission policy, the endpoint, the Raft transport, the Raft node and
+// the Registrar.
 func (m *machine) start(bootstrap bool) {
 	m.f.t.Helper()
 	m.listen()

@@ -171,8 +171,8 @@ func (r *Registrar) handleHere(_ context.Context, from transport.Peer, _ []byte)
 	return hereReply{Incarnation: r.cfg.Engine.Self().Incarnation, DiskFault: r.cfg.Engine.View().Condition.DiskFault}, nil
 }
 
-// source is the rate limit's key: node id and host. With the host alone, one certificate could use up the attempts of
-// others behind the same address.
+// source returns the key by which join attempts are rate-limited, which is the peer's node id and IP address. With the address alone, one node
+// could use up the attempts of others behind the same address.
 func source(from transport.Peer) string {
 	host := ""
 	if from.Remote != nil {

@@ -136,7 +136,7 @@ func final(err error) bool {
 // verdict reports whether err makes it pointless to ask any other seed: the leader rejected the token or the id, or a member knows that the id
 // was removed. Any other final error concerns only one seed, which may belong to another cluster or run an older build.
 func verdict(err error) bool {
-	var told *transport.WireError // returned by a handler, not by the transport
+	var told *transport.WireError // This type of error comes from the peer's handler, and not from the transport.
 	judged := errors.As(err, &told) && cluster.KindOf(err) == cluster.JoinRejected
 	return judged || errors.Is(err, &transport.Error{Code: transport.CodeRemoved})
 }

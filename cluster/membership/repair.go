@@ -51,7 +51,7 @@ func (r *Registrar) repairLoop(ctx context.Context) {
 	}
 }
 
-// repair takes every step that is possible now, and reports whether any member needed one.
+// repair advances each unfinished join or promotion as far as is possible now, and reports whether it found any.
 func (r *Registrar) repair(ctx context.Context) (unfinished bool) {
 	suffrage := r.cfg.Engine.Suffrage()
 	var absent []fsm.Member

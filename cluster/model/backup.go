@@ -12,7 +12,7 @@ type FleetBackup struct {
 	KeepAll    bool            `json:"keep_all,omitempty"`
 	Snapshots  []FleetSnapshot `json:"snapshots,omitempty"` // the backups that the repository held at the last backup, newest first; at most 100
 	Problem    string          `json:"problem,omitempty"`   // why the last backup has failed
-	// a description of any backups in the same repository that another running copy of this fleet has made
+	// Fork describes any backups in the same repository that another running copy of this fleet has made.
 	Fork      string `json:"fork,omitempty"`
 	Unable    string `json:"unable,omitempty"`     // why the answering daemon cannot take a backup
 	RunningOn string `json:"running_on,omitempty"` // the daemon that is taking a backup now

@@ -22,7 +22,7 @@ type Coordination interface {
 // committer is a backend that knows how far the log is committed.
 type committer interface{ CommitIndex() uint64 }
 
-// raftState is this node's part in consensus.
+// raftState is the metric label for this node's Raft state, such as leader or follower.
 type raftState string
 
 const (

@@ -74,12 +74,13 @@ func (b Backoff) blocks(role fsm.Role, n fsm.NodeID, now time.Time) bool {
 	return now.Before(b.failures[place{role, n}].until)
 }
 
-// inactive is how long the role has not been active with its current owner.
+// inactive returns the time since the role was last seen active on its current owner or, if it never was, since it was first seen assigned
+// there.
 func (b Backoff) inactive(role fsm.Role, now time.Time) time.Duration {
 	return now.Sub(b.activity[role].last)
 }
 
-// withoutPostgres is how long the node has reported no writable PostgreSQL.
+// withoutPostgres returns for how long the node has been reporting that it cannot write to PostgreSQL, or 0 if it does not report that.
 func (b Backoff) withoutPostgres(n fsm.NodeID, now time.Time) time.Duration {
 	since, ok := b.noPostgres[n]
 	if !ok {

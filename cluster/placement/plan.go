@@ -107,17 +107,17 @@ type planner struct {
 //	released with the database ahead            nothing, until an operator acts
 //	vacant, or granted before this leadership   assign to the candidate
 //	- no candidate, the leadership has just begun   wait
-//	- no candidate, owned                           vacate: unplaceable
+//	- no candidate, owned                           vacate, because no node can run the role
 //	owner unfit                                 vacate
 //	owner silent                                vacate
 //	not Active for too long                     vacate
 //	owner not Active in the membership          assign to another candidate, if any
 //	owner without PostgreSQL for too long       vacate, if there is another candidate
-//	owner impaired, and not the leader          vacate, if there is a sound candidate
-//	otherwise                                   nothing: placement is sticky
+//	owner impaired, and not the leader          vacate, if there is a healthy candidate
+//	otherwise                                   nothing: a role stays where it is
 //
-// A vacated role is vacant in the next plan, which assigns it: the reason is
-// committed first, so that operators can read why a role moved.
+// To vacate a role is to take it from its owner. Only the next plan assigns it again, so the reason is committed first and operators can read
+// why the role moved.
 func (p *planner) decide(role fsm.Role) fsm.Command {
 	g := p.View.Role(role)
 	if p.View.Maintenance == fsm.FullMaintenance {
@@ -168,7 +168,8 @@ func (p *planner) held(g fsm.RoleGrant) bool {
 	return released && g.Vacant() && x.Epoch == g.Epoch && x.Code == cluster.CodeDatabaseAhead
 }
 
-// place finds an owner for a role that nobody owns under this leadership.
+// place returns the command for a role that is vacant or was assigned by an earlier leader. During StartWait, a new leader assigns the role only
+// to itself. If no node can run the role after that, place takes it from its old owner.
 func (p *planner) place(g fsm.RoleGrant) fsm.Command {
 	c, found := p.candidate(g.Role, fsm.NodeID{})
 	young := p.Now.Sub(p.LeadingSince) < StartWait

@@ -21,14 +21,14 @@ func id[T ~[16]byte](n uint64) T {
 	return T(b)
 }
 
-// simNode is a node as its reports show it.
+// simNode holds the state from which a simulated node's health reports are made.
 type simNode struct {
-	alive  bool // sends pings
-	pg     bool // can write to PostgreSQL
+	alive  bool // whether the node sends pings
+	pg     bool // whether the node can write to PostgreSQL
 	runs   []fsm.Role
 	starts bool // whether a role that the node is given becomes active immediately
 	last   cluster.NodeReport
-	seen   bool // the leader has a report from it
+	seen   bool // whether the leader has a report from the node
 }
 
 // sim simulates a fleet of voters. Its virtual time advances in steps of 100 ms.

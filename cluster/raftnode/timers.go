@@ -104,7 +104,7 @@ func (t Timers) validate() error {
 	return nil
 }
 
-// adaptable returns the base timers for package adaptive.
+// adaptable converts the configured timers into the type that package adaptive lengthens when disks are slow or daemons pause.
 func (t Timers) adaptable() adaptive.Timers {
 	return adaptive.Timers{Heartbeat: t.HeartbeatTimeout, Election: t.ElectionTimeout, Lease: t.LeaderLeaseTimeout, Confirmation: cluster.ConfirmationBound}
 }

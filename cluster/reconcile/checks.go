@@ -16,7 +16,7 @@ import (
 // Facts is the coordination state that the database holds.
 type Facts struct {
 	Epochs map[fsm.Role]health.StoredEpochs
-	// Locks are the granted advisory locks of role fences (class 0x46590001).
+	// Locks lists the PostgreSQL advisory locks (class 0x46590001) that sessions hold in order to write for a role.
 	Locks []HeldLock
 	// StaleDispatches counts the undelivered job dispatches that were written under an older epoch than the scheduler's current one.
 	StaleDispatches int

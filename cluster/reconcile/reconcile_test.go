@@ -29,7 +29,7 @@ func fleet() fsm.View {
 	}
 }
 
-// sound returns database facts that are consistent with fleet.
+// sound returns a database state that agrees with the view from the function fleet, so that no check finds a problem.
 func sound() Facts {
 	return Facts{Epochs: map[fsm.Role]health.StoredEpochs{
 		fsm.SchedulerLeader:    {Fence: health.Stamp{Generation: 1, Epoch: 17}, Rows: health.Stamp{Generation: 1, Epoch: 17}},

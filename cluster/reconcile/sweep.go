@@ -34,8 +34,8 @@ var errNoDatabase = errors.New("none is configured")
 // Config holds a Reconciler's dependencies.
 type Config struct {
 	Coordination Coordination
-	Database     Database     // nil: only the checks on the view run
-	Logger       *slog.Logger // nil: nothing is logged
+	Database     Database     // if nil, only the checks that need no database run
+	Logger       *slog.Logger // if nil, nothing is logged
 	Now          func() time.Time
 }
 

@@ -15,17 +15,18 @@ const (
 	GuardOutlivesLease   Name = "guard-outlives-its-lease"   // a guard is not revoked when the view cannot be confirmed
 	LoopNotJoined        Name = "loop-not-joined"            // a role's next instance starts without waiting for the loops of the previous one
 	AgentIgnoresEpochs   Name = "agent-ignores-epochs"       // an agent accepts dispatches from a replaced scheduler
-	// a write is acknowledged before its batch of statements has committed (in BatchResults.Close)
+	// AckBeforeCommit acknowledges a write before its batch of statements has committed (in BatchResults.Close).
 	AckBeforeCommit Name = "ack-before-commit"
 	HeaderUnchecked Name = "header-id-unchecked" // a Raft header may name another node than the certificate
-	// a node rolls a deployment back by itself although it has already committed that deployment
+	// CommittedTokenExpires makes a node roll a deployment back by itself although it has already committed that deployment.
 	CommittedTokenExpires Name = "committed-token-expires"
 	CursorBySeq           Name = "cursor-by-seq" // the event outbox is read by sequence number alone, which can skip late commits
 
 	CancelBeforeInactive   Name = "cancel-before-inactive"   // a revocation cancels the context of a guard that is still active
 	InvalidateBeforeCancel Name = "invalidate-before-cancel" // a revocation invalidates the epoch before it cancels the context
 
-	// a new release coordinator reads which version a channel has published, without first locking out its predecessor there
+	// PointerNotFenced makes a new release coordinator read which version a channel has published, without first locking its predecessor out of
+	// the publisher.
 	PointerNotFenced Name = "pointer-not-fenced"
 	ContractUngated  Name = "contract-ungated" // a requested schema cleanup (contract step) runs although its preconditions are not met
 

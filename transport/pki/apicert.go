@@ -28,8 +28,8 @@ const (
 	apiCAKeyFile = "api-ca.key"
 )
 
-// wantsNode is offered as an ALPN protocol by clients that verify the node
-// certificate instead of a host name. It is never selected.
+// wantsNode is the ALPN protocol name with which a client asks for the node certificate, because it does not verify a host name. The server
+// never selects it as the protocol.
 const wantsNode = "forgeyard-node/1"
 
 // apiCertificate is a certificate and key that are reloaded when their files change.

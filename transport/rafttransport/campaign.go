@@ -35,8 +35,8 @@ func (h *heard) last(n fsm.NodeID) time.Time {
 // none has. It shows that the node is alive even while Raft's main loop is waiting for the disk.
 func (t *Transport) Heard(n fsm.NodeID) time.Time { return t.heard.last(n) }
 
-// Campaign makes this node stand for election at once, as if its leader had told it to. It returns when Raft has
-// accepted the request. If Raft stays busy until ctx is done, nothing happens.
+// Campaign makes this node start an election at once, by sending it a TimeoutNow request as a leader would. It returns when Raft has accepted
+// the request. If Raft stays busy until ctx is done, no election starts.
 func (t *Transport) Campaign(ctx context.Context) error {
 	if !t.work.Begin() {
 		return errClosed

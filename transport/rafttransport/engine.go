@@ -26,8 +26,8 @@ func (t *Transport) SetTimeouts(heartbeat, election time.Duration) {
 	t.timeouts.Store(&timeouts{heartbeat, election})
 }
 
-// needsMainLoop reports whether a heartbeat would make Raft store its term. Outside the main loop, that write could
-// overwrite a higher term that the main loop is storing.
+// needsMainLoop reports whether a heartbeat must be handled on Raft's main loop, because it would make Raft store the heartbeat's term. Outside
+// the main loop, that write could overwrite a higher term that the main loop is storing.
 func (t *Transport) needsMainLoop(heartbeatTerm uint64) bool {
 	e := t.engine.Load()
 	return e != nil && !(*e).Follows(heartbeatTerm)

@@ -24,7 +24,7 @@ type repeats struct {
 	settled map[raft.ServerID]point // what each follower has stored and knows to be committed
 }
 
-// point is an index in the log of the leader of a term.
+// point is a position in the Raft log, together with the term of the leader that sent it.
 type point struct{ term, index uint64 }
 
 // Appending tells the transport that this node's log is about to end at index. From then on, an empty append that a follower has already

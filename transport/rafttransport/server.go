@@ -77,7 +77,7 @@ func (t *Transport) request(ctx context.Context, from transport.Peer, s *transpo
 	return t.answer(ctx, s, a)
 }
 
-// beat answers a heartbeat outside Raft's main loop, because that loop may be waiting for the disk.
+// beat answers a heartbeat. If that is safe (see needsMainLoop), it bypasses Raft's main loop, which may be waiting for the disk.
 func (t *Transport) beat(ctx context.Context, term uint64, rpc raft.RPC, answers <-chan raft.RPCResponse) raft.RPCResponse {
 	t.mu.Lock()
 	fast := t.heartbeat

@@ -40,7 +40,7 @@ func Decode(v Value, dst any) (Places, error) {
 func DecodeText(source, text string, dst any, choices string) error {
 	rv := reflect.ValueOf(dst).Elem()
 	doc := &Document{File: source}
-	text = strings.TrimSpace(text) // an environment file saved on Windows leaves a CR
+	text = strings.TrimSpace(text) // An environment file that was saved on Windows leaves a carriage return at the end of each value.
 	v := Value{Kind: String, Text: text, doc: doc}
 	if text != "" && strings.ContainsRune("[({", rune(text[0])) && !ipv6Address.MatchString(text) {
 		parsed, err := Parse(source, []byte(text))

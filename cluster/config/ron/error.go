@@ -20,7 +20,7 @@ type Error struct {
 	Caret   string // the line to print under Source, with carets that mark the error
 }
 
-// Error is the message in full: place, text, the source line and a caret under the fault.
+// Error returns the error's location and message, followed by the source line with carets under the invalid part.
 func (e *Error) Error() string {
 	if e.Span.Line == 0 {
 		return e.Summary()

@@ -127,8 +127,7 @@ func (p *parser) named(v Value, depth int) (Value, error) {
 	return v, nil
 }
 
-// parens reads what follows an opening parenthesis: a struct when a name and a
-// colon come first, else a tuple. () alone is the unit.
+// parens parses a value in parentheses. It is a struct if it is empty or begins with a field name, and a tuple otherwise.
 func (p *parser) parens(v Value, depth int) (Value, error) {
 	v.Text = ""
 	save, tok := p.scanner, p.tok

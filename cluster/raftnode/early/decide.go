@@ -95,7 +95,7 @@ func (s Standing) about() Case {
 // Testimony is a voter's answer to whether it also believes that the leader has died, together with its own log position.
 type Testimony struct {
 	Case Case `cbor:"1,keyasint"`
-	// whether this voter also believes that the leader is dead: its probe was refused too, and no append has arrived since
+	// Gone is true if this voter also believes that the leader is dead: its probe was refused too, and no append has arrived since.
 	Gone     bool     `cbor:"2,keyasint"`
 	Position Position `cbor:"3,keyasint"`
 }

@@ -41,7 +41,8 @@ const (
 	echoAgain  = 200 * time.Millisecond // used after a probe that got no answer
 	echoWait   = 30 * time.Millisecond
 	doubtPause = 15 * time.Millisecond
-	// the pause between checks just after the TCP connection to the leader has closed; it replaces doubtPause for the duration of Silence
+	// hurryPause is the pause between checks just after the TCP connection to the leader has closed. It replaces doubtPause for the duration of
+	// Silence.
 	hurryPause = 2 * time.Millisecond
 	askWait    = 40 * time.Millisecond // the timeout for asking the other voters whether the leader has died
 	orderWait  = 10 * time.Millisecond // the timeout for the Raft node to accept the request to start an election

@@ -12,7 +12,7 @@ import (
 // neededFile is a file without which Open would refuse the store.
 type neededFile struct {
 	path   string
-	opened fs.FileInfo // nil if any file at this path will do
+	opened fs.FileInfo // identifies the file that was opened; nil if only a deletion, and not a replacement, is to be detected
 }
 
 func neededFiles(cfg Options) []neededFile {

@@ -71,7 +71,7 @@ func (s sealedLog) DeleteRange(low, high uint64) error {
 		if err != nil {
 			return err
 		}
-		left := uint64(0) // The whole log is deleted.
+		left := uint64(0) // the log's last index after the deletion, or 0 if the whole log is deleted
 		if first < low {
 			left = low - 1
 		}

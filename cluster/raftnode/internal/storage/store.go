@@ -36,7 +36,7 @@ const lockTimeout = 2 * time.Second
 type Options struct {
 	Self        cluster.Identity
 	Dir         string // holds the log, the stable store and the snapshots
-	IdentityDir string // holds the identity marker, the high-water mark and the tail mark
+	IdentityDir string // holds the files that record which node owns the store and how far its log had advanced
 	Bootstrap   bool   // whether to refuse a store that holds state
 	Logger      *slog.Logger
 	Now         func() time.Time
@@ -48,12 +48,12 @@ type Membership struct {
 	Servers raft.Configuration
 }
 
-// contents is what a check of the files found.
+// contents describes the term, log, snapshot and state that were found in a store's files.
 type contents struct {
 	Term        uint64
 	First, Last uint64
 	Snapshot    *raft.SnapshotMeta // the newest intact snapshot, or nil
-	// whether an installed snapshot has replaced the log, but the installation was interrupted before the log was deleted
+	// overtaken is true if an installed snapshot has replaced the log, but the installation was interrupted before the log was deleted.
 	overtaken bool
 	State     *fsm.State // the state after replaying the log up to the recorded applied index (the high-water mark)
 
@@ -230,7 +230,7 @@ func storeExists(path string) (bool, error) {
 	return info.Size() > 0, nil
 }
 
-// inspect reads everything without writing anything.
+// inspect reads and verifies the newest snapshot and the whole log store. It changes no file.
 func inspect(path string, exists bool, snapshots *Snapshots, high Mark, self cluster.Identity) (contents, error) {
 	var c contents
 	state, err := newestSnapshot(snapshots, &c)

@@ -43,7 +43,7 @@ type Daemon struct {
 	CanWork bool // whether it could lead and run roles
 }
 
-// Diagnosis names the sick daemon. It is zero if there is none.
+// Diagnosis names the daemon that is much slower than the others, and gives the reason. It is zero if there is no such daemon.
 type Diagnosis struct {
 	Node   fsm.NodeID `cbor:"1,keyasint"`
 	Reason string     `cbor:"2,keyasint"`
