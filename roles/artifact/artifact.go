@@ -17,7 +17,7 @@ type Blob struct {
 	Modified time.Time // the time of the newest copy, by the store's clock
 }
 
-// Want says what a Put expects of the bytes it is given.
+// Want holds the expected digest and the size limit of the content that is passed to Put.
 type Want struct {
 	Digest Digest // the zero digest accepts any content
 	Limit  int64  // the maximum size in bytes; 0 means no limit

@@ -272,7 +272,7 @@ func TestStoreBelongsToOneCluster(t *testing.T) {
 
 func TestOnlyOneOfSeveralRacingClustersBecomesTheOwnerOfAnEmptyStore(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
-		empty := &rig{url: r.url + "x"} // another directory
+		empty := &rig{url: r.url + "x"} // Use a different directory, which no cluster owns yet.
 		if s, ok := r.Store.(*s3Store); ok {
 			empty.url = "s3://" + s.bucket + "/other?insecure=true&endpoint=" + s.client.EndpointURL().Host
 		}

@@ -1,16 +1,16 @@
 // This file implements the file store: a directory that every daemon reaches.
 //
 //	cluster               the id of the cluster that owns the store
-//	site, question, answer  notes: see site.go
+//	site, question, answer  messages between running copies of the cluster; see site.go
 //	blobs/sha256/ab/cdef… one blob, complete from the moment it has its name
 //	kept/sha256/ab/cdef…  one blob of a release or a deployment
-//	spare/                room for the writes of a collection on a full disk
+//	spare/                preallocated files, so that garbage collection can write on a full disk
 //	tmp/                  what is being written; leftovers of crashes
 //	trash/cdef….nonce     copies that a Delete is checking
 //
-// A blob is written to tmp, synced, and linked to its name, which never replaces
-// anything. The exception: a copy that is damaged, or so old that a collection
-// may be about to delete it, is replaced by the copy just written and verified.
+// A blob is written to tmp, synced, and hard-linked to its final name, so an existing file is normally never replaced. The exception is a file
+// that is damaged, or so old that garbage collection may be about to delete it. Such a file is replaced by the copy that was just written and
+// verified.
 
 package artifact
 

@@ -55,7 +55,7 @@ func (s *fileStore) discard(d Digest, notAfter time.Time) (bool, error) {
 	return true, ignoreMissing(os.Remove(trashed))
 }
 
-// putBack gives a trashed copy its name again, unless a newer copy has it.
+// putBack moves a blob's file from the trash back to its usual path. If a newer copy is already there, it only removes the file from the trash.
 func (s *fileStore) putBack(trashed string, d Digest) error {
 	if err := os.Link(trashed, s.path(d)); err != nil && !errors.Is(err, fs.ErrExist) {
 		return ignoreMissing(err)

@@ -59,7 +59,8 @@ type Place struct {
 	Start int64  // offset of the first byte in the log
 }
 
-// GapError is ErrGap with the offset from which the log must be sent.
+// GapError is the form of ErrGap that Append and Finish return. End is the offset at which the stored log ends, and from which it must be sent
+// again.
 type GapError struct{ End int64 }
 
 func (e *GapError) Error() string { return e.Unwrap().Error() }

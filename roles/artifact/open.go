@@ -58,9 +58,9 @@ func (Credentials) GoString() string { return "REDACTED" }
 //	file:///directory
 //	s3://bucket/prefix?endpoint=host:port&region=name&insecure=true
 //
-// A store that no cluster has used becomes this cluster's if Options.Site agrees; another's is refused
-// with ErrOtherCluster. A store that cannot be reached is not an error: its calls
-// return ErrUnavailable, and the cluster is checked as soon as it answers.
+// If no cluster has used the store, this cluster becomes its owner, provided that Options.Site allows that. A store of another cluster is
+// refused with ErrOtherCluster. Open succeeds even if the store cannot be reached. Its methods then return ErrUnavailable, and its owner is
+// checked as soon as it answers.
 func Open(ctx context.Context, rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 	if cluster.IsZero() {
 		return nil, errors.New("artifact: a cluster id is required")

@@ -5,8 +5,9 @@
 //	<prefix>/blobs/sha256/ab/cdef…/nonce  one copy of one blob
 //	<prefix>/kept/sha256/ab/cdef…/nonce   one copy of a blob of a release or a deployment
 //
-// S3 has no conditional delete. So a copy's key is never used twice: a Put that renews an old blob adds a copy, and a Delete, even one that
-// arrives late or twice, removes only keys that it has listed and checked. The price is one listing for each read.
+// S3 has no conditional delete, so each copy of a blob gets a key that is never used again. Putting an old blob again adds a new copy. Delete
+// removes only the keys that it has listed and checked, so even a late or repeated request cannot remove that copy. The price is one listing for
+// each read.
 
 package artifact
 

@@ -112,7 +112,7 @@ func (j *validatingReader) conclude() error {
 	return nil
 }
 
-// end stops the scan, if the upload ended early, and returns its verdict.
+// end stops the validation of the archive if it is still running, and returns its result.
 func (j *validatingReader) end() (Contents, error) {
 	j.pipe.CloseWithError(io.ErrUnexpectedEOF)
 	j.scan.Wait()

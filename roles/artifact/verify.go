@@ -91,7 +91,7 @@ func (v *verifier) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// readThrough verifies a stored blob.
+// readThrough reads a stored blob to its end, in order to verify its digest.
 func readThrough(ctx context.Context, s Store, d Digest) error {
 	r, _, err := s.Get(ctx, d)
 	if err != nil {

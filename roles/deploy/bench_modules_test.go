@@ -116,7 +116,8 @@ func processorTime(pid int) (used time.Duration) {
 	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, path := range paths {
 		text, _ := os.ReadFile(path) // The error is ignored, because the process may have exited.
-		// After the name, field 1 is the parent, and 11 to 14 are the user and system time of the process and of its ended children.
+		// Count the fields of /proc/PID/stat from after the process's name. Field 1 is then the parent's pid, and 11 to 14 are the user and
+		// system time of the process and of its children that have exited.
 		fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
 		if len(fields) < 15 || path != "/proc/"+strconv.Itoa(pid)+"/stat" && fields[1] != strconv.Itoa(pid) {
 			continue

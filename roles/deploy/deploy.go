@@ -74,7 +74,7 @@ type Config struct {
 	Operator func() *admin.Operator
 	// Serving returns an error if this daemon is unready for any reason other than being drained.
 	Serving func(context.Context) error
-	// Submit starts the run of a hook, as runner.API.Submit does.
+	// Submit starts a run that a hook module has requested. See runner.API.Submit.
 	Submit func(ctx context.Context, spec runner.RunSpec, key string) (id string, created bool, err error)
 	Logger *slog.Logger
 	Now    func() time.Time

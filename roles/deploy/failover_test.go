@@ -124,7 +124,8 @@ func stageOutlastsACall(t *testing.T, f *fleet) {
 	f.faults(others[0]).disarm(t, "slow load")
 }
 
-// requireRecovered checks the receipt of a deployment whose coordinator was lost in a phase, and did not return in time.
+// requireRecovered checks the outcome of a deployment whose coordinator became unreachable in the given phase. The next coordinator must have
+// marked it as failed, unless it had already gone live.
 func requireRecovered(t *testing.T, target deploy.Target, phase deploy.Phase, epoch fsm.Epoch, coordinator string) {
 	t.Helper()
 	if phase == deploy.PhaseFinalize {

@@ -4,13 +4,12 @@ package events
 
 import "sync"
 
-// Bus calls subscribers and collects what a notifier has to send. Its methods
-// never block on anything but short critical sections; subscribers must not
-// block either. The zero value is not usable: see NewBus.
+// Bus delivers wake-ups to the subscribers in this daemon, and collects the topics that a Notifier must send to the other daemons. Its methods
+// block only for short critical sections, and subscribers must not block. Create one with NewBus; the zero value is not usable.
 type Bus struct {
 	mu      sync.Mutex
 	subs    map[string][]func()
-	pending map[string]bool // to be sent to the other daemons
+	pending map[string]bool // the topics that have not been sent to the other daemons yet
 	more    chan struct{}   // signalled when pending is not empty
 }
 

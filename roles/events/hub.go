@@ -18,11 +18,11 @@ import (
 
 // The limits and intervals of the hub.
 const (
-	ringSize  = 4096                   // events kept in memory
-	pageSize  = 512                    // events read in one go
+	ringSize  = 4096                   // the number of recent events that are kept in memory
+	pageSize  = 512                    // the maximum number of events that one query reads
 	pollEvery = time.Second            // the polling interval without a wake-up
 	pendingIn = 20 * time.Millisecond  // the delay until the next read when an open transaction holds events back
-	failedIn  = 500 * time.Millisecond // the next try when the outbox could not be read
+	failedIn  = 500 * time.Millisecond // the delay before a failed read of the outbox is retried
 )
 
 // Hub reads the outbox while at least one client is connected.
@@ -35,7 +35,7 @@ type Hub struct {
 
 	mu      sync.Mutex
 	clients int
-	ring    []Event // ascending
+	ring    []Event // the recent events, oldest first
 	from    Cursor  // the ring holds all events after this cursor, up to the cursor in the field upto
 	upto    Cursor  // the cursor at which the ring ends
 	grown   chan struct{}

@@ -21,7 +21,7 @@ type Database interface {
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 }
 
-// Event is one thing that happened, as its transaction wrote it.
+// Event is a row of the outbox, the table in which transactions record what they have changed.
 type Event struct {
 	Cursor Cursor
 	At     time.Time
@@ -77,7 +77,7 @@ var ErrRestored = &access.Fault{
 	Hint: "renumber them: forgeyard cluster recover database",
 }
 
-// place is where the outbox begins and ends for a reader at this moment.
+// place describes the range of events in the outbox that can be read now.
 type place struct {
 	head    Cursor // the newest readable position; no more events can appear before it
 	floor   Cursor // the events up to this position may have been pruned
@@ -179,7 +179,7 @@ func Read(ctx context.Context, db Database, after Cursor, run string, limit int)
 		return Page{}, ErrRestored
 	case !after.follows(at.head), after.before(at.floor) && !at.head.before(at.floor):
 		return Page{Next: at.head, Gap: true}, nil
-	case after.before(at.floor): // The head is inside the gap too, so a reader that resumed there would get the same gap repeatedly.
+	case after.before(at.floor): // Do not report the gap yet: the head is inside it too, so a reader that resumed there would get it again.
 		return Page{Next: after, More: true}, nil
 	}
 	for i := range found {

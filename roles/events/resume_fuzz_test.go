@@ -1,4 +1,4 @@
-// This file fuzzes the position from which a client resumes, both in the header of a browser's reconnect and in the parameter.
+// This file fuzzes the cursor from which a client resumes an event stream, in the Last-Event-ID header and in the query parameter "after".
 
 package events
 

@@ -142,8 +142,8 @@ func (h *Hub) notice(err error) {
 
 var errNoCursor = errors.New("no cursor was given")
 
-// resume reads where the client left off: the header that browsers send by
-// themselves when they reconnect, else the parameter.
+// resume returns the cursor from which a client wants to continue. It uses the Last-Event-ID header, which browsers send when they reconnect, or
+// else the query parameter "after".
 func resume(r *http.Request) (Cursor, error) {
 	text := r.Header.Get("Last-Event-ID")
 	if text == "" {
@@ -159,8 +159,7 @@ func resume(r *http.Request) (Cursor, error) {
 	return c, nil
 }
 
-// stream writes events to one client. A write that cannot be finished in time
-// ends it; the client comes back with its cursor.
+// stream writes events to one client. If a write times out, the stream is closed, and the client can reconnect with its cursor.
 type stream struct {
 	w       http.ResponseWriter
 	flush   *http.ResponseController

@@ -193,7 +193,7 @@ func TestClientThatConnectsDuringAStaleHubReadMissesNoEvent(t *testing.T) {
 	p.write("", 2)
 	more()
 
-	hold.Store(true) // the ring begins after the first event
+	hold.Store(true) // Block the hub's next read. At this point its ring buffer begins after the first event.
 	p.write("", 3)
 	d.bus.Notify(events.Work)
 	p.wait(reading, "the hub reads")

@@ -11,12 +11,12 @@ const (
 	Cancels    = "cancels"     // a cancellation was requested; wakes the scheduler, and the daemons to which agents are connected
 	Logs       = "logs"        // log output was stored; wakes the readers that follow a log
 	Promotions = "promotions"  // a promotion was requested, approved or given up; wakes the release coordinator
-	Deploys    = "deploys"     // a deployment target was promoted or moved; wakes the deployment coordinator and every participant
+	Deploys    = "deploys"     // a deployment was requested or has changed its state; wakes the deployment coordinator and every participant
 	Migrations = "migrations"  // migration steps were requested; wakes the migration coordinator
 	Sources    = "sources"     // a repository was changed, or its forge sent a webhook; wakes the source coordinator
 	Builds     = "builds"      // a build was requested, approved or cancelled; wakes the source coordinator
 	Rollouts   = "rollouts"    // an environment, its channel, a rollout or a host has changed; wakes the deployment coordinator
-	HostOrders = "host_orders" // orders for hosts were stored; wakes the daemons to which those hosts are connected
+	HostOrders = "host_orders" // a new desired state for hosts was stored; wakes the daemons to which those hosts are connected
 	Happens    = "events"      // the outbox grew; every topic except Logs implies this one
 )
 

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	idlePoll    = time.Minute      // the polling interval when idle; each poll checks the fence, and catches a lost notification
+	idlePoll    = time.Minute      // the polling interval when idle; each poll checks the role's epoch, and makes up for a lost notification
 	blockedPoll = 5 * time.Second  // the polling interval while a member or a setting blocks a step
 	failedPause = 30 * time.Second // the pause before a failed step is retried
 	// batchPause is the pause between two batches of a backfill, so that PostgreSQL can serve the fleet's other work.

@@ -51,7 +51,8 @@ func (s *System) askMembers(ctx context.Context) []memberSteps {
 	return answers
 }
 
-// obstacles lists why a step may not run now, apart from earlier steps and a missing request.
+// obstacles lists the reasons why a migration step may not run now. It does not check whether the earlier steps have finished, or whether an
+// operator has requested the step.
 func (s *System) obstacles(step Step, members []memberSteps, rolling bool) (found []string) {
 	for _, m := range members {
 		switch name := m.Member.Label(); {

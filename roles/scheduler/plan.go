@@ -87,7 +87,7 @@ type class struct {
 	options []option
 }
 
-// option is a group of agents that the jobs of a class can run on.
+// option is a group of agents that have all the labels which a group of jobs (a class) requires.
 type option struct {
 	kind    *kind
 	surplus int // the number of these agents' labels that other queued jobs need but these jobs do not; lower is better

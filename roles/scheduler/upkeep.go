@@ -39,9 +39,9 @@ type upkeepResult struct {
 // an older epoch. The transaction checks the role's epoch, so it also makes an idle scheduler notice that another epoch
 // has taken over.
 //
-// The lock order everywhere is leases, jobs, dispatches, agents. Only the lease clock waits for locks, on leases,
-// before anything else is held. Every later statement skips locked rows and leaves them for the next round, so
-// housekeeping cannot deadlock.
+// All transactions lock rows in the order leases, jobs, dispatches, agents. In this one, only the first statement (advanceSQL) waits for locks,
+// on leases, and nothing else is held yet. Every later statement skips locked rows and leaves them for the next round, so this transaction
+// cannot deadlock.
 func (s *Scheduler) maintain(ctx context.Context, g cluster.RoleGuard) (k upkeepResult, err error) {
 	err = s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		s.queueClock(b, s.outage(), &k.clock)

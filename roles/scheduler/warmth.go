@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// keepsSQL lists what an agent keeps after running the job j: the scope of its caches, the scope that it may copy from,
-// its image, its caches and its repository. It is NULL for a job that has none of these. The names of the variables are
-// defined in roles/runner/model.
+// keepsSQL is an SQL expression for what an agent keeps on disk after running the job j. It gives an array of five texts: the scope of the job's
+// caches, the scope from which it may copy caches, its image, its caches and its repository. It is NULL for a job that has neither caches nor a
+// repository. The names of the variables are defined in roles/runner/model.
 const keepsSQL = `CASE WHEN j.env ?| '{=caches,FORGEYARD_REPO}' THEN ARRAY[coalesce(j.env->>'=cache-scope', ''), coalesce(j.env->>'=cache-fallback', ''),
        coalesce(j.env->>'=image', ''), coalesce(j.env->>'=caches', ''), coalesce(j.env->>'FORGEYARD_REPO', '')] END`
 

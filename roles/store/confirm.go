@@ -23,7 +23,8 @@ const confirmSQL = "SELECT FROM coordination.probe WHERE pg_current_xact_id_if_a
 func (s *Store) Confirmation() func(context.Context) error {
 	timeline, synchronous := s.history.timeline.Load(), s.history.synchronous.Load()
 	return func(ctx context.Context) error {
-		// Check both the earlier and the current value, because a standby that was just promoted may have no standby of its own.
+		// Skip the wait only if replication is asynchronous both before the read and now. The two can differ, because a standby that was just
+		// promoted may have no standby of its own.
 		if !synchronous && !s.history.synchronous.Load() {
 			return nil
 		}

@@ -15,32 +15,32 @@ import (
 
 // These errors have the kind StorageFailure unless noted otherwise. Use Retryable to decide whether to retry a call.
 var (
-	// ErrUnavailable (FY-DB-001): PostgreSQL did not answer, or not in time; nothing was written.
+	// ErrUnavailable (FY-DB-001) means that PostgreSQL did not answer, or not in time; nothing was written.
 	ErrUnavailable = &cluster.Error{
 		Kind: cluster.TransportFailure, Code: "FY-DB-001", Message: "PostgreSQL cannot be reached",
 		Hint: "check that it runs and that this node reaches it; Raft keeps running meanwhile and roles resume by themselves",
 	}
-	// ErrNotMigrated (FY-DB-002): the database is not Forgeyard's, or was not migrated yet.
+	// ErrNotMigrated (FY-DB-002) means that the database is not Forgeyard's, or was not migrated yet.
 	ErrNotMigrated = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-002", Message: "this database has no Forgeyard schema",
 		Hint: "check the database name in the DSN; a daemon that has the owner DSN migrates at start",
 	}
-	// ErrOtherCluster (FY-DB-003): the database belongs to another cluster.
+	// ErrOtherCluster (FY-DB-003) means that the database belongs to another cluster.
 	ErrOtherCluster = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-003", Message: "this database belongs to another cluster",
 		Hint: "give each cluster a database of its own; check the DSNs and this node's certificate",
 	}
-	// ErrEncoding (FY-DB-016): the database or its sessions do not use UTF-8.
+	// ErrEncoding (FY-DB-016) means that the database or its sessions do not use UTF-8.
 	ErrEncoding = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-016", Message: "the database's encoding is not UTF-8",
 		Hint: "use a database made with: CREATE DATABASE NAME OWNER forgeyard_owner ENCODING 'UTF8' LOCALE 'C' TEMPLATE template0",
 	}
-	// ErrNewerSchema (FY-DB-004): a newer binary migrated the database. Kind IncompatibleVersion.
+	// ErrNewerSchema (FY-DB-004) means that a newer binary migrated the database. Its kind is IncompatibleVersion.
 	ErrNewerSchema = &cluster.Error{
 		Kind: cluster.IncompatibleVersion, Code: "FY-DB-004", Message: "the database schema is newer than this binary",
 		Hint: "start a binary at least as new as the one that migrated the database",
 	}
-	// ErrReadOnly (FY-DB-005): the server accepts no writes; the connection was dropped.
+	// ErrReadOnly (FY-DB-005) means that the server accepts no writes; the connection was dropped.
 	ErrReadOnly = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-005", Message: "PostgreSQL accepts no writes",
 		Hint: "the server is a standby or was demoted; list all servers in the DSN so that the writable one is found",
@@ -56,17 +56,17 @@ var (
 		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseHistory,
 		Message: "PostgreSQL's system identifier or timeline has changed since the role recorded its epoch", Hint: recoverHint,
 	}
-	// ErrUnknown (FY-DB-008): the write may or may not have happened.
+	// ErrUnknown (FY-DB-008) means that the write may or may not have happened.
 	ErrUnknown = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-008", Message: "the outcome of a write is unknown",
 		Hint: "check whether the change was applied before you retry", OutcomeUnknown: true,
 	}
-	// ErrMigrationLocked (FY-DB-009): another process held the migration lock for too long.
+	// ErrMigrationLocked (FY-DB-009) means that another process held the migration lock for too long.
 	ErrMigrationLocked = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-009", Message: "another migration is running",
 		Hint: "wait for it to finish, or terminate the database session that the message names",
 	}
-	// ErrPooler (FY-DB-010): a transaction pooler sits between this node and PostgreSQL.
+	// ErrPooler (FY-DB-010) means that a transaction pooler sits between this node and PostgreSQL.
 	ErrPooler = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-010", Message: "a transaction pooler sits between this node and PostgreSQL",
 		Hint: "set postgres.direct to a connection string that reaches PostgreSQL itself; postgres.app may then use the pooler",
@@ -76,7 +76,7 @@ var (
 		Kind: cluster.StorageFailure, Code: "FY-DB-011", Message: "the app DSN's user may change the schema",
 		Hint: "connect as forgeyard_app; only the owner DSN uses forgeyard_owner",
 	}
-	// ErrDSN (FY-DB-012): the server refused the DSN's user, password or database.
+	// ErrDSN (FY-DB-012) means that the server refused the DSN's user, password or database.
 	ErrDSN = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-012", Message: "PostgreSQL refuses the DSN",
 		Hint: "check user, password and database name; migrations/roles.sql makes the roles",
@@ -99,9 +99,9 @@ var (
 		Kind: cluster.Internal, Code: "FY-DB-014", Message: "columns that only a role's owner may write were written outside a fenced transaction",
 		Hint: "report this with the log",
 	}
-	// ErrCommitsLost (FY-DB-030): the server lacks commits that PostgreSQL had acknowledged.
+	// ErrCommitsLost (FY-DB-030) means that the server lacks commits that PostgreSQL had acknowledged.
 	ErrCommitsLost = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-030", Message: "the database lacks acknowledged commits", Hint: recoverHint}
-	// ErrOwnerPrivileges (FY-DB-031): the owner role lacks the privilege to terminate the app role's sessions.
+	// ErrOwnerPrivileges (FY-DB-031) means that the owner role lacks the privilege to terminate the app role's sessions.
 	ErrOwnerPrivileges = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-031", Message: "the owner role is not a member of the app role",
 		Hint: "run the GRANT that the message names; the daemon continues by itself",

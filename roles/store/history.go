@@ -42,7 +42,7 @@ type server struct {
 	ClaimedTimeline int32  `json:"claimed_timeline"`
 	System          int64  `json:"system"`
 	Timeline        int32  `json:"timeline"`
-	Instance        string `json:"instance"` // differs after a restart, a failover or a restore
+	Instance        string `json:"instance"` // an id of the running server, which changes with a restart, a failover or a restore
 	Synchronous     bool   `json:"synchronous"`
 }
 

@@ -174,7 +174,7 @@ func send(ctx context.Context, c *pgx.Conn, b *pgx.Batch) error {
 	return ErrUnknown.Wrap(err, "")
 }
 
-// passOnPanic resumes a panic that send has turned into an unknown outcome.
+// passOnPanic panics again if err holds a panic that the function send has recovered from a query's callback.
 func passOnPanic(err error) {
 	if p := (*tasks.Panic)(nil); errors.As(err, &p) {
 		panic(p)

@@ -52,7 +52,7 @@ func TestSynchronousStandbyCountIsParsed(t *testing.T) {
 	}
 }
 
-// The app role has no privilege to read the details of pg_stat_replication or pg_stat_wal_receiver.
+// The standbys' states must be found although the app role may not read the details of pg_stat_replication or pg_stat_wal_receiver.
 func TestReplicationStateIsReadFromRealPostgresServers(t *testing.T) {
 	sample.Long(t)
 	ctx := t.Context()

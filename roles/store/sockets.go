@@ -88,8 +88,9 @@ func (s *sockets) silence() time.Duration {
 	return time.Since(s.created) - time.Duration(s.lastReceived.Load())
 }
 
-// addSession records that a socket leads to an accepted server. If that server has replaced another one, addSession closes
-// the sessions on the other one and returns true. An empty instance is unknown, and replaces nothing.
+// addSession records that a socket leads to the accepted PostgreSQL server with the given instance id. If that id differs from the previous one,
+// the server was replaced, so addSession closes the earlier sessions and returns true. An empty id means that the instance is unknown, and
+// closes nothing.
 func (s *sockets) addSession(conn net.Conn, instance string) (replaced bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

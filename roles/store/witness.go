@@ -73,7 +73,8 @@ func (w *Witness) Merge(other Witnessed) {
 // Committed returns a channel that signals when the commit counters have advanced after a write of this node. The new values should then be saved to disk.
 func (w *Witness) Committed() <-chan struct{} { return w.changed }
 
-// own returns this node's arguments for coordination.assert_witness.
+// own returns this node's id, the recovery generation and the last acknowledged value of this node's commit counter. They are the arguments of
+// the SQL function coordination.assert_witness.
 func (w *Witness) own() (node string, generation, value int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -158,7 +158,7 @@ type Receipt struct {
 	FailureCode      Code                       `json:"failure_code,omitempty"`
 	RollbackVerified *bool                      `json:"rollback_verified,omitempty"`
 	Forced           bool                       `json:"forced"`
-	// the coordinator's epoch; 0 if a node marked the deployment as timed out instead
+	// Epoch is the epoch of the coordinator that wrote the receipt. It is 0 if a node marked the deployment as timed out instead.
 	Epoch       fsm.Epoch `json:"epoch,omitempty"`
 	StartedAt   time.Time `json:"started_at"`
 	CompletedAt time.Time `json:"completed_at"`

@@ -180,7 +180,8 @@ func (r *rules) classify(h *tar.Header, e *entry) error {
 	return nil
 }
 
-// Inside reports whether a symbolic link at a path stays in the tree; see rules.
+// Inside reports whether a symbolic link at the path "at", with the given target, stays inside the archive's tree. The target must be relative,
+// and may have ".." only at its start.
 func Inside(at, target string) bool {
 	if target == "" || strings.HasPrefix(target, "/") || strings.ContainsRune(target, 0) {
 		return false

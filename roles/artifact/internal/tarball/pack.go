@@ -88,7 +88,7 @@ func PackTree(ctx context.Context, root string, o PackOptions, w io.Writer) (Pac
 	return p, err
 }
 
-// minimal sorts paths and drops what lies below another of them.
+// minimal cleans and sorts the paths. It drops duplicates, and each path that lies inside another one of them.
 func minimal(paths []string) []string {
 	var clean []string
 	for _, p := range paths {
@@ -107,7 +107,7 @@ func minimal(paths []string) []string {
 	return kept
 }
 
-// comparePaths orders as a walk does: a directory before what it holds, and before its longer-named siblings.
+// comparePaths compares two paths component by component, so that a directory is directly followed by its contents, as in a walk of the tree.
 func comparePaths(a, b string) int {
 	if a == "." || b == "." {
 		return len(strings.TrimPrefix(a, ".")) - len(strings.TrimPrefix(b, "."))

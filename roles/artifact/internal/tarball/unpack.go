@@ -118,7 +118,7 @@ func scan(ctx context.Context, r io.Reader, limits Limits, fn func(entry, io.Rea
 		if errors.Is(err, io.EOF) {
 			break
 		}
-		// A path that the reader itself finds unsafe is checked by the rules below.
+		// Ignore the tar reader's own verdict that a path is unsafe, because rules.admit checks every path below.
 		if err != nil && !errors.Is(err, tar.ErrInsecurePath) {
 			return Contents{}, in.explain(err)
 		}

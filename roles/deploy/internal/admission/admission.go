@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// ErrDenied (FY-DEPLOY-003): an admission module denied the request, or failed.
+// ErrDenied (FY-DEPLOY-003) means that an admission module denied the request, or failed.
 var ErrDenied = &access.Fault{
 	Status: http.StatusUnprocessableEntity, Code: "FY-DEPLOY-003", Message: "an admission module denied the request",
 	Hint: "change the request, or ask the fleet's operator; list the live modules with: forgeyard deploy status",
@@ -107,7 +107,8 @@ type request struct {
 	Promotion *guest.Promotion `json:"promotion,omitempty"`
 }
 
-// admit asks the admission modules in name order. Each sees the changes of those before it.
+// admit calls the admission modules in the order of their names, and returns ErrDenied as soon as one denies the request or fails. Each module
+// receives the run as the earlier ones have changed it.
 func (m Modules) admit(ctx context.Context, g *participant.Generation, r request) error {
 	r.Caller = access.CallerOf(ctx).String()
 	for _, module := range g.Manifest.Modules {

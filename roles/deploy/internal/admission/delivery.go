@@ -31,7 +31,7 @@ const (
 	formType = "application/x-www-form-urlencoded"
 )
 
-// ErrSignature (FY-DEPLOY-008): the sender does not know the hook's secret.
+// ErrSignature (FY-DEPLOY-008) means that the sender does not know the hook's secret.
 var ErrSignature = &access.Fault{
 	Status: http.StatusUnauthorized, Code: "FY-DEPLOY-008", Message: "the signature does not match the hook's secret",
 	Hint: "X-Hub-Signature-256 is sha256= and the hex HMAC-SHA256 of the body, keyed with the secret in deploy.hook_keys; X-Gitlab-Token is that secret itself",

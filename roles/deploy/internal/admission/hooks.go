@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// ErrHookFailed (FY-DEPLOY-004): the hook's module trapped, ran past its deadline or gave an invalid answer.
+// ErrHookFailed (FY-DEPLOY-004) means that the hook's module trapped, ran past its deadline or gave an invalid answer.
 var ErrHookFailed = &access.Fault{
 	Status: http.StatusBadGateway, Code: "FY-DEPLOY-004", Message: "the hook module failed",
 	Hint: "no run was started; deploy a corrected module, then send the delivery again",

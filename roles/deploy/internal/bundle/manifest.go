@@ -33,7 +33,7 @@ const (
 // Format is the version of the manifest.
 const Format = 1
 
-// The module names that the daemon itself uses.
+// These are the prefixes and names of modules that have a special meaning to the daemon.
 const (
 	AdmissionPrefix = "admission."
 	HookPrefix      = "hook."

@@ -40,7 +40,7 @@ func (f Fleet) Members() []model.Member {
 	return members
 }
 
-// recheck compares the committed membership with the exact set that a deployment expects.
+// recheck returns an error if a member has left, restarted or joined, compared with the members that a deployment expects.
 func (f Fleet) recheck(expected []model.Member) error {
 	now := f.Members()
 	var changes []string

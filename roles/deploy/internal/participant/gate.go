@@ -14,10 +14,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
-// holdLimit is how long a request waits for a deployment to end.
+// holdLimit is how long a client's request that needs a module waits for a deployment to finish.
 const holdLimit = 5 * time.Second
 
-// ErrHeld (FY-DEPLOY-005): the request needs a module, and this node cannot run one now.
+// ErrHeld (FY-DEPLOY-005) means that the request needs a module, and this node cannot run one now.
 var ErrHeld = &cluster.Error{
 	Kind: cluster.TransportFailure, Code: "FY-DEPLOY-005", Message: "this daemon cannot run modules now",
 	Hint: "nothing was changed; try again, and see: forgeyard deploy status",

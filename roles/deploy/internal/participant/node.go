@@ -70,9 +70,9 @@ type Node struct {
 
 	current     *Generation
 	predecessor *Generation
-	staged      []*staging // newest last
+	staged      []*staging // the bundles that are loading, or loaded but not active; newest last
 	open        map[string]*transaction
-	settled     []settlement // newest last
+	settled     []settlement // the outcomes of finished deployments; newest last
 	unverified  bool         // a rollback failed, so what is loaded is unknown
 
 	live      model.Target // the live revision, according to PostgreSQL or the last Finalize call

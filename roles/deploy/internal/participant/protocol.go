@@ -29,7 +29,7 @@ func Methods() []Method {
 	return []Method{Inspect, Stage, Prepare, Apply, Verify, Commit, Finalize, Rollback}
 }
 
-// ErrRefused (FY-DEPLOY-009): a participant refused a call.
+// ErrRefused (FY-DEPLOY-009) means that a participant refused a call.
 var ErrRefused = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-009", Message: "a daemon refused a step of the deployment"}
 
 // Binding holds the parameters of the deployment for which a token is valid. Every call of that deployment repeats them.

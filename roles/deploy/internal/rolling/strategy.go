@@ -27,7 +27,7 @@ import (
 const (
 	pollEvery  = 100 * time.Millisecond // the polling interval of a waiting step
 	pausedPoll = time.Second
-	// the timeout for calling the provider while planning a deployment; it is below the client's default timeout of 10 s
+	// checkTimeout is the timeout for calling the provider while planning a deployment. It is below the client's default timeout of 10 s.
 	checkTimeout = 6 * time.Second
 )
 
@@ -85,7 +85,8 @@ func (l *Strategy) Preconditions(ctx context.Context, nodes []model.NodeStatus) 
 	return problems
 }
 
-// Check lists the preconditions that fail, and asks the provider about each node as a deployment would.
+// Check lists the failed preconditions of a rolling deployment. It also checks, for each healthy node, that the provider sees the binary that
+// the node reports.
 func (l *Strategy) Check(ctx context.Context, nodes []model.NodeStatus) []string {
 	problems := l.Preconditions(ctx, nodes)
 	if l.cfg.Provider == nil {

@@ -53,7 +53,8 @@ type turn struct {
 	step   model.RollingStep
 }
 
-// advance tries the stored step once, and stores the next one when it has succeeded or finally failed.
+// advance makes one attempt at the current step of a node's replacement. If that step has succeeded or has failed permanently, advance stores
+// the next one.
 func (t turn) advance(ctx context.Context) (time.Duration, error) {
 	elapsed, s := t.elapsed(t.guard, t.target), t.step
 	if !knownAction(s.Action) && t.target.AbortRequestedBy == "" {
@@ -126,7 +127,7 @@ func failed(s model.RollingStep, code model.Code, cause string) model.RollingSte
 	return s
 }
 
-// try does the stored step, and returns the one that follows its success.
+// try carries out the current step of a node's replacement, and returns the step to run next if there was no error.
 func (t turn) try(ctx context.Context) (next model.RollingStep, err error) {
 	next = t.step
 	if t.cfg.Provider == nil {
@@ -252,7 +253,7 @@ func (t turn) replace(ctx context.Context) error {
 		return err
 	}
 	if seen.State == provider.Running {
-		// Another voter may have failed since the drain.
+		// Check again that the quorum survives stopping this node, because another voter may have failed since the drain.
 		if err := t.canStop(ctx, t.step.Node); err != nil {
 			return err
 		}

@@ -109,8 +109,9 @@ func (w *worker) roundTrip(ctx context.Context, q request, deadline time.Duratio
 	return r, nil
 }
 
-// pipes connects to a worker, under the deadline of the current request. The deadline counts the worker's
-// processor time: at its low priority a busy machine would otherwise make correct modules deny requests.
+// pipes carries requests to a worker process and replies from it, and enforces the current request's deadline. The deadline counts the worker's
+// CPU time instead of elapsed time. The worker has a low priority, so on a busy machine a correct module would otherwise time out, which denies
+// the request.
 type pipes struct {
 	requests, replies *os.File
 	pid               int

@@ -144,7 +144,8 @@ func pruneRule(in model.PruneRequest) (keep int, age time.Duration, err error) {
 	return keep, age, nil
 }
 
-// deletion sorts releases into those that were deleted, whose Why is empty, and those that are needed.
+// deletion builds the response to a delete or prune request. An entry of found counts as deleted if its field Why is empty, and as still needed
+// otherwise.
 func deletion(project string, found []model.Need) model.Deletion {
 	doc := model.Deletion{Meta: meta("ReleaseDeletion"), Project: project, Deleted: []string{}, Needed: []model.Need{}}
 	for _, n := range found {

@@ -178,7 +178,8 @@ func (a api) cancel(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	return 0, nil, refusal
 }
 
-// abandon cancels a promotion that has not begun. Otherwise it asks the coordinator to give up the open publications.
+// abandon cancels a promotion that has not begun. For one that has, it asks the coordinator to stop working on the publishers that are not done
+// yet.
 func (a api) abandon(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	p, err := a.change(r, func(b *pgx.Batch, id, caller string) {
 		b.Queue(cancelSQL, id, caller)

@@ -134,7 +134,8 @@ func (w *workers) start(ctx context.Context, key string, t task, work loop.Work)
 	}
 }
 
-// dispatch starts a worker for each piece of work whose key is free.
+// dispatch starts a worker for each promotion, webhook delivery and file removal that is due, unless its channel, webhook or publisher already
+// has one.
 func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *workers) error {
 	maps.DeleteFunc(w.promotions, func(key, _ string) bool { return !w.pool.Busy(key) })
 	found, removals, err := c.scan(ctx, g)

@@ -180,7 +180,8 @@ func (c *Coordinator) recorded(ctx context.Context, g cluster.RoleGuard, found, 
 	return known, err
 }
 
-// write is a fenced transaction that may add events.
+// write runs a transaction that succeeds only while this coordinator's epoch is current. It then calls Config.Changed, because the transaction
+// may have added events.
 func (c *Coordinator) write(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error {
 	err := c.cfg.Store.Fenced(ctx, g, fill)
 	if err == nil {

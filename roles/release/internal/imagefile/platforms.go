@@ -163,8 +163,8 @@ func (r *layoutReader) addPlatform(manifest manifestOrIndex) (err error) {
 	return nil
 }
 
-// ID identifies the image by its configurations, which name the uncompressed layers. They are encoded anew, because
-// Podman rewrites a configuration when it converts an image from Docker's format.
+// ID returns a digest of the platforms' configurations, which list the digests of the uncompressed layers. It re-encodes each configuration
+// first, because Podman rewrites it when it converts an image from Docker's format.
 func (all Platforms) ID() artifact.Digest {
 	var configs [][]byte
 	for _, p := range all {

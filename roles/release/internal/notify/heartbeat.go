@@ -18,7 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
 )
 
-// Each interval is half a tick shorter than its nominal value, so that a tick that comes slightly early is not skipped.
+// These are the pauses after a successful and a failed heartbeat. Each is shortened by half of watchEvery, so that the heartbeat is still sent
+// if the timer fires slightly early.
 const (
 	beatPause      = time.Minute - watchEvery/2
 	beatRetryPause = 2*watchEvery - watchEvery/2
@@ -66,7 +67,7 @@ func callMonitor(ctx context.Context, sender publish.Sender) error {
 	return err
 }
 
-// silencedTooLong reports whether a maintenance has stopped all notifications for more than an hour.
+// silencedTooLong reports whether the cluster has been in FullMaintenance, which stops all notifications, for more than an hour.
 func silencedTooLong(v fsm.View, now time.Time) bool {
 	note := v.MaintenanceNote
 	return v.Maintenance == fsm.FullMaintenance && now.Sub(time.UnixMilli(int64(note.Since))).Abs() > time.Hour

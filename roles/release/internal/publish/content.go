@@ -31,7 +31,7 @@ func decodePointer(r io.Reader, where string) (p model.Pointer, err error) {
 	return p, nil
 }
 
-// sameContent returns a refusal unless existing has the content of f.
+// sameContent reads an existing file, and returns an error that wraps model.ErrRefused if its digest differs from that of f.
 func sameContent(existing io.Reader, f model.File, where string) error {
 	sum := sha256.New()
 	if _, err := io.Copy(sum, existing); err != nil {

@@ -190,7 +190,7 @@ func isConflict(err error) bool {
 	return status == http.StatusPreconditionFailed || status == http.StatusConflict
 }
 
-// classify adds the object to an error, and marks the server's permanent refusals.
+// classify adds the object's location to an S3 error. If a retry cannot succeed, the result wraps model.ErrRefused.
 func (s *S3) classify(key string, err error) error {
 	answer := minio.ToErrorResponse(err)
 	switch {

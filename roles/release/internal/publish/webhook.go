@@ -37,7 +37,8 @@ const (
 	maxBackoff   = time.Hour
 )
 
-// PauseAfter is the backoff, or the longer pause that the receiver asked for. Jitter keeps senders from retrying together.
+// PauseAfter returns the delay before a failed delivery is retried. It is an exponential backoff, or the pause of a Throttled error if that is
+// longer. Jitter keeps senders from retrying together.
 func PauseAfter(failures int, failure error) time.Duration {
 	var throttled Throttled
 	errors.As(failure, &throttled)
@@ -69,16 +70,16 @@ func NewSender(target, secret string, transport http.RoundTripper) (Sender, erro
 
 type webhook struct{ Sender }
 
-// inspectedWebhook can ask its receiver whether a notification has arrived.
+// inspectedWebhook is a webhook with a status URL, which can be queried to find out whether a notification has arrived.
 type inspectedWebhook struct {
 	webhook
 	statusURL string
 }
 
-// ErrGone is the refusal of a receiver that wants no more notifications.
+// ErrGone is returned if the receiver has answered 410 Gone, which means that it wants no more notifications.
 var ErrGone = model.Refusef("the webhook is disabled because its receiver answered 410 Gone; release retry enables it")
 
-// Throttled is the failure of a receiver that asks for a pause.
+// Throttled is the error of a delivery whose receiver has asked for a pause before the next attempt.
 type Throttled struct {
 	error
 	Pause time.Duration
