@@ -11,6 +11,8 @@ database={{.Environment}} application={{.Application}}
 
 {{template "fail"}}
 
+{{template "quietly"}}
+
 # url_escape TEXT prints the text with a percent sequence for each character that could have a meaning in a URL.
 url_escape() {
 	local LC_ALL=C i character
@@ -54,7 +56,8 @@ if grep -qx secret/POSTGRES_PASSWORD <<<"$stored"; then
 else
 	[ -n "$password" ] || fail "$here/secrets/password is missing; repeat forgeyard recipe postgres, which writes a new one"
 	forgeyard secret set DATABASE_URL --env $application <<<"postgres://postgres:$(url_escape "$password")@db:{{.Port}}/postgres"
-	forgeyard secret set POSTGRES_PASSWORD --env $database <<<"$password"
+	# The command would warn that no process gets this secret, because the release that names it is shipped only below.
+	quietly forgeyard secret set POSTGRES_PASSWORD --env $database <<<"$password"
 fi
 
 echo "== starting $database"
