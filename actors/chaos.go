@@ -70,7 +70,7 @@ func (s *System) chaosTarget(path string) (*record, error) {
 	}
 	rec, ok := s.registry.get(path)
 	if !ok {
-		return nil, fmt.Errorf("actors: no actor %q", path)
+		return nil, fmt.Errorf("actors: no actor has the path %q", path)
 	}
 	return rec, nil
 }

@@ -129,7 +129,7 @@ func (l *leadership) propose(p fsm.Proposal) (cluster.Commit, bool) {
 		l.retry.Reset()
 	} else if l.ctx.Err() == nil {
 		Entry{l.sys, l.rec}.Failed(err)
-		l.sys.log.Warn("proposal of the coordination leader failed", "term", l.term, "command", typeName(p.Command), "error", err)
+		l.sys.log.Warn("a command that the leader proposed has failed", "term", l.term, "command", typeName(p.Command), "error", err)
 		// Back off before proposing again. A rejected command is still appended to the Raft log, which changes the view
 		// and would wake this loop immediately.
 		_ = l.retry.Sleep(l.ctx) // The error is ignored, because the caller checks whether the leadership was cancelled.

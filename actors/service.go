@@ -45,7 +45,7 @@ func newServices(list []Service) ([]*serviceState, error) {
 	return states, nil
 }
 
-var errServiceReturned = errors.New("the service returned although the daemon is still running")
+var errServiceReturned = errors.New("a background service exited although the daemon is still running")
 
 // serviceActor calls Run once in a goroutine, and fails if that call returns before it is cancelled.
 type serviceActor struct {

@@ -27,13 +27,13 @@ func (c cause) err(role fsm.Role, epoch fsm.Epoch, e event) error {
 	switch c {
 	case causeMoved:
 		if e.grant.epoch == epoch {
-			return ErrNotOwner.Because("%s epoch %d was vacated", role, epoch)
+			return ErrNotOwner.Because("the role %s (epoch %d) is no longer assigned to this process, and has no owner now", role, epoch)
 		}
-		return ErrNotOwner.Because("%s epoch %d was followed by epoch %d", role, epoch, e.grant.epoch)
+		return ErrNotOwner.Because("the grant of the role %s under epoch %d was replaced by epoch %d", role, epoch, e.grant.epoch)
 	case causeRegenerated:
-		return ErrFenced.Because("%s epoch %d: the cluster was recovered into generation %d", role, epoch, e.grant.generation)
+		return ErrFenced.Because("the role %s (epoch %d) was lost, because the cluster was recovered into generation %d", role, epoch, e.grant.generation)
 	case causeUnconfirmed:
-		return ErrUnconfirmed.Because("%s epoch %d: no quorum has confirmed the view in time", role, epoch)
+		return ErrUnconfirmed.Because("the role %s (epoch %d) was lost, because no quorum confirmed this node's cluster state in time", role, epoch)
 	case causeGaveUp:
 		return &Error{Kind: Fenced, Code: e.code, Message: fmt.Sprintf("%s epoch %d was given up: %s", role, epoch, e.reason)}
 	case causeDied:

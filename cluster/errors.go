@@ -128,7 +128,7 @@ var (
 		Hint: "check that this node reaches a majority of the voters",
 	}
 	// ErrNotRenewed means that the state machine refused to renew this process's grant, so the role is released.
-	ErrNotRenewed = &Error{Kind: Fenced, Code: "FY-ROLE-003", Message: "the cluster refused to renew the grant of this process"}
+	ErrNotRenewed = &Error{Kind: Fenced, Code: "FY-ROLE-003", Message: "the cluster refused to renew this process's ownership of the role"}
 	// ErrNotRunnable means that this process was assigned a role that it is not configured to run.
 	ErrNotRunnable = &Error{Kind: Fenced, Code: "FY-ROLE-004", Message: "this process does not run the role"}
 	// ErrClosing means that this process is releasing its roles because it is shutting down.
@@ -136,9 +136,9 @@ var (
 	// ErrTreeDied means that a role's actors stopped without being told to.
 	ErrTreeDied = &Error{Kind: Internal, Code: "FY-ROLE-006", Message: "the role's actors stopped unexpectedly"}
 	// ErrTreeHung means that a role's actors or loops did not stop in time, so the process exits.
-	ErrTreeHung = &Error{Kind: Internal, Code: "FY-ROLE-007", Message: "the role's work did not end in time"}
+	ErrTreeHung = &Error{Kind: Internal, Code: "FY-ROLE-007", Message: "the role's work did not stop in time"}
 	// ErrNotLeader means that the call needs the leader, and that no leader is known or leadership has moved.
-	ErrNotLeader = &Error{Kind: NotLeader, Code: "FY-RAFT-001", Message: "this node does not lead", Hint: "retry; the fleet elects a leader by itself"}
+	ErrNotLeader = &Error{Kind: NotLeader, Code: "FY-RAFT-001", Message: "this node is not the leader", Hint: "retry; the fleet elects a leader by itself"}
 	// ErrNoQuorum means that a majority of the voters cannot be reached.
 	ErrNoQuorum = &Error{
 		Kind: NoQuorum, Code: "FY-QUORUM-001", Message: "no majority of the voters can be reached", Hint: "bring voters back; running jobs continue meanwhile",

@@ -26,6 +26,6 @@ func RequireFeature(v fsm.View, f fsm.FeatureVersion, what string) error {
 	if old != nil {
 		return ErrFeature.Because("%s needs feature version %d, which is held back by %s", what, f, strings.Join(old, ", "))
 	}
-	return ErrFeature.Because("%s needs feature version %d, and %d is active", what, f, v.Feature).
+	return ErrFeature.Because("%s needs feature version %d, but only version %d is active", what, f, v.Feature).
 		Hinted("every member supports it; once you no longer need to downgrade, run: forgeyard cluster activate")
 }

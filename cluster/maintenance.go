@@ -112,7 +112,7 @@ func (s *Service) permits(act Destructive, node fsm.NodeID) (fsm.Epoch, error) {
 		m, known := v.Member(node)
 		switch {
 		case !known:
-			return 0, ErrNotInMaintenance.Because("node %s is not a member", node)
+			return 0, ErrNotInMaintenance.Because("node %s is not a member of the cluster", node)
 		case v.Maintenance == fsm.FullMaintenance:
 			return v.MaintenanceEpoch, nil
 		case m.State == fsm.Leaving:

@@ -275,9 +275,9 @@ func (s *roleState) busy() error {
 	defer s.mu.Unlock()
 	switch {
 	case s.state.instance.epoch != 0:
-		return fmt.Errorf("the work of %s epoch %d has not ended", s.role, s.state.instance.epoch)
+		return fmt.Errorf("the work of the role %s (epoch %d) has not stopped yet", s.role, s.state.instance.epoch)
 	case s.state.spent():
-		return fmt.Errorf("%s epoch %d is not released", s.role, s.state.view.epoch)
+		return fmt.Errorf("the role %s (epoch %d) has not been released yet", s.role, s.state.view.epoch)
 	case s.unanswered > 0:
 		return fmt.Errorf("a Raft proposal about %s has no result yet", s.role)
 	}

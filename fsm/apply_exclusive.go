@@ -14,10 +14,10 @@ func (c StartExclusiveOperation) apply(b *body, _ entry) (Result, *Rejection) {
 		return Result{}, rej
 	}
 	if m.State != Active {
-		return Result{}, reject(RejectMember, "node %s is %s; only an Active member starts an exclusive operation", m.Node, m.State)
+		return Result{}, reject(RejectMember, "node %s is %s; only an Active member can start an exclusive operation", m.Node, m.State)
 	}
 	if role, coordinated := c.Scope.Coordinator(); coordinated && !b.grant(role).HeldBy(c.Owner, c.Incarnation) {
-		return Result{}, reject(RejectNotOwner, "%s is started by the owner of %s only", c.Scope, role)
+		return Result{}, reject(RejectNotOwner, "%s can be started only by the owner of the role %s", c.Scope, role)
 	}
 	x := ExclusiveLease{Scope: c.Scope, Owner: c.Owner, Incarnation: c.Incarnation, Epoch: b.nextEpoch()}
 	if held {
@@ -44,7 +44,7 @@ func (c StartExclusiveOperation) expectScope(b *body, i int, held bool) *Rejecti
 	}
 	r := reject(RejectHeld, "%s is held by node %s under epoch %d", c.Scope, x.Owner, x.Epoch)
 	if abandoned {
-		r = reject(RejectAbandoned, "%s was abandoned by node %s under epoch %d; what it did is unknown", c.Scope, x.Owner, x.Epoch)
+		r = reject(RejectAbandoned, "%s was abandoned by node %s under epoch %d; its effects are unknown", c.Scope, x.Owner, x.Epoch)
 	}
 	r.Current = x.Epoch
 	return r

@@ -23,7 +23,7 @@ func (c DeclareMaintenance) check() error {
 		return errNoValue
 	}
 	if c.State == Normal && c.Note.Until != 0 {
-		return errors.New("the state Normal does not expire")
+		return errors.New("the maintenance state Normal cannot have an expiry time")
 	}
 	return c.Note.check()
 }
@@ -68,7 +68,7 @@ func compareRevocations(x, y Revocation) int { return slices.Compare(x.ID[:], y.
 
 func (r Rotation) check() error {
 	if r.From == r.To {
-		return errors.New("the old and the new authority are the same")
+		return errors.New("the old and the new certificate authority are the same")
 	}
 	return checkIDs(!r.From.IsZero(), !r.To.IsZero())
 }
@@ -96,7 +96,7 @@ func (c RotateAuthority) apply(b *body, _ entry) (Result, *Rejection) {
 
 func (c RaiseGeneration) check() error {
 	if c.To <= c.Expected || c.To > maxRecovered || c.MinEpoch > maxRecovered {
-		return errors.New("the generation does not rise, or a counter is out of range")
+		return errors.New("the new generation is not higher than the old one, or a counter is out of range")
 	}
 	return nil
 }
@@ -126,7 +126,7 @@ func (b *body) checkFeature2() error {
 		return nil
 	}
 	if len(b.Revoked) > MaxRevoked || !strictlySorted(b.Revoked, compareRevocations) || b.Founded > b.Generation {
-		return errors.New("revocations or the founded generation out of bounds")
+		return errors.New("the list of revocations is too long or not sorted, or the founding generation is above the current one")
 	}
 	if b.Rotation != (Rotation{}) {
 		if err := b.Rotation.check(); err != nil {

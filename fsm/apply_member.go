@@ -54,14 +54,14 @@ func (c AddLearner) apply(b *body, _ entry) (Result, *Rejection) {
 func (c PromoteVoter) apply(b *body, _ entry) (Result, *Rejection) {
 	i, known := b.member(c.Node)
 	if !known {
-		return Result{}, reject(RejectMember, "node %s is not a member", c.Node)
+		return Result{}, reject(RejectMember, "node %s is not a member of the cluster", c.Node)
 	}
 	if rej := b.expectConfig(c.ExpectedConfig); rej != nil {
 		return Result{}, rej
 	}
 	m := &b.Config.Members[i]
 	if m.Role != Learner || m.State != Active {
-		return Result{}, reject(RejectMember, "node %s is %s %s; only an Active Learner is promoted", c.Node, m.State, m.Role)
+		return Result{}, reject(RejectMember, "node %s is %s %s; only an Active Learner can be promoted", c.Node, m.State, m.Role)
 	}
 	m.Role = Voter
 	b.Config.Version++
@@ -71,7 +71,7 @@ func (c PromoteVoter) apply(b *body, _ entry) (Result, *Rejection) {
 func (c RemoveMember) apply(b *body, _ entry) (Result, *Rejection) {
 	i, known := b.member(c.Node)
 	if !known {
-		return Result{}, reject(RejectMember, "node %s is not a member", c.Node)
+		return Result{}, reject(RejectMember, "node %s is not a member of the cluster", c.Node)
 	}
 	if rej := b.expectConfig(c.ExpectedConfig); rej != nil {
 		return Result{}, rej
@@ -98,7 +98,7 @@ func (c RemoveMember) apply(b *body, _ entry) (Result, *Rejection) {
 func (c UpdateMember) apply(b *body, _ entry) (Result, *Rejection) {
 	i, known := b.member(c.Node)
 	if !known {
-		return Result{}, reject(RejectMember, "node %s is not a member", c.Node)
+		return Result{}, reject(RejectMember, "node %s is not a member of the cluster", c.Node)
 	}
 	old := b.Config.Members[i]
 	if c.ExpectedIncarnation != old.Incarnation {
@@ -166,7 +166,7 @@ func (b *body) onlyVoter(n NodeID) bool {
 func (b *body) process(n NodeID, inc IncarnationID) (Member, *Rejection) {
 	i, known := b.member(n)
 	if !known {
-		return Member{}, reject(RejectMember, "node %s is not a member", n)
+		return Member{}, reject(RejectMember, "node %s is not a member of the cluster", n)
 	}
 	m := b.Config.Members[i]
 	if m.Incarnation != inc {

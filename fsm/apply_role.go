@@ -23,7 +23,7 @@ func (c AssignRole) apply(b *body, _ entry) (Result, *Rejection) {
 		return Result{}, rej
 	}
 	if m.Role != Voter || m.State != Active {
-		return Result{}, reject(RejectMember, "node %s is %s %s; only an Active Voter owns a role", m.Node, m.State, m.Role)
+		return Result{}, reject(RejectMember, "node %s is %s %s; only an Active Voter can own a role", m.Node, m.State, m.Role)
 	}
 	g := RoleGrant{Role: c.Role, Epoch: b.nextEpoch(), Owner: c.Owner, Incarnation: c.Incarnation}
 	b.setGrant(g)
@@ -46,7 +46,7 @@ func (c BumpEpoch) beginLeadership(b *body, e entry) (Result, *Rejection) {
 	}
 	now := b.Leader
 	if c.Term != e.Term || c.Term < now.Epoch.Term {
-		r := reject(RejectStaleLeader, "term %d is over: the entry is of term %d and the leadership of term %d", c.Term, e.Term, now.Epoch.Term)
+		r := reject(RejectStaleLeader, "term %d is over: the log entry has term %d, and the recorded leader has term %d", c.Term, e.Term, now.Epoch.Term)
 		r.Current = now.Epoch.Epoch
 		return Result{}, r
 	}
@@ -77,7 +77,7 @@ func (c BumpEpoch) renewGrant(b *body) (Result, *Rejection) {
 		return Result{}, rej
 	}
 	if g.Epoch < b.Leader.Epoch.Epoch {
-		r := reject(RejectStaleLeader, "%s epoch %d was granted before the current leadership", c.Role, g.Epoch)
+		r := reject(RejectStaleLeader, "the role %s (epoch %d) was granted before the current leader took over", c.Role, g.Epoch)
 		r.Current = b.Leader.Epoch.Epoch
 		return Result{}, r
 	}
@@ -107,7 +107,7 @@ func (b *body) owned(r Role, epoch Epoch, n NodeID, inc IncarnationID) (RoleGran
 		return g, staleEpoch(r.String(), epoch, g.Epoch)
 	}
 	if !g.HeldBy(n, inc) {
-		rej := reject(RejectNotOwner, "%s epoch %d is not owned by node %s, incarnation %s", r, epoch, n, inc)
+		rej := reject(RejectNotOwner, "the role %s (epoch %d) is not owned by node %s, incarnation %s", r, epoch, n, inc)
 		rej.Current = g.Epoch
 		return g, rej
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	errZeroID  = errors.New("an id is zero")
+	errZeroID  = errors.New("a required id is zero")
 	errNoValue = errors.New("a field has an unknown enum value")
 )
 
@@ -19,7 +19,7 @@ func (p Proposal) check() error {
 	case p.Request.IsZero():
 		return errors.New("the request id is zero")
 	case p.Command == nil:
-		return errors.New("there is no command")
+		return errors.New("the proposal has no command")
 	}
 	if err := p.Command.check(); err != nil {
 		return fmt.Errorf("%s: %w", p.Command.Kind(), err)
@@ -49,7 +49,7 @@ func (c AddLearner) check() error {
 		return errors.New("a new member must be a Learner or an Observer")
 	}
 	if m.State != 0 && m.State != Joining {
-		return errors.New("a new member must be Joining")
+		return errors.New("a new member must start in the state Joining")
 	}
 	return errors.Join(m.Endpoint.Check(), m.check())
 }
@@ -86,7 +86,7 @@ func (c UpdateMember) check() error {
 		return errNoValue
 	}
 	if c.State == Joining || c.State == Removed {
-		return fmt.Errorf("this command cannot make a member %s", c.State)
+		return fmt.Errorf("this command cannot change a member's state to %s", c.State)
 	}
 	for _, e := range []Endpoint{c.Endpoint, c.Agents} {
 		if e == "" {
@@ -112,7 +112,7 @@ func (c BumpEpoch) check() error {
 		return errNoValue
 	}
 	if c.Role != 0 && c.Term != 0 {
-		return errors.New("a role is renewed without a term")
+		return errors.New("a command that renews a role must not specify a Raft term")
 	}
 	return checkIDs(!c.Node.IsZero(), !c.Incarnation.IsZero())
 }
@@ -166,14 +166,14 @@ func checkIDs(set ...bool) error {
 // checkLabel checks that text is short and printable, because it is shown in terminals and logs.
 func checkLabel(what, s string, limit int) error {
 	if len(s) > limit {
-		return fmt.Errorf("%s of %d bytes: the limit is %d", what, len(s), limit)
+		return fmt.Errorf("%s has %d bytes; the limit is %d", what, len(s), limit)
 	}
 	if !utf8.ValidString(s) {
 		return fmt.Errorf("%s is not UTF-8", what)
 	}
 	for _, r := range s {
 		if !unicode.IsPrint(r) {
-			return fmt.Errorf("%s contains the unprintable %U", what, r)
+			return fmt.Errorf("%s contains the unprintable character %U", what, r)
 		}
 	}
 	return nil

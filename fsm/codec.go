@@ -74,7 +74,7 @@ func EncodeProposal(p Proposal) ([]byte, error) {
 		return nil, fmt.Errorf("encode %s: %w", p.Command.Kind(), err)
 	}
 	if len(env)+1 > MaxCommand {
-		return nil, fmt.Errorf("%s of %d bytes, the limit is %d: %w", p.Command.Kind(), len(env)+1, MaxCommand, ErrTooLarge)
+		return nil, fmt.Errorf("the command %s has %d bytes; the limit is %d: %w", p.Command.Kind(), len(env)+1, MaxCommand, ErrTooLarge)
 	}
 	return append([]byte{CommandVersion}, env...), nil
 }
@@ -84,13 +84,13 @@ func EncodeProposal(p Proposal) ([]byte, error) {
 // byte for byte.
 func DecodeProposal(data []byte) (Proposal, error) {
 	if len(data) > MaxCommand {
-		return Proposal{}, fmt.Errorf("command of %d bytes, the limit is %d: %w", len(data), MaxCommand, ErrTooLarge)
+		return Proposal{}, fmt.Errorf("the command has %d bytes; the limit is %d: %w", len(data), MaxCommand, ErrTooLarge)
 	}
 	if len(data) == 0 {
 		return Proposal{}, fmt.Errorf("empty command: %w", ErrMalformed)
 	}
 	if data[0] != CommandVersion {
-		return Proposal{}, fmt.Errorf("command version %d, this build knows %d: %w", data[0], CommandVersion, ErrIncompatible)
+		return Proposal{}, fmt.Errorf("the command has version %d, but this build supports version %d: %w", data[0], CommandVersion, ErrIncompatible)
 	}
 	var env envelope
 	if err := commandMode.Unmarshal(data[1:], &env); err != nil {

@@ -93,7 +93,7 @@ func compareCutoffs(x, y Cutoff) int { return slices.Compare(x.ID[:], y.ID[:]) }
 
 func (t ServiceToken) check() error {
 	if t.Name == "" || t.Permissions == "" || t.Expires <= t.Since {
-		return errors.New("a service token has a name, permissions and a lifetime")
+		return errors.New("a service token must have a name, permissions and a lifetime")
 	}
 	return errors.Join(checkIDs(t.ID != CredentialID{}), checkLabel("token name", t.Name, MaxName),
 		checkLabel("permissions", t.Permissions, MaxPermissions), checkLabel("operator name", t.By, MaxBy))
@@ -101,7 +101,7 @@ func (t ServiceToken) check() error {
 
 func (c Cutoff) check() error {
 	if c.Expires == 0 {
-		return errors.New("a cutoff must have an expiry")
+		return errors.New("a session cutoff must have an expiry time")
 	}
 	return checkIDs(c.ID != CredentialID{})
 }
@@ -159,7 +159,7 @@ func (b *body) checkFeature3() (err error) {
 		return errors.New("the state has fields of a feature version that is not active")
 	case len(b.ServiceTokens) > MaxServiceTokens || !strictlySorted(b.ServiceTokens, compareServiceTokens),
 		len(b.Cutoffs) > MaxCutoffs || !strictlySorted(b.Cutoffs, compareCutoffs):
-		return errors.New("service tokens or cutoffs out of bounds")
+		return errors.New("the list of service tokens or of session cutoffs is too long or not sorted")
 	}
 	for _, t := range b.ServiceTokens {
 		err = errors.Join(err, t.check())

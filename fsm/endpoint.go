@@ -22,7 +22,7 @@ func ParseEndpoint(s string) (Endpoint, error) {
 func (e Endpoint) Check() error {
 	s := string(e)
 	if len(s) > MaxEndpoint {
-		return fmt.Errorf("endpoint of %d bytes: the limit is %d", len(s), MaxEndpoint)
+		return fmt.Errorf("the endpoint has %d bytes; the limit is %d", len(s), MaxEndpoint)
 	}
 	i := strings.LastIndexByte(s, ':')
 	if i < 0 {
@@ -55,7 +55,7 @@ func checkHost(s string) error {
 		// Reject an IPv6 zone, because it is meaningful on only one machine. It may also contain arbitrary bytes, and
 		// an entry with invalid UTF-8 would be committed although no replica could decode it.
 		if a.Zone() != "" {
-			return fmt.Errorf("host %q has a zone, which other machines do not know", s)
+			return fmt.Errorf("host %q has an IPv6 zone, which is meaningless on other machines", s)
 		}
 		return nil
 	}

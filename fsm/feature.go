@@ -90,7 +90,7 @@ func (v View) Admits(c Command) error {
 
 func admits(active FeatureVersion, c Command) *Rejection {
 	if need := RequiredFeature(c); need > active {
-		return reject(RejectUnsupported, "%s needs feature version %d, and %d is active", c.Kind(), need, active)
+		return reject(RejectUnsupported, "%s needs feature version %d, but only version %d is active", c.Kind(), need, active)
 	}
 	return nil
 }

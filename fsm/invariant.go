@@ -18,7 +18,7 @@ func (b *body) checkInvariants() error {
 		return b.checkBlank()
 	}
 	if b.Generation < FirstGeneration {
-		return errors.New("generation 0")
+		return errors.New("the generation is 0")
 	}
 	if !b.Maintenance.Valid() {
 		return errNoValue
@@ -44,10 +44,10 @@ func (b *body) checkBlank() error {
 func (b *body) checkMembers() error {
 	ms := b.Config.Members
 	if len(ms) == 0 || len(ms) > MaxMembers || len(b.Removed) > MaxRemoved || b.Config.Version == 0 {
-		return errors.New("membership out of bounds")
+		return errors.New("the membership is invalid: it has no members, too many members or removed ids, or version 0")
 	}
 	if !strictlySorted(ms, func(x, y Member) int { return x.Node.Compare(y.Node) }) || !strictlySorted(b.Removed, NodeID.Compare) {
-		return errors.New("members or removed ids out of order")
+		return errors.New("the list of members or of removed node ids is unsorted or has duplicates")
 	}
 	voters := 0
 	for _, m := range ms {
@@ -63,14 +63,14 @@ func (b *body) checkMembers() error {
 			return err
 		}
 		if _, gone := b.removed(m.Node); gone {
-			return fmt.Errorf("member %s is also removed", m.Node)
+			return fmt.Errorf("member %s is also listed as removed", m.Node)
 		}
 		if m.Role == Voter {
 			voters++
 		}
 	}
 	if voters == 0 {
-		return errors.New("no voter")
+		return errors.New("the membership has no voter")
 	}
 	return nil
 }
@@ -78,11 +78,11 @@ func (b *body) checkMembers() error {
 func (b *body) checkRoles() error {
 	if !strictlySorted(b.Roles, func(x, y RoleGrant) int { return int(x.Role) - int(y.Role) }) ||
 		!strictlySorted(b.Releases, func(x, y Release) int { return int(x.Role) - int(y.Role) }) {
-		return errors.New("roles out of order")
+		return errors.New("the list of granted or of released roles is not sorted")
 	}
 	for _, g := range b.Roles {
 		if !g.Role.Valid() || g.Role.Feature() > b.Feature || g.Epoch == 0 || g.Epoch > b.Epoch || g.Vacant() != g.Incarnation.IsZero() {
-			return fmt.Errorf("grant of %s out of bounds", g.Role)
+			return fmt.Errorf("the grant of the role %s has an invalid role, epoch or owner", g.Role)
 		}
 		if err := b.checkOwner(g.Owner, g.Incarnation); err != nil && !g.Vacant() {
 			return fmt.Errorf("%s: %w", g.Role, err)
@@ -90,7 +90,7 @@ func (b *body) checkRoles() error {
 	}
 	for _, x := range b.Releases {
 		if !x.Role.Valid() || x.Epoch == 0 || x.Epoch > b.grant(x.Role).Epoch {
-			return fmt.Errorf("release of %s out of bounds", x.Role)
+			return fmt.Errorf("the record that the role %s was released has an invalid role or epoch", x.Role)
 		}
 		if err := errors.Join(checkLabel("code", x.Code, MaxCode), checkLabel("reason", x.Reason, MaxReason)); err != nil {
 			return err
@@ -101,16 +101,16 @@ func (b *body) checkRoles() error {
 
 func (b *body) checkExclusive() error {
 	if !strictlySorted(b.Exclusive, func(x, y ExclusiveLease) int { return int(x.Scope) - int(y.Scope) }) {
-		return errors.New("exclusive operations out of order")
+		return errors.New("the list of exclusive operations is not sorted by scope")
 	}
 	for _, x := range b.Exclusive {
 		if !x.Scope.Valid() || x.Epoch == 0 || x.Epoch > b.Epoch {
-			return fmt.Errorf("exclusive %s out of bounds", x.Scope)
+			return fmt.Errorf("the exclusive operation %s has an invalid scope or epoch", x.Scope)
 		}
 		_, known := b.member(x.Owner)
 		_, removed := b.removed(x.Owner)
 		if !known && !removed || x.Incarnation.IsZero() {
-			return fmt.Errorf("exclusive %s is held by no process that ever was", x.Scope)
+			return fmt.Errorf("the exclusive operation %s is held by an unknown node or process", x.Scope)
 		}
 	}
 	return nil
@@ -118,12 +118,12 @@ func (b *body) checkExclusive() error {
 
 func (b *body) checkRecent() error {
 	if len(b.Recent) > MaxRecent {
-		return errors.New("too many recent requests")
+		return errors.New("the state records more recent requests than the limit allows")
 	}
 	seen := make(map[RequestID]bool, len(b.Recent))
 	for _, r := range b.Recent {
 		if r.ID.IsZero() || seen[r.ID] || r.Result.Epoch > b.Epoch || r.Result.Config > b.Config.Version {
-			return fmt.Errorf("recent request %s out of bounds", r.ID)
+			return fmt.Errorf("recent request %s has a zero or duplicate id, or a result that is newer than the state", r.ID)
 		}
 		seen[r.ID] = true
 	}

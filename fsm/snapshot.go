@@ -65,7 +65,7 @@ func DecodeSnapshot(data []byte) (*State, error) {
 
 func seal(schema uint32, payload []byte) ([]byte, error) {
 	if n := snapshotHeader + len(payload); n > MaxSnapshot {
-		return nil, fmt.Errorf("snapshot of %d bytes, the limit is %d: %w", n, MaxSnapshot, ErrTooLarge)
+		return nil, fmt.Errorf("the snapshot has %d bytes; the limit is %d: %w", n, MaxSnapshot, ErrTooLarge)
 	}
 	out := make([]byte, 0, snapshotHeader+len(payload))
 	out = append(out, snapshotMagic...)
@@ -78,7 +78,7 @@ func seal(schema uint32, payload []byte) ([]byte, error) {
 
 func unseal(data []byte) ([]byte, error) {
 	if len(data) > MaxSnapshot {
-		return nil, fmt.Errorf("snapshot of %d bytes, the limit is %d: %w", len(data), MaxSnapshot, ErrTooLarge)
+		return nil, fmt.Errorf("the snapshot has %d bytes; the limit is %d: %w", len(data), MaxSnapshot, ErrTooLarge)
 	}
 	if len(data) < snapshotHeader || string(data[:len(snapshotMagic)]) != snapshotMagic {
 		return nil, fmt.Errorf("snapshot header: %w", ErrMalformed)
@@ -90,7 +90,7 @@ func unseal(data []byte) ([]byte, error) {
 	format := versions[len(snapshotMagic)]
 	schema := binary.BigEndian.Uint32(versions[len(snapshotMagic)+1:])
 	if format != snapshotFormat || schema < SchemaVersion || schema > schemaFeature3 {
-		return nil, fmt.Errorf("snapshot format %d, schema %d, this build knows format %d, schemas up to %d: %w",
+		return nil, fmt.Errorf("the snapshot has format %d and schema %d, but this build supports format %d and schemas up to %d: %w",
 			format, schema, snapshotFormat, schemaFeature3, ErrIncompatible)
 	}
 	return payload, nil

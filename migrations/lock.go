@@ -86,7 +86,7 @@ func (l *lock) release(ctx context.Context) error {
 	var held bool
 	err := l.conn.QueryRow(ctx, "SELECT pg_advisory_unlock($1)", lockKey).Scan(&held)
 	if err == nil && !held {
-		err = errors.New("the lock was not held any more")
+		err = errors.New("the migration lock was no longer held")
 	}
 	if err = errors.Join(err, l.conn.Close(ctx)); err != nil {
 		return fmt.Errorf("release the migration lock: %w", err)

@@ -35,7 +35,7 @@ func (v *visit) leave() bool {
 
 type visitKey struct{}
 
-var errFull = errors.New("no room for another connection")
+var errFull = errors.New("the connection limit has been reached")
 
 // enter is called for the first packet of every incoming connection. Its context is cancelled when the connection is
 // closed, so the connection's slot is always released.

@@ -39,7 +39,7 @@ func checkHello(own, theirs Hello, peer pki.Subject) *Error {
 	case theirs.ProtocolMin > theirs.ProtocolMax || len(theirs.Endpoint) > fsm.MaxEndpoint:
 		return CodeMalformed.Because("a field of the hello message exceeds its limit")
 	case theirs.ProtocolMax < own.ProtocolMin || theirs.ProtocolMin > own.ProtocolMax:
-		return CodeProtocol.Because("the peer supports %d to %d, and this side %d to %d",
+		return CodeProtocol.Because("the peer supports protocol versions %d to %d, and this side %d to %d",
 			theirs.ProtocolMin, theirs.ProtocolMax, own.ProtocolMin, own.ProtocolMax)
 	case theirs.Generation != own.Generation && theirs.Generation != 0 && own.Generation != 0:
 		return CodeGeneration.Because("the peer has recovery generation %d, but this side has %d", theirs.Generation, own.Generation)

@@ -17,7 +17,7 @@ func QueryInt(query url.Values, name string, fallback, most int) (int, error) {
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 || n > most {
-		return 0, ErrBadRequest.Because("%s is %.64q, not a number from 1 to %d", name, text, most)
+		return 0, ErrBadRequest.Because("the parameter %s is %.64q, but must be a number from 1 to %d", name, text, most)
 	}
 	return n, nil
 }
@@ -31,7 +31,7 @@ func QueryTime(query url.Values, name string) (time.Time, error) {
 	}
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
-		return t, ErrBadRequest.Because("%s is %.64q, not a time such as 2026-01-31T12:00:00Z", name, text)
+		return t, ErrBadRequest.Because("the parameter %s is %.64q, but must be a time such as 2026-01-31T12:00:00Z", name, text)
 	}
 	return t, nil
 }

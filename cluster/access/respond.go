@@ -73,7 +73,8 @@ func (f *Fault) Hinted(format string, args ...any) *Fault {
 var (
 	ErrBadRequest = &Fault{Status: http.StatusBadRequest, Code: "FY-API-001", Message: "the request is malformed"}
 	ErrNotFound   = &Fault{
-		Status: http.StatusNotFound, Code: "FY-API-002", Message: "no such thing", Hint: "list what exists; names, ids and unique prefixes are accepted",
+		Status: http.StatusNotFound, Code: "FY-API-002",
+		Message: "the requested item does not exist", Hint: "list what exists; names, ids and unique prefixes are accepted",
 	}
 	ErrNoRun    = ErrNotFound.Hinted("list them with: forgeyard run list")
 	ErrNoAgent  = ErrNotFound.Hinted("list them with: forgeyard agents list")

@@ -14,7 +14,7 @@ import (
 
 // ErrDenied (FY-AUTH-006) means that the caller is authenticated but lacks the permission.
 var ErrDenied = &Fault{
-	Status: http.StatusForbidden, Code: "FY-AUTH-006", Message: "the caller lacks the permission",
+	Status: http.StatusForbidden, Code: "FY-AUTH-006", Message: "the caller lacks the required permission",
 	Hint: "get a token that has it: forgeyard token create NAME --permission …",
 }
 
@@ -54,11 +54,12 @@ func (p Permission) Check(custom []Permission) error {
 	case plain == p:
 		return nil
 	case !plain.Limitable():
-		return fmt.Errorf("%s cannot be limited; only the permissions of repositories, builds, releases, environments and secrets can", plain)
+		return fmt.Errorf("the permission %s cannot be limited to some resources; "+
+			"only the permissions of repositories, builds, releases, environments and secrets can", plain)
 	case plain.ofSecrets() && !strings.HasPrefix(scope, "repo/") && !strings.HasPrefix(scope, "env/"):
 		return fmt.Errorf("%.200q does not say whose secrets it covers; write %s:repo/acme/shop, %[2]s:env/shop/production or %[2]s:env/shop/*", p, plain)
 	case !scopeForm.MatchString(scope) || strings.HasSuffix(scope, "/"), plain.ofProjects() && strings.Contains(below, "/"):
-		return fmt.Errorf("%.200q has no valid scope; write a name or a prefix and *, such as %s:shop/*", p, plain)
+		return fmt.Errorf("%.200q has no valid scope; write a name, or a prefix followed by *, such as %s:shop/*", p, plain)
 	case plain == ReleaseCreate && nested && below != "*":
 		return fmt.Errorf("this permission can be limited to a project, but not to a channel; write %s:%s", plain, strings.TrimSuffix(scope, "/"+below))
 	}

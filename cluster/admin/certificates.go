@@ -84,7 +84,7 @@ func (o *Operator) Revoke(ctx context.Context, req RevokeRequest) (Revoked, erro
 		return Revoked{}, access.ErrBadRequest.Because("certificates: list between 1 and %d certificates", maxRevokedAtOnce)
 	}
 	if slices.ContainsFunc(req.Certificates, func(r fsm.Revocation) bool { return r.ID.IsZero() || r.Expires == 0 }) {
-		return Revoked{}, access.ErrBadRequest.Because("certificates: each needs its serial and its expiry")
+		return Revoked{}, access.ErrBadRequest.Because("certificates: each entry needs a serial number and an expiry time")
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()

@@ -145,7 +145,7 @@ func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placemen
 		case <-tick.C:
 		case <-ctx.Done():
 			if !vacated {
-				return p, ErrUnfinished.Because("%s still leads or owns a role: no other node can take it over", nameOf(v, req.Vacate))
+				return p, ErrUnfinished.Because("%s is still the leader or owns a role, and no other node can take over", nameOf(v, req.Vacate))
 			}
 			return p, nil
 		}

@@ -76,7 +76,7 @@ func (o *Operator) handOverIfUnfit(ctx context.Context, v fsm.View) error {
 	if err != nil {
 		return err
 	}
-	o.cfg.Logger.Warn("this node should not lead, so it is transferring leadership", "state", self.State, "unfit", report.Unfit)
+	o.cfg.Logger.Warn("this node should not be the leader, so it is transferring leadership", "state", self.State, "unfit", report.Unfit)
 	return o.transferTo(ctx, target)
 }
 
@@ -93,7 +93,7 @@ func (o *Operator) handOverIfImpaired(ctx context.Context, v fsm.View) error {
 	if noTarget != nil || !membership.QuorumOf(v, up).Holds() || !o.runsRoles(target.Node) {
 		return nil
 	}
-	o.cfg.Logger.Warn("this node should not lead, so it is transferring leadership", "why", why)
+	o.cfg.Logger.Warn("this node should not be the leader, so it is transferring leadership", "why", why)
 	return o.transferTo(ctx, target)
 }
 

@@ -76,13 +76,13 @@ func orderOf(r MaintenanceRequest, by string) (o maintenanceOrder, err error) {
 	case !r.State.Valid():
 		return o, access.ErrBadRequest.Because("state: choose Normal, ReadOnly, NoScheduling, NoReleasePromotion or FullMaintenance")
 	case len(r.Reason) > fsm.MaxReason:
-		return o, access.ErrBadRequest.Because("reason: %d bytes, at most %d", len(r.Reason), fsm.MaxReason)
+		return o, access.ErrBadRequest.Because("the reason has %d bytes; the limit is %d", len(r.Reason), fsm.MaxReason)
 	case o.Reason == "" && r.State != fsm.Normal:
 		return o, access.ErrBadRequest.Because("reason: say why the cluster enters %s", r.State)
 	case r.For == "":
 		return o, nil
 	case r.State == fsm.Normal:
-		return o, access.ErrBadRequest.Because("for: the state Normal does not expire")
+		return o, access.ErrBadRequest.Because("for: the maintenance state Normal cannot have a duration")
 	}
 	if o.For, err = time.ParseDuration(r.For); err != nil || o.For < time.Second || o.For > maxMaintenance {
 		return o, access.ErrBadRequest.Because("for: %q is not a duration between 1s and a year", r.For)

@@ -44,7 +44,7 @@ func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req Request) (Ch
 		return c, err
 	}
 	if req.Confirm != c.Name && !strings.EqualFold(req.Confirm, m.Node.String()) {
-		return c, ErrUnconfirmed.Because("the confirmation %q does not name %s", fsm.Clip(req.Confirm, fsm.MaxName), c.Name)
+		return c, ErrUnconfirmed.Because("the confirmation %q does not match the member's name, %s", fsm.Clip(req.Confirm, fsm.MaxName), c.Name)
 	}
 	if m.State == fsm.Leaving {
 		return c, o.expel(ctx, m)
@@ -102,7 +102,7 @@ func (o *Operator) expel(ctx context.Context, m fsm.Member) error {
 	err := o.cfg.Raft.RemoveServer(step, m.Node)
 	if errors.Is(err, raftnode.ErrConfigurationMoved) {
 		return ErrUnfinished.Because("%s is leaving, but is still in Raft's configuration: %s", membership.Name(m), err).
-			Hinted("bring that voter back, or remove it too with --force; the leader then finishes both")
+			Hinted("bring that voter back, or remove it too with --force; the leader then completes both removals")
 	}
 	if err != nil {
 		return err

@@ -132,9 +132,9 @@ func (o *Operator) pickTarget(v fsm.View, up membership.Reachable) (fsm.Member, 
 	case !best.Node.IsZero():
 		return best, nil
 	case reasons == nil:
-		return best, ErrTarget.Because("there is no other voter")
+		return best, ErrTarget.Because("there is no other voter to transfer leadership to")
 	}
-	return best, ErrTarget.Because("no other voter can lead (%s)", strings.Join(reasons, "; "))
+	return best, ErrTarget.Because("no other voter can become the leader (%s)", strings.Join(reasons, "; "))
 }
 
 func (o *Operator) transferTo(ctx context.Context, target fsm.Member) error {

@@ -89,7 +89,7 @@ func readNodeState(path string) (s NodeState, sealed bool, err error) {
 		return s, false, err
 	}
 	if info.Size() > nodeStateMax {
-		return s, false, fmt.Errorf("%s is larger than %d bytes", path, nodeStateMax)
+		return s, false, fmt.Errorf("the file of pending audit records, %s, is larger than %d bytes", path, nodeStateMax)
 	}
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -103,7 +103,7 @@ func readNodeState(path string) (s NodeState, sealed bool, err error) {
 		return s, sealed, fmt.Errorf("%s: %w", path, err)
 	}
 	if s.Node.IsZero() || s.Cluster.IsZero() {
-		return s, sealed, fmt.Errorf("%s names no node", path)
+		return s, sealed, fmt.Errorf("%s lacks the node id or the cluster id", path)
 	}
 	return s, sealed, nil
 }

@@ -77,7 +77,7 @@ func (o *Operations) Begin(ctx context.Context, r Request) (*Operation, error) {
 		return nil, ErrHeld.Wrap(ctx.Err(), "%s is already being acquired by this process", r.Scope)
 	}
 	if op, held := o.Current(r.Scope); held {
-		return nil, ErrHeld.Because("%s is held by this process under epoch %d", r.Scope, op.epoch)
+		return nil, ErrHeld.Because("this process already holds the lock %s, under epoch %d", r.Scope, op.epoch)
 	}
 	epoch, predecessor, err := o.take(ctx, s, r)
 	if err != nil {

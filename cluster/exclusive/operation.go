@@ -53,7 +53,7 @@ func (op *Operation) Inspect(ctx context.Context, look func(context.Context) err
 		return err
 	}
 	if err := look(ctx); err != nil {
-		return ErrUninspected.Wrap(err, "%s epoch %d took over from the abandoned operation of epoch %d", op.scope, op.epoch, op.predecessor)
+		return ErrUninspected.Wrap(err, "the lock %s was taken over under epoch %d from an abandoned operation of epoch %d", op.scope, op.epoch, op.predecessor)
 	}
 	op.inspected.Store(true)
 	return nil
@@ -67,7 +67,7 @@ func (op *Operation) Check() error {
 		return err
 	}
 	if !op.inspected.Load() {
-		return ErrUninspected.Because("%s epoch %d took over from the abandoned operation of epoch %d", op.scope, op.epoch, op.predecessor)
+		return ErrUninspected.Because("the lock %s was taken over under epoch %d from an abandoned operation of epoch %d", op.scope, op.epoch, op.predecessor)
 	}
 	return nil
 }
@@ -82,9 +82,9 @@ func (op *Operation) authority() error {
 	v := op.operations.backend.View()
 	switch {
 	case !op.heldIn(v):
-		return cluster.ErrFenced.Because("%s epoch %d is no longer current", op.scope, op.epoch)
+		return cluster.ErrFenced.Because("the cluster-wide lock %s is no longer held under epoch %d", op.scope, op.epoch)
 	case v.Epoch < op.epoch:
-		return cluster.ErrUnconfirmed.Because("%s epoch %d: this node has not seen it committed yet", op.scope, op.epoch)
+		return cluster.ErrUnconfirmed.Because("the lock %s (epoch %d) is not yet in this node's committed state", op.scope, op.epoch)
 	}
 	if now := op.operations.now(); v.Stale(now) {
 		return cluster.ErrUnconfirmed.Because("%s epoch %d: %s", op.scope, op.epoch, v.Freshness(now))
@@ -131,7 +131,7 @@ func (op *Operation) Complete(ctx context.Context) error {
 	case op.completed.Load():
 		return nil
 	case !op.inspected.Load():
-		return ErrUninspected.Because("%s epoch %d took over from the abandoned operation of epoch %d", op.scope, op.epoch, op.predecessor)
+		return ErrUninspected.Because("the lock %s was taken over under epoch %d from an abandoned operation of epoch %d", op.scope, op.epoch, op.predecessor)
 	}
 	self := op.operations.backend.Self()
 	_, err := op.operations.backend.Propose(ctx, fsm.Proposal{Request: op.request, Command: fsm.CompleteExclusiveOperation{

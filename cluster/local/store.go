@@ -81,7 +81,7 @@ func (s *store) load() (*fsm.State, error) {
 	state, err := fsm.DecodeSnapshot(data)
 	switch {
 	case errors.Is(err, fsm.ErrIncompatible):
-		return nil, cluster.ErrNewerBuild.Wrap(err, "a newer build wrote %s", path)
+		return nil, cluster.ErrNewerBuild.Wrap(err, "%s was written by a newer build of Forgeyard", path)
 	case err != nil:
 		return nil, cluster.ErrStoreCorrupt.Wrap(err, "the coordination state %s is damaged", path)
 	}
@@ -121,7 +121,7 @@ func (s *store) close() error {
 		return nil
 	}
 	if err := s.lock.Close(); err != nil {
-		return fmt.Errorf("free the data directory: %w", err)
+		return fmt.Errorf("unlock the data directory: %w", err)
 	}
 	return nil
 }

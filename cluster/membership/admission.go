@@ -92,7 +92,7 @@ func (a *Admission) Close() { a.vouched.close() }
 func (a *Admission) Admit(p transport.Peer, family transport.Family, method string) error {
 	node := p.Node()
 	if node.IsZero() {
-		return transport.CodeWrongKind.Because("%s is not a node", p.Subject)
+		return transport.CodeWrongKind.Because("the peer %s is not a cluster node", p.Subject)
 	}
 	e := a.engine.Load()
 	if e == nil {
@@ -106,7 +106,7 @@ func (a *Admission) Admit(p transport.Peer, family transport.Family, method stri
 	m, member := v.Member(node)
 	switch {
 	case member && m.Role == fsm.Observer && family == transport.FamilyRaft:
-		return transport.CodeNotMember.Because("node %s is an observer", node)
+		return transport.CodeNotMember.Because("node %s is an observer, and may not send this request", node)
 	case member, joins:
 		return nil
 	case e.knowledge.Suffrage().Contains(node):
@@ -116,7 +116,7 @@ func (a *Admission) Admit(p transport.Peer, family transport.Family, method stri
 	case family == transport.FamilyRaft && (a.trustedByOperator(node) || a.vouchedFor(e, node)):
 		return nil
 	}
-	return transport.CodeNotMember.Because("node %s is not a member", node)
+	return transport.CodeNotMember.Because("node %s is not a member of the cluster", node)
 }
 
 // RefusedAsRemoved reports whether a call failed because the peer knows this node as removed. If the error has

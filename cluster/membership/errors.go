@@ -16,13 +16,13 @@ var (
 	ErrRemoved = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-003", Message: "this node id was removed from the cluster",
 		Hint: "issue the machine a new node identity: forgeyard pki issue node"}
 	// ErrAlreadyMember means that the id belongs to a member that has finished joining.
-	ErrAlreadyMember = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-004", Message: "this node id is a member already",
+	ErrAlreadyMember = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-004", Message: "a node with this id is already a member",
 		Hint: "start it without a token; if its data is lost, remove it and issue a new identity"}
 	// ErrNoSeed means that no seed answered.
-	ErrNoSeed = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-JOIN-005", Message: "no seed answered",
+	ErrNoSeed = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-JOIN-005", Message: "none of the seed nodes answered",
 		Hint: "check the seeds and that their UDP ports are reachable"}
 	// ErrClusterExists means that a node tried to bootstrap although a seed already belongs to a cluster.
-	ErrClusterExists = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-JOIN-006", Message: "a seed already belongs to a cluster",
+	ErrClusterExists = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-JOIN-006", Message: "a seed node already belongs to a cluster",
 		Hint: "join it instead: forgeyard cluster add on a member, then start with --join-token-file"}
 	// ErrNotFounded means that there is no cluster to join, because none has been bootstrapped yet.
 	ErrNotFounded = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-JOIN-007", Message: "this node belongs to no cluster yet",

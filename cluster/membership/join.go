@@ -55,7 +55,7 @@ type hereReply struct {
 func (r *Registrar) handleJoin(ctx context.Context, from transport.Peer, body []byte) (any, error) {
 	node := from.Node()
 	if node.IsZero() {
-		return nil, ErrNotMember.Because("%s is not a node", from.Subject)
+		return nil, ErrNotMember.Because("the peer %s is not a cluster node", from.Subject)
 	}
 	var req joinRequest
 	if err := raftnode.DecodeRequest(body, &req); err != nil {
@@ -85,7 +85,8 @@ func (r *Registrar) handleJoin(ctx context.Context, from transport.Peer, body []
 // the same certificate is harmless until the node is Active.
 func (r *Registrar) redeem(ctx context.Context, from transport.Peer, node fsm.NodeID, req joinRequest) (any, error) {
 	if !r.joins.allow(source(from)) {
-		return nil, ErrTooManyJoins.Because("more than %d attempts a minute from node %s, or %d in all", joinsPerSource, node, joinsInAll)
+		return nil, ErrTooManyJoins.Because("more than %d join attempts a minute from node %s, or more than %d from all nodes",
+			joinsPerSource, node, joinsInAll)
 	}
 	reply, err := r.admit(ctx, from, node, req)
 	r.audit(ctx, "node "+node.String(), "cluster.join", node.String(), req.Member.Name, err)

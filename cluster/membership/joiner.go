@@ -145,7 +145,7 @@ func verdict(err error) bool {
 // only if no other node replied with a retryable error.
 func (j *Joiner) askAny(ctx context.Context, req joinRequest) (fsm.View, error) {
 	var refused, hope error
-	last := error(ErrNoSeed.Because("no seed is configured"))
+	last := error(ErrNoSeed.Because("no seed address to join through is configured"))
 	for _, seed := range j.Seeds {
 		v, answered, err := j.ask(ctx, seed, req)
 		switch {

@@ -120,7 +120,7 @@ func (c *LeaderCall[Req, Resp]) awaitOtherLeader(ctx context.Context, leader fsm
 
 func (c *LeaderCall[Req, Resp]) handle(ctx context.Context, from transport.Peer, body []byte) (any, error) {
 	if _, member := c.engine.View().Member(from.Node()); !member {
-		return nil, ErrNotMember.Because("%s is not a member", from.Subject)
+		return nil, ErrNotMember.Because("%s is not a member of the cluster", from.Subject)
 	}
 	var req Req
 	if err := raftnode.DecodeRequest(body, &req); err != nil {

@@ -37,7 +37,7 @@ func TestOnlyACaughtUpLearnerCanBePromoted(t *testing.T) {
 		"from another process":                     func(p *Progress) { p.Report.Incarnation = cluster.NewIncarnationID() },
 		"only an Active learner":                   func(p *Progress) { p.Member.State = fsm.Joining },
 		"is a Observer; only a Learner":            func(p *Progress) { p.Member.Role = fsm.Observer },
-		"speaks protocol 4 to 5, this node":        func(p *Progress) { p.Member.Protocol = fsm.VersionRange{Min: 4, Max: 5} },
+		"supports 4 to 5, and this node":           func(p *Progress) { p.Member.Protocol = fsm.VersionRange{Min: 4, Max: 5} },
 	} {
 		p := good()
 		change(&p)

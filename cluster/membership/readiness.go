@@ -64,11 +64,12 @@ func CanPromote(p Progress, protocol fsm.VersionRange) error {
 	m := p.Member
 	switch {
 	case m.Role != fsm.Learner:
-		return ErrNotReady.Because("node %s is a %s; only a Learner is promoted", label(m), m.Role)
+		return ErrNotReady.Because("node %s is a %s; only a Learner can be promoted", label(m), m.Role)
 	case m.State != fsm.Active:
-		return ErrNotReady.Because("node %s is %s; only an Active learner is promoted", label(m), m.State)
+		return ErrNotReady.Because("node %s is %s; only an Active learner can be promoted", label(m), m.State)
 	case m.Protocol.Max < protocol.Min || m.Protocol.Min > protocol.Max:
-		return ErrNotReady.Because("node %s speaks protocol %d to %d, this node %d to %d", label(m), m.Protocol.Min, m.Protocol.Max, protocol.Min, protocol.Max)
+		return ErrNotReady.Because("no common protocol version: node %s supports %d to %d, and this node %d to %d",
+			label(m), m.Protocol.Min, m.Protocol.Max, protocol.Min, protocol.Max)
 	}
 	return CaughtUp(p)
 }

@@ -128,7 +128,7 @@ func (r *Registrar) add(ctx context.Context, req AddRequest, actor string) (Adde
 	if req.TTL != "" {
 		var err error
 		if ttl, err = time.ParseDuration(req.TTL); err != nil || ttl < time.Second || ttl > MaxTokenTTL {
-			return Added{}, ErrToken.Wrap(err, "ttl %q is outside 1s to %s", req.TTL, MaxTokenTTL)
+			return Added{}, ErrToken.Wrap(err, "ttl %q must be between 1s and %s", req.TTL, MaxTokenTTL)
 		}
 	}
 	v := r.cfg.Engine.View()
@@ -136,7 +136,7 @@ func (r *Registrar) add(ctx context.Context, req AddRequest, actor string) (Adde
 	case !v.Initialised():
 		return Added{}, ErrNotFounded
 	case len(req.Name) > fsm.MaxName:
-		return Added{}, access.ErrBadRequest.Because("name: %d bytes, at most %d", len(req.Name), fsm.MaxName)
+		return Added{}, access.ErrBadRequest.Because("the name has %d bytes; the limit is %d", len(req.Name), fsm.MaxName)
 	case req.Node.IsZero():
 		return Added{}, ErrNoMember.Because("the node id is missing: `forgeyard pki issue node` prints it")
 	}

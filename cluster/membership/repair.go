@@ -123,7 +123,7 @@ func (r *Registrar) listening(ctx context.Context, members []fsm.Member) []fsm.M
 func (r *Registrar) try(m fsm.Member, step string, err error) error {
 	switch {
 	case err == nil:
-		r.cfg.Logger.Info("membership step done", "step", step, "node", m.Node, "name", m.Name)
+		r.cfg.Logger.Info("completed a step of a membership change", "step", step, "node", m.Node, "name", m.Name)
 	case isConflict(err):
 		r.cfg.Logger.Debug("membership step postponed because of a conflict", "step", step, "node", m.Node, "error", err)
 	default:

@@ -131,7 +131,7 @@ func newVerdict(v fsm.View, up Reachable, after Quorum, nodes ...fsm.NodeID) Ver
 	out := Verdict{Allowed: true, Before: QuorumOf(v, up), After: after, LeaderMoves: slices.Contains(nodes, v.Leader)}
 	for _, n := range nodes {
 		if _, known := v.Member(n); !known {
-			return refuse(out, ErrNoMember.Hint, "node %s is not a member", n)
+			return refuse(out, ErrNoMember.Hint, "node %s is not a member of the cluster", n)
 		}
 	}
 	for _, g := range v.Roles {

@@ -113,7 +113,7 @@ func (a *Admission) inquire(e *engine, node fsm.NodeID, q *inquiry) {
 	switch {
 	case confirmed:
 		q.confirmed, q.alarmed = now, false
-		a.logger.Info("unknown peer confirmed", "node", node, "voters", len(voters), "yes", yes)
+		a.logger.Info("the voters confirmed that an unknown peer is a member", "node", node, "voters", len(voters), "yes", yes)
 	case now.Sub(q.first) > vouchAlarm && !q.alarmed:
 		q.alarmed = true
 		a.logger.Error(ErrUnconfirmedPeer.Message, "code", ErrUnconfirmedPeer.Code, "node", node,

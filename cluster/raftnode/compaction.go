@@ -99,6 +99,6 @@ func (c *compaction) snapshot(ctx context.Context) {
 	}
 	c.lastIndex = index
 	if err := c.lib.snapshot(ctx); err != nil {
-		c.replica.cfg.Logger.Warn("snapshot not taken", "error", err)
+		c.replica.cfg.Logger.Warn("the Raft snapshot could not be taken", "error", err)
 	}
 }

@@ -126,7 +126,7 @@ func (e *election) handleTestify(_ context.Context, from transport.Peer, body []
 		return nil, err
 	}
 	if !slices.Contains(e.lib.suffrage().Voters, voter) {
-		return nil, ErrNotPermitted.Because("node %s has no vote", voter)
+		return nil, ErrNotPermitted.Because("node %s is not a voter", voter)
 	}
 	return e.watch.Testify(), nil
 }

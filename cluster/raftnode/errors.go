@@ -15,7 +15,7 @@ var (
 	// ErrStoreUnmarked means that the log store holds state, but the file that names its node and cluster is missing.
 	ErrStoreUnmarked = storage.ErrStoreUnmarked
 	// ErrStoreStalled means that a log write has taken too long.
-	ErrStoreStalled = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-007", Message: "a log write hangs",
+	ErrStoreStalled = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-007", Message: "a write to the Raft log is hanging",
 		Hint: "check the disk under the data directory; the node stops so that another one can lead"}
 
 	// ErrOutcomeUnknown means that the proposal was appended, but this node does not know whether it was committed.

@@ -190,7 +190,7 @@ func (l *leadership) pollInterval() time.Duration {
 // leadership is lost or the node fails.
 func (l *leadership) establish(term uint64) {
 	if err := l.lib.await(l.life.healthy, l.lib.barrier); err != nil {
-		l.cfg.Logger.Info("leadership not established", "term", term, "error", err)
+		l.cfg.Logger.Info("this node won the election but could not establish its leadership", "term", term, "error", err)
 		return
 	}
 	facts := l.facts()
@@ -226,7 +226,7 @@ func (l *leadership) stepDown(ctx context.Context, reason string) error {
 // transferTo transfers leadership to the given voter.
 func (l *leadership) transferTo(ctx context.Context, target fsm.NodeID) error {
 	if !slices.Contains(l.lib.suffrage().Voters, target) {
-		return ErrConfigurationMoved.Because("node %s has no vote", target)
+		return ErrConfigurationMoved.Because("node %s is not a voter", target)
 	}
 	return l.transfer(ctx, target)
 }

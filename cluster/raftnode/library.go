@@ -188,7 +188,7 @@ func appendError(err error) error {
 	case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrRaftShutdown), errors.Is(err, raft.ErrAbortedByRestore):
 		return ErrOutcomeUnknown.Wrap(err, "")
 	}
-	e := cluster.ErrStoreFailed.Wrap(err, "the entry may have been stored on this node or on others")
+	e := cluster.ErrStoreFailed.Wrap(err, "the write failed, but the log entry may still have been stored on this node or on others")
 	e.OutcomeUnknown = true
 	return e
 }

@@ -49,14 +49,14 @@ func (m *membership) addNonvoter(ctx context.Context, node fsm.NodeID) error {
 func (m *membership) addVoter(ctx context.Context, node fsm.NodeID) error {
 	entry, member := m.replica.view().Member(node)
 	if !member || entry.Role != fsm.Voter {
-		return ErrConfigurationMoved.Because("node %s is not promoted", node)
+		return ErrConfigurationMoved.Because("node %s has not been promoted to a voter", node)
 	}
 	s := m.lib.suffrage()
 	switch {
 	case slices.Contains(s.Voters, node):
 		return m.awaitCommitted(ctx, func(s Suffrage) bool { return slices.Contains(s.Voters, node) })
 	case !slices.Contains(s.Nonvoters, node):
-		return ErrConfigurationMoved.Because("node %s does not receive the log", node)
+		return ErrConfigurationMoved.Because("node %s does not receive the Raft log", node)
 	}
 	return m.change(ctx, addVoter, node)
 }
@@ -162,7 +162,8 @@ func (m *membership) settled(leaving fsm.NodeID) error {
 		entry, _ := view.Member(v)
 		ignored := v == leaving || !leaving.IsZero() && entry.State == fsm.Leaving
 		if !ignored && match[v] < previous {
-			return ErrConfigurationMoved.Because("voter %s is not known to have stored the previous change (entry %d, it has %d)", v, previous, match[v])
+			return ErrConfigurationMoved.Because("voter %s is not known to have stored the previous membership change (log entry %d; the voter has reached %d)",
+				v, previous, match[v])
 		}
 	}
 	return nil
@@ -182,11 +183,11 @@ func (m *membership) sender(from transport.Peer) (fsm.NodeID, error) {
 	entry, member := v.Member(id)
 	switch {
 	case v.Tombstoned(id):
-		return fsm.NodeID{}, ErrNotPermitted.Because("node %s was removed", id)
+		return fsm.NodeID{}, ErrNotPermitted.Because("node %s was removed from the cluster", id)
 	case member && entry.Role == fsm.Observer:
-		return fsm.NodeID{}, ErrNotPermitted.Because("node %s is an observer", id)
+		return fsm.NodeID{}, ErrNotPermitted.Because("node %s is an observer, and may not send this request", id)
 	case !member && !m.lib.suffrage().Contains(id):
-		return fsm.NodeID{}, ErrNotPermitted.Because("node %s is not a member", id)
+		return fsm.NodeID{}, ErrNotPermitted.Because("node %s is not a member of the cluster", id)
 	}
 	return id, nil
 }

@@ -128,6 +128,6 @@ func (n *Node) shutdown() error {
 		return err
 	case <-time.After(closeBound):
 		close(timedOut)
-		return ErrStoreStalled.Because("the engine did not stop within %s", closeBound)
+		return ErrStoreStalled.Because("the Raft engine did not stop within %s", closeBound)
 	}
 }

@@ -125,7 +125,7 @@ func (c *contact) handlePing(_ context.Context, from transport.Peer, body []byte
 		return nil, err
 	}
 	if req.Report.Node != member || req.Report.Incarnation != from.Hello.Incarnation {
-		return nil, ErrNotPermitted.Because("node %s reported the health of node %s", member, req.Report.Node)
+		return nil, ErrNotPermitted.Because("node %s sent a health report for a different node, %s", member, req.Report.Node)
 	}
 	if !c.leadership.leads() {
 		return nil, cluster.ErrNotLeader

@@ -103,15 +103,15 @@ func (r *replica) view() fsm.View { return r.machine.current() }
 
 // readFailed exits cleanly after a failed log read, before the library panics on the error.
 func (r *replica) readFailed(err error) {
-	r.life.exit(ExitStorage, cluster.ErrStoreCorrupt.Wrap(err, "the log was damaged while in use"))
+	r.life.exit(ExitStorage, cluster.ErrStoreCorrupt.Wrap(err, "the Raft log was damaged while in use"))
 }
 
 // writeFailed exits after any write error except a full disk. The disk's content is then unknown, and a leader that
 // continued could acknowledge entries that are not stored.
 func (r *replica) writeFailed(err error) {
-	e := cluster.ErrStoreFailed.Wrap(err, "a log write failed")
+	e := cluster.ErrStoreFailed.Wrap(err, "a write to the Raft log failed")
 	if spaceMayReturn(err) {
-		r.cfg.Logger.Error("log write failed", "code", e.Code, "error", err, "hint", e.Hint)
+		r.cfg.Logger.Error("a write to the Raft log failed", "code", e.Code, "error", err, "hint", e.Hint)
 		return
 	}
 	r.life.exit(ExitStorage, e)

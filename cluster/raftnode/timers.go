@@ -86,12 +86,12 @@ func (t Timers) validate() error {
 		{"heartbeat timeout", t.HeartbeatTimeout}, {"election timeout", t.ElectionTimeout}, {"leader lease timeout", t.LeaderLeaseTimeout},
 	} {
 		if x.value < minTimer || x.value > maxTimer {
-			return ErrTimers.Because("%s is %s, outside %s to %s", x.name, x.value, minTimer, maxTimer)
+			return ErrTimers.Because("%s is %s, but must be between %s and %s", x.name, x.value, minTimer, maxTimer)
 		}
 	}
 	switch {
 	case t.CommitTimeout < time.Millisecond || t.CommitTimeout > t.HeartbeatTimeout:
-		return ErrTimers.Because("commit timeout %s is outside 1ms to the heartbeat timeout %s", t.CommitTimeout, t.HeartbeatTimeout)
+		return ErrTimers.Because("commit timeout %s must be between 1ms and the heartbeat timeout %s", t.CommitTimeout, t.HeartbeatTimeout)
 	case t.ElectionTimeout < t.HeartbeatTimeout:
 		return ErrTimers.Because("election timeout %s is below heartbeat timeout %s", t.ElectionTimeout, t.HeartbeatTimeout)
 	case t.LeaderLeaseTimeout > t.HeartbeatTimeout:

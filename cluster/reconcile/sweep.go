@@ -87,7 +87,7 @@ func (r *Reconciler) Sweep(ctx context.Context) (Report, error) {
 		// The cached view may be older than what was read from the database. A linearizable read costs a round trip, so it is made only to confirm findings.
 		v, err := r.cfg.Coordination.LinearizableView(ctx)
 		if err != nil {
-			return Report{}, fmt.Errorf("confirm the Raft state that differs from the database: %w", err)
+			return Report{}, fmt.Errorf("reread the Raft state to confirm that it differs from the database: %w", err)
 		}
 		found = check(v)
 	}

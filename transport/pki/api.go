@@ -59,7 +59,7 @@ func ParseAuthorities(caPEM []byte) (*Authorities, error) {
 // clusterOf returns the cluster to which an authority's certificate belongs.
 func clusterOf(c *x509.Certificate) (fsm.ClusterID, error) {
 	if !c.IsCA || len(c.URIs) != 1 || c.URIs[0].Scheme != uriScheme {
-		return fsm.ClusterID{}, ErrFiles.Because("the certificate is not the authority of a cluster")
+		return fsm.ClusterID{}, ErrFiles.Because("the certificate is not a cluster's CA certificate")
 	}
 	id, err := fsm.ParseClusterID(c.URIs[0].Host)
 	if err != nil {

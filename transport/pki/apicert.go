@@ -152,7 +152,7 @@ func apiAuthority(dir string) (tls.Certificate, error) {
 	}
 	ca, err := tls.LoadX509KeyPair(certFile, keyFile)
 	if err != nil {
-		return ca, ErrFiles.Wrap(err, "the API authority in %s cannot be used", dir)
+		return ca, ErrFiles.Wrap(err, "the API's certificate authority in %s cannot be used", dir)
 	}
 	return ca, nil
 }

@@ -108,11 +108,11 @@ func NewAuthority(dir string, o AuthorityOptions) (*Authority, error) {
 func LoadAuthority(dir string) (*Authority, error) {
 	certPEM, err := os.ReadFile(filepath.Join(dir, CAFile))
 	if err != nil {
-		return nil, ErrFiles.Wrap(err, "the authority's certificate cannot be read")
+		return nil, ErrFiles.Wrap(err, "the CA certificate cannot be read")
 	}
 	keyPEM, err := os.ReadFile(filepath.Join(dir, CAKeyFile))
 	if err != nil {
-		return nil, ErrFiles.Wrap(err, "the authority's key cannot be read")
+		return nil, ErrFiles.Wrap(err, "the CA key cannot be read")
 	}
 	certs, err := decodeCerts(certPEM)
 	if err != nil {
@@ -256,7 +256,7 @@ func decodeCerts(data []byte) ([]*x509.Certificate, error) {
 		out = append(out, c)
 	}
 	if len(out) == 0 {
-		return nil, errors.New("no certificate in PEM form")
+		return nil, errors.New("no PEM-encoded certificate was found")
 	}
 	return out, nil
 }
@@ -264,7 +264,7 @@ func decodeCerts(data []byte) ([]*x509.Certificate, error) {
 func decodeKey(data []byte) (ed25519.PrivateKey, error) {
 	b, _ := pem.Decode(data)
 	if b == nil {
-		return nil, errors.New("no key in PEM form")
+		return nil, errors.New("no PEM-encoded key was found")
 	}
 	k, err := x509.ParsePKCS8PrivateKey(b.Bytes)
 	if err != nil {

@@ -57,7 +57,7 @@ var (
 		Hint: "issue it with this cluster's ca.key, or add the new ca.crt to both sides before rotating",
 	}
 	ErrExpired = &Error{
-		Code: "FY-CERT-004", Message: "the certificate is not valid at this time",
+		Code: "FY-CERT-004", Message: "the certificate has expired or is not valid yet",
 		Hint: "check the clocks of both machines, then renew the certificate: forgeyard fleet renew, or forgeyard pki renew",
 	}
 	ErrCluster = &Error{

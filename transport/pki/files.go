@@ -14,7 +14,7 @@ import (
 // disk always has its key. Nothing that exists is replaced.
 func writePair(dir, certName string, cert []byte, keyName string, key []byte) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return ErrFiles.Wrap(err, "the directory cannot be made")
+		return ErrFiles.Wrap(err, "the directory cannot be created")
 	}
 	for _, name := range []string{certName, keyName} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {

@@ -163,12 +163,12 @@ func (i *Identity) readFiles() (*material, [3]fileStamp, *Error) {
 	// Stat the files before reading them, so that a change in between is noticed at the next check.
 	stamp, err := i.stamps()
 	if err != nil {
-		return nil, stamp, ErrFiles.Wrap(err, "a file cannot be read")
+		return nil, stamp, ErrFiles.Wrap(err, "a certificate or key file cannot be read")
 	}
 	var data [3][]byte
 	for n, f := range []string{i.certFile, i.keyFile, i.caFile} {
 		if data[n], err = os.ReadFile(f); err != nil {
-			return nil, stamp, ErrFiles.Wrap(err, "a file cannot be read")
+			return nil, stamp, ErrFiles.Wrap(err, "a certificate or key file cannot be read")
 		}
 	}
 	m, perr := parse(textfile.Normalize(data[0]), textfile.Normalize(data[1]), textfile.Normalize(data[2]))

@@ -79,7 +79,7 @@ func Renew(dir, certFile string, v Validity) (*Issued, error) {
 		return nil, err
 	}
 	if old.IsCA {
-		return nil, ErrFiles.Because("%s is an authority; extend it with forgeyard pki extend, or replace it with forgeyard pki rotate", certFile)
+		return nil, ErrFiles.Because("%s is a certificate authority; extend it with forgeyard pki extend, or replace it with forgeyard pki rotate", certFile)
 	}
 	var issued *Issued
 	var files []replacement
@@ -98,7 +98,7 @@ func Renew(dir, certFile string, v Validity) (*Issued, error) {
 		return nil, err
 	}
 	if end := issued.Certificate.NotAfter; time.Until(end) <= 0 && time.Until(v.or(CertificateLifetime).NotAfter) > 0 {
-		return nil, ErrExpired.Because("%s cannot be renewed, because its authority expired on %s", certFile, end.Format(time.DateOnly)).
+		return nil, ErrExpired.Because("%s cannot be renewed, because its certificate authority expired on %s", certFile, end.Format(time.DateOnly)).
 			Hinted("run forgeyard pki extend --dir %s, and then renew every certificate", dir)
 	}
 	// Replace ca.crt first, so that the holder already trusts its own new certificate when it loads it.
@@ -121,7 +121,7 @@ func reissue(dir string, old *x509.Certificate, v Validity) (*Issued, []byte, er
 		return nil, nil, err
 	}
 	if !ca.Trusts(old) && !isRecorded(dir, old) {
-		return nil, nil, ErrAuthority.Because("no authority in %s signed this certificate; issue a new one instead", dir)
+		return nil, nil, ErrAuthority.Because("no certificate authority in %s signed this certificate; issue a new one instead", dir)
 	}
 	subject, err := SubjectOf(old)
 	if err != nil {

@@ -72,7 +72,7 @@ func (i *Identity) check(chain []*x509.Certificate, want Expect) (Subject, error
 		current.AddCert(ca)
 	}
 	if retired && verifyChain(current, chain, want) != nil {
-		return s, ErrRevoked.Because("the certificate of %s %s is signed by a retired authority", s.Kind, s.ID)
+		return s, ErrRevoked.Because("the certificate of %s %s is signed by a retired certificate authority", s.Kind, s.ID)
 	}
 	return s, nil
 }

@@ -56,11 +56,11 @@ func LoadRotation(dir string) (*Rotation, error) {
 		return nil, err
 	}
 	if len(ca.bundle) != 2 {
-		return nil, ErrNoRotation.Because("no rotation is in progress in %s: %s must hold the old and the new authority", dir, CAFile)
+		return nil, ErrNoRotation.Because("no rotation is in progress in %s: %s must hold the old and the new certificate authority", dir, CAFile)
 	}
 	r := &Rotation{From: ca.bundle[0], To: ca.bundle[1], Switched: ca.cert == ca.bundle[1], dir: dir}
 	if _, err := os.Stat(filepath.Join(dir, nextKeyFile)); err != nil && !r.Switched {
-		return nil, ErrFiles.Wrap(err, "%s holds a second authority, but its key is missing", CAFile)
+		return nil, ErrFiles.Wrap(err, "%s holds a second certificate authority, but its key is missing", CAFile)
 	}
 	return r, nil
 }
@@ -80,7 +80,7 @@ func (r *Rotation) Switch() error {
 // Finish completes the rotation by removing the old certificate authority from ca.crt.
 func (r *Rotation) Finish() error {
 	if !r.Switched {
-		return ErrNoRotation.Because("the new authority does not sign yet; the rotation's switch step must come first")
+		return ErrNoRotation.Because("the new certificate authority does not sign certificates yet; the rotation's switch step must come first")
 	}
 	return replaceFiles(replacement{filepath.Join(r.dir, CAFile), encodeCert(r.To)})
 }

@@ -94,7 +94,7 @@ func verifyChain(roots *x509.CertPool, chain []*x509.Certificate, want Expect) e
 	if errors.As(err, &inv) {
 		switch inv.Reason {
 		case x509.Expired:
-			return ErrExpired.Wrap(err, "the certificate's authority is not valid at this time")
+			return ErrExpired.Wrap(err, "the certificate authority that signed the certificate has expired or is not valid yet")
 		case x509.IncompatibleUsage:
 			return ErrPurpose.Wrap(err, "the certificate does not allow this use")
 		}

@@ -161,7 +161,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *r
 // errNotStored replaces a refusal from a follower whose log matches but whose disk failed to store the entries. The
 // library would treat that refusal as a log conflict, and step back one entry each time. It would finally send a
 // snapshot, which would make the follower discard all its later entries.
-var errNotStored = errors.New("the follower could not store the entries: its log has the reason")
+var errNotStored = errors.New("the follower could not store the entries; see that daemon's log output for the reason")
 
 // RequestVote asks for a vote.
 func (t *Transport) RequestVote(id raft.ServerID, _ raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {

@@ -72,7 +72,7 @@ func (r Request) CheckWith(custom []access.Permission) error {
 	}
 	switch {
 	case !validSubject(r.Subject):
-		return access.ErrBadRequest.Because("the subject must have 1 to %d of letters, digits, '.', '_', '-', '@'", MaxSubject)
+		return access.ErrBadRequest.Because("the subject must have 1 to %d characters, using only letters, digits, '.', '_', '-' and '@'", MaxSubject)
 	case len(r.Permissions) == 0:
 		return access.ErrBadRequest.Because("a token needs at least one permission; choose from %s", choices)
 	// Compare the lifetime in seconds, because converting it to a time.Duration could overflow.

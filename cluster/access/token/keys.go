@@ -88,7 +88,7 @@ func ReadSigner(path string) (Signer, error) {
 		return Signer{}, fmt.Errorf("signing key: %w", err)
 	}
 	if info.Mode().Perm()&0o077 != 0 {
-		return Signer{}, fmt.Errorf("signing key: others may read %s; chmod 600 it", path)
+		return Signer{}, fmt.Errorf("signing key: other users can read %s; restrict the file with chmod 600", path)
 	}
 	block, err := readBlock(path, "PRIVATE KEY")
 	if err != nil {
@@ -98,7 +98,7 @@ func ReadSigner(path string) (Signer, error) {
 	if key, ok := k.(ed25519.PrivateKey); err == nil && ok {
 		return Signer{key}, nil
 	}
-	return Signer{}, fmt.Errorf("signing key: %s holds no Ed25519 private key", path)
+	return Signer{}, fmt.Errorf("signing key: %s contains no Ed25519 private key", path)
 }
 
 // KeyID returns the id of the signer's public key.
@@ -140,7 +140,7 @@ func readBlock(path, kind string) ([]byte, error) {
 	}
 	block, rest := pem.Decode(bytes.TrimSpace(userinput.Text(text)))
 	if len(text) > maxKeyFile || block == nil || block.Type != kind || len(rest) > 0 {
-		return nil, fmt.Errorf("token key: %s is not one PEM block %q", path, kind)
+		return nil, fmt.Errorf("token key: %s must contain exactly one PEM block of type %q", path, kind)
 	}
 	return block.Bytes, nil
 }

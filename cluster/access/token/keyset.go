@@ -94,7 +94,7 @@ func (k *Keys) read() (map[string]ed25519.PublicKey, error) {
 			case err != nil:
 				faults = append(faults, err)
 			case len(keys) == MaxKeys:
-				return keys, errors.Join(append(faults, fmt.Errorf("token keys: more than %d", MaxKeys))...)
+				return keys, errors.Join(append(faults, fmt.Errorf("there are more than %d token keys", MaxKeys))...)
 			default:
 				keys[KeyID(key)] = key
 			}

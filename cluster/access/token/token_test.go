@@ -235,8 +235,8 @@ func TestOpenKeysRejectsBadKeyFiles(t *testing.T) {
 	}
 	require.NoError(t, open(filepath.Join(dir, PublicFile)))
 	require.ErrorIs(t, open(filepath.Join(dir, "none")), os.ErrNotExist)
-	require.ErrorContains(t, open(filepath.Join(dir, PrivateFile)), "is not one PEM block", "a private key does not lie on a daemon")
-	require.ErrorContains(t, open("/dev/zero"), "is not one PEM block")
+	require.ErrorContains(t, open(filepath.Join(dir, PrivateFile)), "must contain exactly one PEM block", "a private key does not lie on a daemon")
+	require.ErrorContains(t, open("/dev/zero"), "must contain exactly one PEM block")
 	crowd := t.TempDir()
 	for i := range MaxKeys + 1 {
 		sub := filepath.Join(crowd, "k"+string(rune('A'+i/26))+string(rune('a'+i%26)))
@@ -259,7 +259,7 @@ func TestKeyFilesArePrivate(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrExist)
 	require.NoError(t, os.Chmod(path, 0o640))
 	_, err = ReadSigner(path)
-	require.ErrorContains(t, err, "others may read")
+	require.ErrorContains(t, err, "other users can read")
 	_, err = ReadSigner(filepath.Join(dir, PublicFile))
 	require.Error(t, err)
 }

@@ -29,7 +29,7 @@ var (
 	ErrOtherCluster = &access.Fault{
 		Status: http.StatusUnauthorized, Code: "FY-AUTH-004", Message: "the token is for another cluster", Hint: "check --endpoint, and which token is used",
 	}
-	ErrTime = &access.Fault{Status: http.StatusUnauthorized, Code: "FY-AUTH-005", Message: "the token is not valid at this time", Hint: renew +
+	ErrTime = &access.Fault{Status: http.StatusUnauthorized, Code: "FY-AUTH-005", Message: "the token has expired or is not valid yet", Hint: renew +
 		"; when it is new, check the clocks of both machines"}
 )
 

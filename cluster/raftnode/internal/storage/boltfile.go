@@ -75,7 +75,7 @@ func checkBoltFile(path string) error {
 		return errors.New("the file has a stored list of free pages, which Forgeyard never writes")
 	}
 	if need := newest.pages * newest.pageSize; uint64(info.Size()) < need {
-		return fmt.Errorf("truncated: %d bytes, its pages need %d", info.Size(), need)
+		return fmt.Errorf("the file is truncated: it has %d bytes, but its pages need %d", info.Size(), need)
 	}
 	walk := boltWalk{file: f, pageSize: newest.pageSize, pages: newest.pages, seen: map[uint64]bool{}}
 	return walk.tree(newest.root, nil, nil, 0)

@@ -72,7 +72,7 @@ func (w *boltWalk) read(id uint64, depth int) ([]byte, error) {
 func (w *boltWalk) page(page []byte, name string, low, high []byte, depth int) error {
 	flags, count := binary.NativeEndian.Uint16(page[8:]), int(binary.NativeEndian.Uint16(page[10:]))
 	if flags != boltBranchPage && flags != boltLeafPage || flags == boltBranchPage && count == 0 {
-		return fmt.Errorf("%w: %s is of kind %#x with %d keys", errBoltPage, name, flags, count)
+		return fmt.Errorf("%w: %s has an unexpected kind (%#x) or number of keys (%d)", errBoltPage, name, flags, count)
 	}
 	keys, children, err := elements(page, flags, count)
 	if err != nil {
@@ -114,7 +114,7 @@ func (w *boltWalk) bucket(value []byte, name string, depth int) error {
 	}
 	inline := value[boltBucketHeader:]
 	if len(inline) < boltPageHeader || binary.NativeEndian.Uint16(inline[8:]) != boltLeafPage {
-		return fmt.Errorf("%w: %s is not a page", errBoltPage, name)
+		return fmt.Errorf("%w: %s is not a valid leaf page", errBoltPage, name)
 	}
 	return w.page(inline, name, nil, nil, depth+1)
 }
@@ -126,7 +126,7 @@ func elements(page []byte, flags uint16, count int) (keys, children [][]byte, er
 	for i := range count {
 		at := boltPageHeader + i*boltElement
 		if at+boltElement > len(page) {
-			return nil, nil, fmt.Errorf("%w: %d keys do not fit", errBoltPage, count)
+			return nil, nil, fmt.Errorf("%w: %d keys do not fit in the page", errBoltPage, count)
 		}
 		e := page[at:]
 		var bucket bool
@@ -134,7 +134,7 @@ func elements(page []byte, flags uint16, count int) (keys, children [][]byte, er
 		if flags == boltLeafPage {
 			kind := binary.NativeEndian.Uint32(e)
 			if kind > boltBucketLeaf {
-				return nil, nil, fmt.Errorf("%w: key %d is of kind %#x", errBoltPage, i, kind)
+				return nil, nil, fmt.Errorf("%w: key %d has the unexpected kind %#x", errBoltPage, i, kind)
 			}
 			bucket = kind == boltBucketLeaf
 			pos, keySize, valueSize = at+int(binary.NativeEndian.Uint32(e[4:])), int(binary.NativeEndian.Uint32(e[8:])), int(binary.NativeEndian.Uint32(e[12:]))
@@ -142,7 +142,7 @@ func elements(page []byte, flags uint16, count int) (keys, children [][]byte, er
 			pos, keySize = at+int(binary.NativeEndian.Uint32(e)), int(binary.NativeEndian.Uint32(e[4:]))
 		}
 		if pos != data || pos+keySize+valueSize > len(page) || keySize == 0 {
-			return nil, nil, fmt.Errorf("%w: key %d is not where it belongs", errBoltPage, i)
+			return nil, nil, fmt.Errorf("%w: key %d has an invalid position or size", errBoltPage, i)
 		}
 		keys = append(keys, page[pos:pos+keySize])
 		data += keySize + valueSize

@@ -152,7 +152,7 @@ func openStable(bolt *raftboltdb.BoltStore) (*sealedStable, error) {
 		return nil, err
 	}
 	if s.values, err = unsealStable(b); err != nil {
-		return nil, fmt.Errorf("term and vote: %w", err)
+		return nil, fmt.Errorf("read the stored Raft term and vote: %w", err)
 	}
 	return s, nil
 }

@@ -41,7 +41,7 @@ const (
 )
 
 var (
-	errSnapshotTooLarge = errors.New("snapshot exceeds the limit")
+	errSnapshotTooLarge = errors.New("the snapshot exceeds the size limit")
 	crcTable            = crc64.MakeTable(crc64.ECMA) // the same table that the file store uses
 )
 

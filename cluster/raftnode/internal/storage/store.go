@@ -135,7 +135,7 @@ func Open(cfg Options) (*Store, error) {
 	case cfg.Bootstrap && !found.empty():
 		return nil, ErrBootstrapTwice.Because("%s already holds Raft state (term %d)", cfg.Dir, found.Term)
 	case found.Held() < tail: // Count the snapshot too, because the log may be empty after one was installed.
-		return nil, ErrStoreBackwards.Because("%s ends at entry %d; it had reached entry %d", path, found.Last, tail)
+		return nil, ErrStoreBackwards.Because("%s ends at entry %d, but had earlier reached entry %d", path, found.Last, tail)
 	}
 	if !exists {
 		if err := createBolt(path); err != nil {
@@ -258,7 +258,8 @@ func inspect(path string, exists bool, snapshots *Snapshots, high Mark, self clu
 	case c.empty() && high != (Mark{}):
 		return c, cluster.ErrStoreEmptied.Because("%s holds nothing, though this node had reached term %d and entry %d", path, high.Term, high.Applied)
 	case c.Term < high.Term || held < high.Applied:
-		return c, ErrStoreBackwards.Because("%s is at term %d, entry %d; this node had reached term %d, entry %d", path, c.Term, held, high.Term, high.Applied)
+		return c, ErrStoreBackwards.Because("%s is at term %d, entry %d, but this node had earlier reached term %d, entry %d",
+			path, c.Term, held, high.Term, high.Applied)
 	}
 	c.State = state
 	return c, nil
@@ -320,7 +321,7 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 		from = c.Snapshot.Index + 1
 	}
 	if c.First > from {
-		return fmt.Errorf("entries %d to %d are in neither log nor snapshot", from, c.First-1)
+		return fmt.Errorf("Raft entries %d to %d are missing from both the log and the snapshot", from, c.First-1)
 	}
 	c.overtaken = c.Snapshot != nil && c.Last < c.Snapshot.Index
 	for i := c.First; i <= c.Last; i++ {
