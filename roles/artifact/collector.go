@@ -49,7 +49,8 @@ func NewCollector(cfg CollectorConfig) (*Collector, error) {
 		cfg.Grace = DefaultGrace
 	}
 	if cfg.Grace < MinGrace {
-		return nil, fmt.Errorf("collector: a grace period of %s is below %s, so blobs that are just being stored could be deleted", cfg.Grace, MinGrace)
+		return nil, fmt.Errorf("collector: a grace period of %s is below the minimum of %s, so blobs that are just being stored could be deleted",
+			cfg.Grace, MinGrace)
 	}
 	if cfg.Every == 0 {
 		cfg.Every = 6 * time.Hour

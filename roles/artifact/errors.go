@@ -52,7 +52,7 @@ var (
 // The errors for content that a store rejects.
 var (
 	// ErrTooLarge (FY-CAS-008) means that the content exceeds the size limit. Nothing was stored.
-	ErrTooLarge = &access.Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-CAS-008", Message: "too many bytes"}
+	ErrTooLarge = &access.Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-CAS-008", Message: "the content exceeds the size limit"}
 	// ErrMismatch (FY-CAS-009) means that the data does not match its declared digest; nothing was stored.
 	ErrMismatch = &access.Fault{
 		Status: http.StatusUnprocessableEntity, Code: "FY-CAS-009", Message: "the data does not match its declared digest", Hint: "send the data again",

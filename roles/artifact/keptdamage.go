@@ -107,7 +107,7 @@ func (r damageReporter) Read(p []byte) (int, error) {
 	if isDamage(err) {
 		if unreported := r.report(err); unreported != nil {
 			// Wrap only the error about the damage, so that the result is not retryable. A retry would not help the reader.
-			err = fmt.Errorf("%w (and the damage could not be noted: %v)", err, unreported)
+			err = fmt.Errorf("%w (and the damage could not be recorded: %v)", err, unreported)
 		}
 	}
 	return n, err

@@ -99,7 +99,7 @@ func (l *Logs) Append(ctx context.Context, at Place, raw []byte) (end int64, err
 		}
 		start, part = s.end, raw[skip:]
 	}
-	return 0, ErrUnavailable.Because("the log of lease %s is being appended to by others", at.Lease)
+	return 0, ErrUnavailable.Because("other requests are appending to the log of lease %s at the same time", at.Lease)
 }
 
 // append stores the blob before the row, so that a row never references a missing blob.

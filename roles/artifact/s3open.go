@@ -121,12 +121,12 @@ func (s *s3Store) writeMarker(ctx context.Context) error {
 
 // errMarkerless tells the method "claim" that no owner is recorded under the prefix. Other callers see ErrUnavailable, because a store that has lost its
 // marker may be in the middle of a restore.
-var errMarkerless = errors.New("the object that says which cluster owns the store is missing")
+var errMarkerless = errors.New("the marker object that records which cluster owns the artifact store is missing")
 
 func (s *s3Store) checkMarker(ctx context.Context) error {
 	body, _, _, err := s.client.GetObject(ctx, s.bucket, s.prefix+markerName, minio.GetObjectOptions{})
 	if isNoKey(err) {
-		return ErrUnavailable.Wrap(errMarkerless, "the object that says which cluster owns the artifact store is gone")
+		return ErrUnavailable.Wrap(errMarkerless, "the marker object that records which cluster owns the artifact store is gone")
 	}
 	if err != nil {
 		return explainS3(err)

@@ -31,7 +31,7 @@ func (i *intake) Read(p []byte) (int, error) {
 	i.size += int64(n)
 	i.hash.Write(p[:n])
 	if i.want.Limit > 0 && i.size > i.want.Limit {
-		return 0, &sourceError{ErrTooLarge.Because("more than the allowed %d bytes", i.want.Limit)}
+		return 0, &sourceError{ErrTooLarge.Because("the content has more than the allowed %d bytes", i.want.Limit)}
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return n, &sourceError{err}
@@ -43,7 +43,7 @@ func (i *intake) Read(p []byte) (int, error) {
 func (i *intake) digest() (d Digest, err error) {
 	i.hash.Sum(d[:0])
 	if !i.want.Digest.IsZero() && d != i.want.Digest {
-		return d, ErrMismatch.Because("the bytes have the digest %s, not the declared %s", d, i.want.Digest)
+		return d, ErrMismatch.Because("the content has the digest %s, not the declared %s", d, i.want.Digest)
 	}
 	return d, nil
 }
@@ -83,7 +83,7 @@ func (v *verifier) Read(p []byte) (int, error) {
 	switch {
 	case errors.Is(err, io.EOF):
 		if Digest(v.hash.Sum(nil)) != v.stored.Digest {
-			return n, ErrCorrupt.Because("blob %s is damaged: its %d bytes have another digest", v.stored.Digest, v.read)
+			return n, ErrCorrupt.Because("blob %s is damaged: its %d bytes do not match its digest", v.stored.Digest, v.read)
 		}
 	case err != nil:
 		return n, v.explain(err)

@@ -182,7 +182,7 @@ func (s *System) secret(hook string) ([]byte, error) {
 	}
 	secret, err := ref.Read()
 	if err != nil {
-		return nil, fmt.Errorf("the secret of hook %s: %w", hook, err)
+		return nil, fmt.Errorf("the secret of hook %s cannot be used: %w", hook, err)
 	}
 	if secret = bytes.TrimRight(userinput.Text(secret), "\r\n"); len(secret) == 0 {
 		return nil, fmt.Errorf("the secret of hook %s is empty", hook)

@@ -60,14 +60,14 @@ func TestPolicyModulesCanDenyOrModifyRuns(t *testing.T) {
 	require.ErrorContains(t, s.exec(s.db.App, `INSERT INTO forge.runs (id, name, request_digest) VALUES (repeat('0', 26), 'r', sha256(''))`), "FY040")
 
 	for cause, artifact := range map[string][]byte{
-		"denied by admission.a: not today":         answering("admission.a", `{"deny":"not today"}`),
-		"module admission.a failed: it trapped":    deploytest.Pack(map[string][]byte{"admission.a": deploytest.Trapping()}),
-		"admission.a failed: it ran past its dead": deploytest.Pack(map[string][]byte{"admission.a": deploytest.Looping()}),
-		"failed: it ran past its deadline of 1s":   deploytest.Pack(map[string][]byte{"admission.a": deploytest.Recursing()}),
-		`unknown field \"denied\"`:                 answering("admission.a", `{"denied":"typo"}`),
-		"it is not one JSON object":                answering("admission.a", `null`),
-		"its changes make the run invalid":         answering("admission.a", `{"jobs":{"j":{"priority":1000}}}`),
-		"which the run does not have":              answering("admission.a", `{"jobs":{"x":{}}}`),
+		"denied by admission.a: not today":                answering("admission.a", `{"deny":"not today"}`),
+		"module admission.a failed: it trapped":           deploytest.Pack(map[string][]byte{"admission.a": deploytest.Trapping()}),
+		"admission.a failed: it ran past its dead":        deploytest.Pack(map[string][]byte{"admission.a": deploytest.Looping()}),
+		"failed: it ran past its deadline of 1s":          deploytest.Pack(map[string][]byte{"admission.a": deploytest.Recursing()}),
+		`unknown field \"denied\"`:                        answering("admission.a", `{"denied":"typo"}`),
+		"the module's output is not a single JSON object": answering("admission.a", `null`),
+		"the module's changes make the run invalid":       answering("admission.a", `{"jobs":{"j":{"priority":1000}}}`),
+		"which the run does not have":                     answering("admission.a", `{"jobs":{"x":{}}}`),
 	} {
 		s.deploy(artifact) // A broken admission module must not block the deployment that replaces it.
 		status, text := s.do(http.MethodPost, "/v1/runs", []byte(aRun))
@@ -158,11 +158,11 @@ func TestSignedHookStartsOneRun(t *testing.T) {
 	require.Regexp(t, `(?s)"queue": "admitted".*"submitted_by": "signature:hook.push"`, s.cli("run list -o json").succeeded())
 
 	for want, artifact := range map[string][]byte{
-		"502 .*hook.push failed: it trapped": deploytest.Pack(map[string][]byte{"hook.push": deploytest.Trapping()}),
-		"502 .*its run is invalid":           answering("hook.push", `{"run":{"name":"r"}}`),
-		"422 .*denied by admission.a":        answering("hook.push", `{"run":`+aRun+`}`, "admission.a", `{"deny":"no"}`),
-		"400 .*no ref":                       answering("hook.push", `{"status":400,"message":"no ref"}`),
-		"404 .*no module":                    answering("hook.other", `{}`),
+		"502 .*hook.push failed: it trapped":       deploytest.Pack(map[string][]byte{"hook.push": deploytest.Trapping()}),
+		"502 .*the run in the response is invalid": answering("hook.push", `{"run":{"name":"r"}}`),
+		"422 .*denied by admission.a":              answering("hook.push", `{"run":`+aRun+`}`, "admission.a", `{"deny":"no"}`),
+		"400 .*no ref":                             answering("hook.push", `{"status":400,"message":"no ref"}`),
+		"404 .*no module":                          answering("hook.other", `{}`),
 	} {
 		apply(artifact)
 		status, text := post("push", signature, good, delivery, "3")

@@ -78,7 +78,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 		}
 		actors.Report(ctx, err)
 		if !quiet { // Log only the first failure.
-			n.log.Info("wake-ups from other daemons are not being received; falling back to polling", "err", err)
+			n.log.Info("event notifications from other daemons are not being received; falling back to polling", "err", err)
 			quiet = true
 		}
 		_ = pause.Sleep(ctx) // The error is ignored, because the loop checks ctx.
@@ -171,7 +171,7 @@ func (n *Notifier) send(ctx context.Context, c *pgx.Conn) error {
 			return ctx.Err()
 		case <-t.C:
 			if silent := time.Since(n.born) - time.Duration(n.heard.Load()); silent > n.probe+n.probe/2 {
-				return errors.New("the listening session receives no notifications")
+				return errors.New("the PostgreSQL session that listens for notifications receives none")
 			}
 		case <-n.bus.more:
 			if topics = n.bus.take(); len(topics) == 0 {

@@ -46,7 +46,7 @@ var (
 func ownEntries(contents string) (objects, grants []byte, err error) {
 	owner := forgeEntry.FindStringSubmatch(contents)
 	if owner == nil {
-		return nil, nil, errors.New("pg_restore does not find the schema forge in the dump")
+		return nil, nil, errors.New("pg_restore cannot find the schema `forge` in the dump")
 	}
 	migrators := versionsEntry.FindAllStringSubmatch(contents, -1)
 	for entry := range strings.Lines(contents) {

@@ -65,7 +65,7 @@ func TestSnapshotsAreDeletedOnlyIfTheNewBackupIsTrusted(t *testing.T) {
 		"small dump shrunk":              {was: results{Baseline: &measures{DumpBytes: 1 << 20, LostReleases: 1}}, deletes: true},
 		"file lost":                      {was: results{Baseline: &measures{}}, problem: "has lost files"},
 		"accepted":                       {was: results{Baseline: &measures{Bytes: 2001}, Damage: "x"}, row: row{Options: model.FleetBackupRequest{Accept: true}}, deletes: true},
-		"check fails":                    {was: weekOld, repo: scripted{check: restic.ErrDamaged}, problem: "check of the repository"},
+		"check fails":                    {was: weekOld, repo: scripted{check: restic.ErrDamaged}, problem: "check of the backup repository"},
 		"check failed before":            {was: results{Damage: "broken", CheckedAt: noon.Add(-time.Hour)}, problem: "broken"},
 		"repaired":                       {was: results{Damage: "broken", CheckedAt: noon.Add(-day)}, deletes: true},
 		"stale lock":                     {was: weekOld, repo: scripted{check: restic.ErrLocked, forget: restic.ErrLocked}},

@@ -68,7 +68,7 @@ func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 	case id != "":
 		err = fmt.Errorf("the repository has no complete snapshot %s of this fleet", id)
 	case errors.Is(err, restic.ErrNoSnapshot):
-		err = fmt.Errorf("%w of the cluster %s", err, fleet)
+		err = fmt.Errorf("%w for the cluster %s", err, fleet)
 	}
 	var others []string
 	for _, other := range l.Complete {
@@ -168,7 +168,7 @@ func (s *Snapshot) readState() error {
 	}
 	m := s.manifest
 	if m.Format != manifestFormat {
-		return fmt.Errorf("it has the format %d; use Forgeyard %s or later", m.Format, s.Build)
+		return fmt.Errorf("the snapshot has format version %d, which this build cannot read; use Forgeyard %s or later", m.Format, s.Build)
 	}
 	for _, name := range []string{dumpFile, raftFile, folderFile, keysFile, binaryFile} {
 		if err := verifyFile(s.path(name), m.Files[name].SHA256); err != nil {
@@ -231,7 +231,8 @@ func (s Snapshot) FetchStore(ctx context.Context, rehash bool) (dir string, err 
 		return "", fmt.Errorf("the snapshot %s can be restored, but a file of the artifact store was damaged before the backup: %w", s.ID, err)
 	}
 	if err == nil && (have.Blobs < want.Blobs || have.Bytes < want.Bytes) {
-		err = fmt.Errorf("it has only %d of the artifact store's %d files, and %d of its %d bytes", have.Blobs, want.Blobs, have.Bytes, want.Bytes)
+		err = fmt.Errorf("the snapshot has only %d of the artifact store's %d files, and %d of the store's %d bytes",
+			have.Blobs, want.Blobs, have.Bytes, want.Bytes)
 	}
 	if err == nil {
 		_, err = os.Stat(filepath.Join(dir, "cluster"))

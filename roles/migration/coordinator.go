@@ -153,7 +153,7 @@ func (s *System) backfill(ctx context.Context, g cluster.RoleGuard, step Step, a
 // the commit's outcome is unknown, the step's row shows whether it committed, and the row's lock makes a retry wait.
 func (s *System) contract(ctx context.Context, g cluster.RoleGuard, guard cluster.MaintenanceGuard, step Step) error {
 	if s.cfg.OwnerDSN == "" {
-		return errors.New("the coordinator's daemon has no postgres.owner, which a contract step needs")
+		return errors.New("a contract step changes the schema, so it needs postgres.owner, which is not set on the daemon that coordinates migrations")
 	}
 	ctx, cancel := context.WithTimeout(ctx, contractTimeout)
 	defer cancel()

@@ -53,9 +53,9 @@ func (s Step) check() error {
 	reached := func(m migrations.Module) bool { return m.Name == s.Floor.Module && m.Version() >= s.Floor.Version }
 	switch {
 	case !stepName.MatchString(s.Name):
-		return fmt.Errorf("its name does not match %s", stepName)
+		return fmt.Errorf("the step's name does not match %s", stepName)
 	case s.Kind != Backfill && s.Kind != Contract || s.SQL == "" || s.BatchSize < 0:
-		return fmt.Errorf("it needs SQL, the kind %s or %s, and a batch size that is not negative", Backfill, Contract)
+		return fmt.Errorf("the step needs SQL, the kind %s or %s, and a batch size that is not negative", Backfill, Contract)
 	case s.Floor != Floor{} && (s.Kind != Contract || s.Floor.Version < 1 || !slices.ContainsFunc(migrations.Modules(), reached)):
 		return fmt.Errorf("only a contract step may set Floor, which must be a schema version that this build has")
 	}

@@ -106,7 +106,7 @@ func TestInvalidSpecificationStoresNothing(t *testing.T) {
 		`{`:                                  "FY-API-001",
 		`{"name":"r","job":[]}`:              "unknown field",
 		`{"name":"r","jobs":[]}`:             "1 to 2000 jobs",
-		`{"name":"","jobs":[{}]}`:            "name: it is missing",
+		`{"name":"","jobs":[{}]}`:            "name: the value is missing",
 		`{"name":"r","jobs":[{"name":"j"}]}`: "jobs[0].argv: the program to run is missing",
 		`{"name":"r","jobs":[{"name":".","argv":["x"]}]}`:                           `cannot be part of a URL`,
 		`{"name":"r","jobs":[{"name":"..","argv":["x"]}]}`:                          `cannot be part of a URL`,

@@ -98,7 +98,7 @@ func (s *Scheduler) survey(ctx context.Context, g cluster.RoleGuard) (time.Durat
 	if err == nil {
 		s.meter.survey.Store(&guardedSurvey{Survey: found, guard: g})
 	} else {
-		err = fmt.Errorf("count the queues: %w", err)
+		err = fmt.Errorf("collect the queue statistics: %w", err)
 	}
 	return max(s.cfg.Survey, surveyShare*time.Since(began)), loop.Tolerated(err)
 }

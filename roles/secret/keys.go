@@ -63,7 +63,8 @@ func (s *Secrets) key(r *http.Request) (model.Key, error) {
 	if err != nil {
 		return model.Key{}, err
 	} else if i < 0 {
-		return model.Key{}, access.ErrNotFound.Because("this daemon has no key of that id, and no secret needs one").Hinted("see: forgeyard secret keys")
+		return model.Key{}, access.ErrNotFound.Because("this daemon has no key of that id, and no secret is encrypted under it").
+			Hinted("see: forgeyard secret keys")
 	}
 	return doc.Keys[i], nil
 }

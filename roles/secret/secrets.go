@@ -32,7 +32,7 @@ const (
 	usedByVariable = "env var"    // env var set passes the secret to the service
 )
 
-var errPassed = &access.Fault{Status: http.StatusConflict, Code: "FY-SECRET-006", Message: "the secret is a variable of a service"}
+var errPassed = &access.Fault{Status: http.StatusConflict, Code: "FY-SECRET-006", Message: "the secret is still used as a variable of a service"}
 
 func checkScope(s model.Scope) (vault.Scope, error) {
 	switch {
@@ -252,6 +252,7 @@ func checkNotPassed(secrets []model.Secret) error {
 		return nil
 	}
 	environment := secrets[0].Environment
-	return errPassed.Because("env var set passes %s to %s, so its next deployment would fail; nothing was removed", strings.Join(passed, ", "), environment).
+	return errPassed.Because("`env var set` has made %s a variable of %s, whose next rollout would fail without the secret; nothing was removed",
+		strings.Join(passed, ", "), environment).
 		Hinted("repeat the command after: forgeyard env var unset %s %s", environment, strings.Join(passed, " "))
 }

@@ -24,7 +24,7 @@ func authorityTransport(settings config.ACME) (http.RoundTripper, error) {
 	}
 	t.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
 	if !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("acme.ca: %s has no certificate in PEM", settings.CA)
+		return nil, fmt.Errorf("acme.ca: %s contains no PEM-encoded certificate", settings.CA)
 	}
 	return t, nil
 }

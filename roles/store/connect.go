@@ -37,7 +37,7 @@ const (
 // many sessions as its largest burst of requests needed. The other pools are small, and keep their sessions ready.
 const burstIdle = 15 * time.Second
 
-var errReadOnlyServer = errors.New("the server is read-only")
+var errReadOnlyServer = errors.New("the PostgreSQL server is read-only")
 
 // poolSpec describes one pool.
 type poolSpec struct {
@@ -203,7 +203,7 @@ func (s *Store) checkDatabase(ctx context.Context, c *pgx.Conn) (pid uint32, err
 	case owner == nil:
 		err = ErrNotMigrated.Because("the database %q was migrated but belongs to no cluster yet", database)
 	case *owner != s.cfg.Cluster.String():
-		err = ErrOtherCluster.Because("the database %q belongs to cluster %s, this node to %s", database, *owner, s.cfg.Cluster)
+		err = ErrOtherCluster.Because("the database %q belongs to cluster %s, but this node belongs to %s", database, *owner, s.cfg.Cluster)
 	case !witnessed && s.cfg.Witness != nil:
 		err = ErrNotMigrated.Because("the database %q lacks the migrations of this build", database)
 	case !endable:
@@ -311,7 +311,7 @@ func (s *Store) checkOwnership(ctx context.Context, claim bool) error {
 		return explain(fmt.Errorf("read the database's cluster ID: %w", err))
 	}
 	if owner != s.cfg.Cluster.String() {
-		return ErrOtherCluster.Because("the database %q belongs to cluster %s, this node to %s", conn.Config().Database, owner, s.cfg.Cluster)
+		return ErrOtherCluster.Because("the database %q belongs to cluster %s, but this node belongs to %s", conn.Config().Database, owner, s.cfg.Cluster)
 	}
 	return nil
 }

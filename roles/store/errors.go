@@ -73,7 +73,7 @@ var (
 	}
 	// ErrAppPrivileges (FY-DB-011) means that the app DSN's user has enough privileges to disable the fence's checks.
 	ErrAppPrivileges = &cluster.Error{
-		Kind: cluster.StorageFailure, Code: "FY-DB-011", Message: "the app DSN's user may change the schema",
+		Kind: cluster.StorageFailure, Code: "FY-DB-011", Message: "the database user of the app DSN has the right to change the schema, which it must not have",
 		Hint: "connect as forgeyard_app; only the owner DSN uses forgeyard_owner",
 	}
 	// ErrDSN (FY-DB-012) means that the server refused the DSN's user, password or database.
@@ -103,7 +103,7 @@ var (
 	ErrCommitsLost = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-030", Message: "the database lacks acknowledged commits", Hint: recoverHint}
 	// ErrOwnerPrivileges (FY-DB-031) means that the owner role lacks the privilege to terminate the app role's sessions.
 	ErrOwnerPrivileges = &cluster.Error{
-		Kind: cluster.StorageFailure, Code: "FY-DB-031", Message: "the owner role is not a member of the app role",
+		Kind: cluster.StorageFailure, Code: "FY-DB-031", Message: "in PostgreSQL, the owner role is not a member of the app role",
 		Hint: "run the GRANT that the message names; the daemon continues by itself",
 	}
 )
@@ -138,7 +138,7 @@ func explain(err error) error {
 	}
 	switch code := state(err); {
 	case code == "FY001":
-		return cluster.ErrFenced.Wrap(err, "the database refused the epoch")
+		return cluster.ErrFenced.Wrap(err, "the database refused the write, because its epoch is not the role's current one")
 	case code == "FY002":
 		return ErrUnfenced.Wrap(err, "")
 	case code == "FY040":
@@ -148,7 +148,7 @@ func explain(err error) error {
 	case code == witnessMissing:
 		return ErrCommitsLost.Wrap(err, "")
 	case stalePlan(err):
-		return ErrUnavailable.Wrap(err, "a table has changed under a prepared statement; nothing was written")
+		return ErrUnavailable.Wrap(err, "a table's definition changed after a statement was prepared; nothing was written")
 	case code == readOnly, errors.Is(err, errReadOnlyServer):
 		return ErrReadOnly.Wrap(err, "")
 	case code == "28000", code == "28P01", code == "3D000":

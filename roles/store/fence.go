@@ -220,8 +220,8 @@ func (s *Store) explainHigherFence(ctx context.Context, g cluster.RoleGuard, cau
 	if g.CheckGranted() != nil {
 		return cluster.ErrFenced.Wrap(cause, "a newer owner has taken over the role in the database")
 	}
-	err := ErrDatabaseAhead.Wrap(cause, "%s: the database fence is above the committed epoch %d", g.Role(), g.Epoch())
+	err := ErrDatabaseAhead.Wrap(cause, "%s: the database records a newer owner of this role than the committed epoch %d", g.Role(), g.Epoch())
 	s.cfg.Logger.Error("the role cannot start, because the database has recorded a higher epoch than Raft",
 		"role", g.Role(), "generation", g.Generation(), "epoch", g.Epoch(), "err", err)
-	return fmt.Errorf("raise the fence: %w", err)
+	return fmt.Errorf("record the role's new epoch in the database: %w", err)
 }

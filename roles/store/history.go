@@ -51,7 +51,8 @@ type server struct {
 func (sv server) checkHistory(known Witnessed) error {
 	switch {
 	case sv.System != sv.ClaimedSystem:
-		return ErrDatabaseHistory.Because("this is another PostgreSQL system (%d) than the one that held the cluster's data (%d)", sv.System, sv.ClaimedSystem)
+		return ErrDatabaseHistory.Because("this PostgreSQL server (system identifier %d) is not the one that held the cluster's data (%d)",
+			sv.System, sv.ClaimedSystem)
 	case known.Generation != 0 && sv.Generation > known.Generation:
 		return ErrDatabaseHistory.Because("the database was recovered into generation %d, and this node knows only generation %d",
 			sv.Generation, known.Generation)
@@ -64,7 +65,7 @@ func (sv server) checkHistory(known Witnessed) error {
 	if has, had, lost := sv.loss(known); lost && has.IsZero() {
 		return ErrCommitsLost.Because("the database lacks acknowledged commits up to %s", had.UTC().Format(time.RFC3339))
 	} else if lost {
-		return ErrCommitsLost.Because("the database lacks about %s of acknowledged commits: it ends at %s, and the fleet saw %s",
+		return ErrCommitsLost.Because("the database lacks about %s of acknowledged commits: its data ends at %s, but the fleet saw commits up to %s",
 			max(had.Sub(has), 0).Round(100*time.Millisecond), has.UTC().Format(time.RFC3339), had.UTC().Format(time.RFC3339))
 	}
 	return nil
@@ -121,7 +122,7 @@ func (s *Store) recordRefusal(err error) {
 		s.history.refusal.Store(nil)
 	case (errors.Is(err, ErrCommitsLost) || errors.Is(err, ErrDatabaseHistory)) && errors.As(err, &refusal):
 		if s.history.refusal.Swap(refusal) == nil {
-			s.cfg.Logger.Error("this PostgreSQL server is refused", "err", refusal, "hint", refusal.Hint)
+			s.cfg.Logger.Error("the daemon refuses to use this PostgreSQL server", "err", refusal, "hint", refusal.Hint)
 		}
 		s.resetPools()
 	}

@@ -59,6 +59,6 @@ func (s *Store) report(op Operation) {
 	if !op.Sent || op.Outcome != Lost && (op.Outcome != Unknown || op.Kind != OperationWrite) {
 		return
 	}
-	s.cfg.Logger.Warn("a role lost its epoch during a database operation", "operation", op.Kind, "role", op.Role,
+	s.cfg.Logger.Warn("this daemon lost ownership of a role during a database operation", "operation", op.Kind, "role", op.Role,
 		"generation", op.Generation, "epoch", op.Epoch, "outcome", op.Outcome, "err", op.Err)
 }

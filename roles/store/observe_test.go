@@ -49,7 +49,7 @@ func (o *observer) next(t *testing.T) (op Operation, lost int, log string) {
 	op, log = o.ops[0], o.log.String()
 	o.ops = nil
 	o.log.Reset()
-	return op, strings.Count(log, "a role lost its epoch during a database operation"), log
+	return op, strings.Count(log, "this daemon lost ownership of a role during a database operation"), log
 }
 
 // Each fenced operation is reported once, with the guard's role and epoch. It is also logged once if it lost the epoch.

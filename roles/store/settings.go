@@ -71,7 +71,7 @@ SELECT count(set_config(name, value, $3::bool)) FROM (
 
 // errUsePoolerMode discards the session that first detects a pooler, because that session uses named prepared
 // statements.
-var errUsePoolerMode = errors.New("a pooler was found; connecting again without prepared statements")
+var errUsePoolerMode = errors.New("a connection pooler was found; connecting again without prepared statements")
 
 // pooled reports whether p goes through a pooler, so that each transaction may run on a different backend.
 func (s *Store) pooled(p *pgxpool.Pool) bool { return p != s.reserved && s.behindPooler.Load() }

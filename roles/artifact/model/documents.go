@@ -34,7 +34,7 @@ func DigestOf(b []byte) Digest { return sha256.Sum256(b) }
 func ParseDigest(s string) (Digest, error) {
 	digits, ok := strings.CutPrefix(s, digestPrefix)
 	if !ok {
-		return Digest{}, fmt.Errorf("digest %.80q: expected %q first", s, digestPrefix)
+		return Digest{}, fmt.Errorf("digest %.80q must begin with %q", s, digestPrefix)
 	}
 	return ParseHex(digits)
 }
@@ -53,7 +53,7 @@ func ParseHex(s string) (d Digest, err error) {
 // DigestFromBytes converts the 32 bytes that the database stores into a Digest.
 func DigestFromBytes(b []byte) (Digest, error) {
 	if len(b) != sha256.Size {
-		return Digest{}, fmt.Errorf("a digest has %d bytes, not %d", sha256.Size, len(b))
+		return Digest{}, fmt.Errorf("a digest must have %d bytes, not %d", sha256.Size, len(b))
 	}
 	return Digest(b), nil
 }

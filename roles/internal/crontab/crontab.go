@@ -23,7 +23,7 @@ func (s Schedule) Next(t time.Time) (time.Time, error) {
 		return time.Time{}, fmt.Errorf("zone: %.64q is not a time zone; write it like Europe/Berlin", s.Zone)
 	}
 	if strings.Contains(s.Cron, "TZ=") || strings.HasPrefix(s.Cron, "@every") {
-		return time.Time{}, errors.New("cron: write five fields, like \"0 3 * * *\", and the time zone in zone")
+		return time.Time{}, errors.New("cron: write five fields, like \"0 3 * * *\", and put the time zone in the field `zone`")
 	}
 	times, err := cron.ParseStandard(s.Cron)
 	if err != nil {

@@ -21,7 +21,7 @@ func Read(file string) (string, error) {
 		return "", err
 	}
 	if !info.Mode().IsRegular() || info.Size() > maxSize {
-		return "", fmt.Errorf("it is not a file of at most %d bytes", maxSize)
+		return "", fmt.Errorf("the secret must be a regular file of at most %d bytes", maxSize)
 	}
 	raw, err := os.ReadFile(file)
 	if err != nil {
@@ -29,7 +29,7 @@ func Read(file string) (string, error) {
 	}
 	value := strings.TrimRight(string(userinput.Text(raw)), "\n")
 	if value == "" || !utf8.ValidString(value) || strings.ContainsRune(value, 0) {
-		return "", errors.New("it is empty or not text; store binary data in base64")
+		return "", errors.New("the value is empty or not text; store binary data in base64")
 	}
 	return value, nil
 }

@@ -20,7 +20,7 @@ type Expectation struct {
 var ErrNoSnapshot = errors.New("the repository has no complete snapshot")
 
 // ErrForked means that the repository has several rival histories of snapshots, and an operator must choose one.
-var ErrForked = errors.New("the snapshots have more than one history, as after a rehearsal or when a lost server has run again")
+var ErrForked = errors.New("the snapshots have more than one history, which happens after a trial restore or when a lost server has run again")
 
 // Choose returns the newest snapshot of the fleet's history. It fails if the choice is ambiguous, and the operator must then name a snapshot.
 func (l Listing) Choose(e Expectation) (Snapshot, error) {
@@ -31,7 +31,7 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	case len(l.Complete) == 0:
 		return Snapshot{}, ErrNoSnapshot
 	case e.Last != "" && !e.Restored && !found:
-		return Snapshot{}, fmt.Errorf("the last backup, %s, is missing from the repository", e.Last)
+		return Snapshot{}, fmt.Errorf("the latest backup, %s, is missing from the repository", e.Last)
 	}
 	history := e.Recorded
 	switch {
@@ -88,7 +88,7 @@ func (l Listing) chooseWithoutHistory(now, history Origin) (Snapshot, error) {
 		byCopy = history.Fleet != "" || candidates[0].Origin.Generation >= now.Generation || len(candidates[0].Origin.After) > 0
 	}
 	if len(candidates) != 1 || byCopy {
-		return Snapshot{}, fmt.Errorf("%w: the newest of each is %s", ErrForked, describeAll(candidates))
+		return Snapshot{}, fmt.Errorf("%w: the newest snapshot of each history is %s", ErrForked, describeAll(candidates))
 	}
 	return candidates[0], nil
 }

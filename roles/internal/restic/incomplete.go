@@ -62,7 +62,7 @@ func (c Client) retag(ctx context.Context, ids []string) error {
 	tagged, err := c.listByTags(ctx)
 	for _, s := range tagged.Complete {
 		if slices.ContainsFunc(ids, s.Is) {
-			return fmt.Errorf("restic has not changed its tag: %s", said.last)
+			return fmt.Errorf("restic has not changed the snapshot's tag: %s", said.last)
 		}
 	}
 	return err

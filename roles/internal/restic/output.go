@@ -134,7 +134,8 @@ func (c Client) explain(ctx context.Context, m messages, err error) error {
 	because := func(format string, args ...any) error { return failure{fmt.Sprintf(format, args...), err} }
 	switch {
 	case m.undeleted != "": // If a file cannot be deleted, restic 0.17 and 0.18 still exit with 0, and 0.19 exits with 3.
-		return fmt.Errorf("%w; if it is append-only, remove keep, and delete old snapshots on its server: %s", ErrAppendOnly, m.undeleted)
+		return fmt.Errorf("%w; if the repository is append-only, remove the setting `keep`, and delete old snapshots on its server: %s",
+			ErrAppendOnly, m.undeleted)
 	case err == nil:
 		return nil
 	case m.rejected():

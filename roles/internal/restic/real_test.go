@@ -66,7 +66,7 @@ func TestIncompleteSnapshotNeverReplacesACompleteOne(t *testing.T) {
 			return c.Run(ctx, call)
 		}
 		_, err = failing.Backup(ctx, contents)
-		require.ErrorContains(t, err, "restic has not changed its tag")
+		require.ErrorContains(t, err, "restic has not changed the snapshot's tag")
 		outcome, err := Conclude(ctx, failing, complete, Retention{Keep: Keep{Last: 1}})
 		require.ErrorContains(t, err, "may still be tagged as complete")
 		require.Equal(t, []Snapshot{complete}, outcome.Snapshots)

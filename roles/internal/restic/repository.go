@@ -50,11 +50,11 @@ type Repository interface {
 
 // Errors that callers tell apart.
 var (
-	ErrDamaged    = errors.New("the check of the repository has failed")
-	ErrNotFreed   = errors.New("the repository is sound, but its unused space was not freed")
-	ErrAppendOnly = errors.New("the repository refuses to delete files")
+	ErrDamaged    = errors.New("the integrity check of the backup repository has failed")
+	ErrNotFreed   = errors.New("the repository is intact, but its unused space was not freed")
+	ErrAppendOnly = errors.New("the backup repository refuses to delete files")
 	ErrPassword   = errors.New("RESTIC_PASSWORD does not open the repository")
-	ErrLocked     = errors.New("another restic keeps the repository locked")
+	ErrLocked     = errors.New("another restic process keeps the repository locked")
 )
 
 // Contents is what a backup copies, and how.

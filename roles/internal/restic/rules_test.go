@@ -55,7 +55,7 @@ func TestRestoreWithoutASnapshotIDChoosesTheLatestOrRefuses(t *testing.T) {
 		"a restored database, and a copy":         {[]Snapshot{a, copied}, "a", true, "database ends with a .* the rest with c"},
 		"a restored database, and a later backup": {[]Snapshot{a, b, foreign}, "a", true, "^b"},
 		"only a copy has taken any":               {[]Snapshot{copied}, "", false, "more than one history"},
-		"a new fleet, and two others":             {[]Snapshot{foreign, at("y", "third", 2, 0)}, "", false, "of each is y .* and x"},
+		"a new fleet, and two others":             {[]Snapshot{foreign, at("y", "third", 2, 0)}, "", false, "of each history is y .* and x"},
 		"an empty repository":                     {nil, "", false, "no complete snapshot"},
 	} {
 		s, err := Listing{Complete: c.has}.Choose(Expectation{Origin: ours, Last: c.last, Restored: c.restored})

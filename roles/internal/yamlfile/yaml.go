@@ -46,7 +46,7 @@ func Parse(path string, text []byte, kind Document) (ron.Value, error) {
 		}
 	}
 	if root == nil {
-		return ron.Value{}, fmt.Errorf("%s: it is empty; %s", path, kind.Needs)
+		return ron.Value{}, fmt.Errorf("%s: the file is empty; %s", path, kind.Needs)
 	}
 	// Parse a dummy value to get one that records the file's path. Only the parser can set that path, so every converted value starts as a copy of this one.
 	blank, err := ron.Parse(path, []byte("0"))

@@ -85,7 +85,7 @@ func CheckFiles(files []File) error {
 		}
 		switch {
 		case f.Mode != Regular && f.Mode != Executable:
-			return ErrFiles.Because("file %q has mode %.16q", f.Name, f.Mode).Hinted("the modes are %s and %s", Regular, Executable)
+			return ErrFiles.Because("file %q has the unsupported mode %.16q", f.Name, f.Mode).Hinted("the modes are %s and %s", Regular, Executable)
 		case f.Size > MaxFileSize:
 			return ErrFiles.Because("file %q is larger than 2 GiB", f.Name).Hinted("split or compress it")
 		case names[f.Name]:

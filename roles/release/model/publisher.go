@@ -74,8 +74,8 @@ type Pointer struct {
 
 // The errors that a publisher returns.
 var (
-	ErrRefused        = errors.New("refused")                          // nothing was changed, and a retry cannot succeed
-	ErrPointerChanged = errors.New("the pointer changed concurrently") // the caller must read the pointer again
+	ErrRefused        = errors.New("refused")                                  // nothing was changed, and a retry cannot succeed
+	ErrPointerChanged = errors.New("the channel pointer changed concurrently") // the caller must read the pointer again
 )
 
 // Refusef returns an error that wraps ErrRefused.

@@ -163,7 +163,7 @@ func (j JobSpec) validateSecrets() error {
 			return fmt.Errorf("secrets[%d]: give only a name, such as NPM_TOKEN; store the value with forgeyard secret set, or in the agent's --secrets-dir", i)
 		}
 		if _, set := j.Env[name]; set {
-			return fmt.Errorf("secrets[%d]: %s is in env too", i, name)
+			return fmt.Errorf("secrets[%d]: %s is also set under `env`", i, name)
 		}
 	}
 	return nil

@@ -47,7 +47,7 @@ func (s RunSpec) validateNeeds(at map[string]int) error {
 			}
 		}
 		if inputs > MaxInputs || size > MaxInputBytes {
-			return fmt.Errorf("jobs[%d].needs: together they produce %d outputs (%d bytes of names); the limit is %d outputs (%d bytes)",
+			return fmt.Errorf("jobs[%d].needs: the needed jobs together produce %d outputs (%d bytes of names); the limit is %d outputs (%d bytes)",
 				i, inputs, size, MaxInputs, MaxInputBytes)
 		}
 	}
@@ -64,7 +64,7 @@ func (j JobSpec) validateAfter(at map[string]int) error {
 		case !known:
 			return fmt.Errorf("after: %.140q is not a job of this run", name)
 		case seen[name] || slices.Contains(j.Needs, name):
-			return fmt.Errorf("after: %q is listed twice, or in needs too", name)
+			return fmt.Errorf("after: %q is listed twice, or is also listed under `needs`", name)
 		}
 		seen[name] = true
 	}

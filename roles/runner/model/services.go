@@ -41,18 +41,19 @@ func (j JobSpec) validateServices() error {
 		_, setsPort := j.Env[port]
 		switch {
 		case !serviceName.MatchString(name):
-			return fmt.Errorf("services: %.40q is not 1 to 32 lower-case letters, digits, _ and -, beginning with a letter", name)
+			return fmt.Errorf("services: the name %.40q must be 1 to 32 lower-case letters, digits, _ and -, beginning with a letter", name)
 		case !ValidImage(s.Image):
 			return fmt.Errorf("services.%s.image: %.140q is not a valid image reference; write it like postgres:17", name, s.Image)
 		case s.Port < 1 || s.Port > 65535:
-			return fmt.Errorf("services.%s.port: give the TCP port on which it listens, such as 5432", name)
+			return fmt.Errorf("services.%s.port: give the TCP port on which the service listens, such as 5432", name)
 		case ports[s.Port] != "":
-			return fmt.Errorf("services.%s.port: %s has %d too, and the services of a job share their ports; move one with its env or argv",
+			return fmt.Errorf("services.%s.port: the service %s also uses port %d, and the services of a job share their ports; "+
+				"change one port through that service's env or argv",
 				name, ports[s.Port], s.Port)
 		case variables[host] != "":
-			return fmt.Errorf("services.%s: it would set %s, as %s does; rename one", name, host, variables[host])
+			return fmt.Errorf("services.%s: this service would set the variable %s, which %s also sets; rename one of them", name, host, variables[host])
 		case setsHost || setsPort || slices.Contains(j.Secrets, host) || slices.Contains(j.Secrets, port):
-			return fmt.Errorf("services.%s: it sets %s and %s, so the job must not", name, host, port)
+			return fmt.Errorf("services.%s: the variables %s and %s are set automatically for this service, so the job must not set them", name, host, port)
 		}
 		ports[s.Port], variables[host] = name, name
 		var pairs []string

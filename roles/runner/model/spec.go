@@ -138,7 +138,7 @@ func (s RunSpec) Validate() error {
 		return err
 	}
 	if s.Queue != "" && !IsPlain(s.Queue, MaxQueue) {
-		return fmt.Errorf("queue: %.80q is not 1 to %d letters, digits or any of . _ - / : =", s.Queue, MaxQueue)
+		return fmt.Errorf("queue: %.80q must be 1 to %d letters, digits or any of . _ - / : =", s.Queue, MaxQueue)
 	}
 	if s.Source != "" {
 		if _, err := artifact.ParseDigest(s.Source); err != nil {
@@ -218,7 +218,7 @@ func (j JobSpec) validate() error {
 		return err
 	}
 	if j.Name == "." || j.Name == ".." || j.Name == "/" {
-		return fmt.Errorf("name: %q cannot be part of a URL, by which its logs and outputs are read", j.Name)
+		return fmt.Errorf("name: %q cannot be part of a URL, and a job's name is used in the URLs of its logs and outputs", j.Name)
 	}
 	if err := j.validateScripts(); err != nil {
 		return err
@@ -275,7 +275,7 @@ func (j JobSpec) validateOutputs() error {
 	for i, o := range j.Outputs {
 		switch {
 		case !ValidArtifactName(o.Name):
-			return fmt.Errorf("outputs[%d].name: %.140q is not 1 to %d letters, digits or any of . _ -", i, o.Name, MaxName)
+			return fmt.Errorf("outputs[%d].name: %.140q must be 1 to %d letters, digits or any of . _ -", i, o.Name, MaxName)
 		case seen[o.Name]:
 			return fmt.Errorf("outputs[%d].name: %q is already used", i, o.Name)
 		case o.Image && o.Path != o.Name:
@@ -347,7 +347,7 @@ func ValidateLabels(labels []string) error {
 	}
 	for _, l := range labels {
 		if !IsPlain(l, MaxLabel) {
-			return fmt.Errorf("labels: %q is not 1 to %d letters, digits or any of . _ - / : =", l, MaxLabel)
+			return fmt.Errorf("labels: %q must be 1 to %d letters, digits or any of . _ - / : =", l, MaxLabel)
 		}
 	}
 	return nil
@@ -355,7 +355,7 @@ func ValidateLabels(labels []string) error {
 
 func ValidateName(field, s string) error {
 	if s == "" {
-		return fmt.Errorf("%s: it is missing; give 1 to %d bytes", field, MaxName)
+		return fmt.Errorf("%s: the value is missing; give 1 to %d bytes", field, MaxName)
 	}
 	if len(s) > MaxName {
 		return fmt.Errorf("%s: %d bytes; the limit is %d", field, len(s), MaxName)

@@ -38,7 +38,7 @@ func ChangeUser(c UserChange) (user string, namespace bool, err error) {
 			Hinted("leave its user as it is; if the host has Podman and you want --namespace, run env restart once, and then try again")
 	case errors.Is(err, fs.ErrNotExist):
 		return "", false, errUser.Because("the keeper of %s has recorded no user for %s", c.Dir, c.Environment).
-			Hinted("check --dir; only a keeper of this Forgeyard release with --users records one, when the environment first runs")
+			Hinted("check --dir; a user is recorded only by a keeper of this Forgeyard release that runs with --users, when the environment first runs")
 	case errors.Is(err, fs.ErrPermission):
 		return "", false, errUser.Wrap(err, "only root can read or change the user of %s", c.Environment).Hinted("run the command with sudo")
 	case err != nil:

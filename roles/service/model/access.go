@@ -49,19 +49,20 @@ func (s Settings) checkAccess() error {
 	case a == nil:
 		return nil
 	case a.PasswordSecret == "" && len(a.Addresses) == 0:
-		return errors.New("access: it would admit nobody; add password_secret, addresses or both")
+		return errors.New("access: these settings would admit nobody; add password_secret, addresses or both")
 	case !s.Public():
-		return errors.New("access: the proxy enforces it, so the environment needs domains or listen")
+		return errors.New("access: the proxy enforces these rules, so the environment needs `domains` or `listen`")
 	case a.PasswordSecret != "" && !runs.ValidSecretName(a.PasswordSecret): // Do not quote the value in the error, because it may be the password itself.
 		return errors.New("access.password_secret: give the name of a stored secret, like SITE_PASSWORD, and not the password")
 	case a.User != "" && a.PasswordSecret == "":
-		return errors.New("access.user: it needs a password; add password_secret")
+		return errors.New("access.user: a user name needs a password; add password_secret")
 	case len(a.Origins) > 0 && a.PasswordSecret == "":
-		return errors.New("access.origins: it is needed only with a password, which blocks CORS preflight requests; add password_secret, or remove origins")
+		return errors.New("access.origins: this field is needed only with a password, which blocks CORS preflight requests; " +
+			"add password_secret, or remove origins")
 	case len(a.Origins) > 64:
-		return errors.New("access.origins: it may have up to 64 entries")
+		return errors.New("access.origins: the list may have at most 64 entries")
 	case len(a.User) > 128 || strings.Contains(a.User, ":") || strings.ContainsFunc(a.User, unicode.IsControl):
-		return errors.New("access.user: it may have up to 128 bytes, and no colon or control character")
+		return errors.New("access.user: the name may have at most 128 bytes, and no colon or control character")
 	}
 	for _, origin := range a.Origins {
 		if !originPattern.MatchString(origin) {
@@ -119,9 +120,9 @@ type MaintenanceRequest struct {
 func (r MaintenanceRequest) Validate() error {
 	switch {
 	case len(r.Page) > MaxMaintenancePage:
-		return fmt.Errorf("page: it has more than %d KiB; load large images from another site", MaxMaintenancePage>>10)
+		return fmt.Errorf("page: the page is larger than %d KiB; load large images from another site", MaxMaintenancePage>>10)
 	case !utf8.ValidString(r.Page) || strings.ContainsRune(r.Page, 0):
-		return errors.New("page: it is not text in UTF-8; give an HTML file in that encoding")
+		return errors.New("page: the page is not text in UTF-8; give an HTML file in that encoding")
 	case len(r.Reason) > 400 || strings.ContainsFunc(r.Reason, unicode.IsControl):
 		return errors.New("reason: write one line of up to 400 bytes")
 	}

@@ -120,7 +120,7 @@ func (b Backup) check() error {
 	kind, _, hasKind := strings.Cut(b.Repository, ":")
 	switch {
 	case b.Repository == "":
-		return errors.New("repository: name a repository of restic, like " + example)
+		return errors.New("repository: give the address of a restic repository, like " + example)
 	case strings.HasPrefix(b.Repository, "https:"), strings.HasPrefix(b.Repository, "http:"):
 		return errors.New("repository: begin the address with its kind, like " + example)
 	case !hasKind || kind == "local":
@@ -176,18 +176,18 @@ func (s Service) checkBackupSteps() error {
 	b := s.Backup
 	for i, name := range b.Volumes {
 		if _, known := s.Volumes[name]; !known {
-			return fmt.Errorf("backup.volumes[%d]: the service has no volume %.40q; give a name from volumes, and not a path", i, name)
+			return fmt.Errorf("backup.volumes[%d]: the service has no volume %.40q; give a name listed under `volumes`, not a path", i, name)
 		}
 	}
 	switch protocol, _ := s.web(); {
 	case len(b.Dump) > 0 && b.Stop:
 		return errors.New("backup.stop: a dump needs the running service; remove either dump or stop")
 	case len(b.Load) > 0 && len(b.Dump) == 0:
-		return errors.New("backup.load: there is no dump to load; add dump")
+		return errors.New("backup.load: there is no dump to load; add backup.dump")
 	case len(b.Volumes) == 0 && len(b.Dump) > 0 && (len(b.Load) > 0 || protocol == ProtocolTCP):
-		return errors.New("backup.dump: name the volume that it writes to, like volumes: [dumps], so that the running server's files are left out")
+		return errors.New("backup.dump: name the volume that the dump writes to, like volumes: [dumps], so that the running server's files are left out")
 	case len(b.Dump) > 0 && len(b.Load) == 0 && protocol == ProtocolTCP && slices.ContainsFunc(s.VolumeNames(), b.leavesOut):
-		return errors.New("backup.dump: a restore would start the server on empty volumes; add load, the command that reads the dump, " +
+		return errors.New("backup.dump: a restore would start the server on empty volumes; add backup.load, the command that reads the dump, " +
 			"or list all volumes if the server reads the dump when it starts")
 	case b.Stop && !s.HasProcess():
 		return errors.New("backup.stop: the service has no process to stop")
@@ -225,7 +225,8 @@ func (s Service) CheckSecretsApart(settings Settings) error {
 // dump nor a stop.
 func (s Service) CheckCopyIsSafe() error {
 	if protocol, _ := s.web(); protocol == ProtocolTCP && len(s.Backup.Dump) == 0 && !s.Backup.Stop {
-		return errors.New("protocol: the files of a running tcp service are not a backup; add backup: {dump: COMMAND, load: COMMAND, volumes: [NAME]} " +
+		return errors.New("protocol: copying the files of a running tcp service does not give a consistent backup; " +
+			"add backup: {dump: COMMAND, load: COMMAND, volumes: [NAME]} " +
 			"or backup: {stop: true} to service.yaml")
 	}
 	return nil

@@ -46,7 +46,7 @@ type Balancers struct {
 func (b Balancers) TrustedRanges() (ranges []netip.Prefix, err error) {
 	for _, entry := range b.TrustedProxies {
 		if entry == "none" && len(b.TrustedProxies) > 1 {
-			return nil, errors.New("none cannot be combined with other entries")
+			return nil, errors.New("the value `none` cannot be combined with other entries")
 		}
 		if entry == "none" || entry == "private" {
 			continue

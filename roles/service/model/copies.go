@@ -38,7 +38,8 @@ func (s Settings) NeedsBackup() bool { return !s.HomeIsOff() && s.CopyOf == "" }
 func (s Settings) checkCopy() error {
 	switch {
 	case !s.RunsBackground() && !s.Public():
-		return errors.New("background: without listen or domains the environment has only workers; write background: true, or use env stop")
+		return errors.New("background: false would leave nothing to run, because the environment has neither listen nor domains; " +
+			"write background: true, or use env stop")
 	case s.CopyOf == "":
 	case !environmentName.MatchString(s.CopyOf) || !strings.HasPrefix(s.CopyOf, s.Project()+"/"):
 		return fmt.Errorf("copy_of: %.140q is not an environment of the project; write it like %s/production", s.CopyOf, s.Project())

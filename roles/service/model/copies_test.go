@@ -28,9 +28,9 @@ func TestBackgroundSettingDecidesWhetherWorkersRun(t *testing.T) {
 
 func TestInvalidCopyOfAndBackgroundSettingsAreRefused(t *testing.T) {
 	for want, s := range map[string]Settings{
-		"a copy of itself":      {Listen: ":80", CopyOf: "shop/staging"},
-		"like shop/production":  {Listen: ":80", CopyOf: "db/production"},
-		"has only workers; wri": {Background: new(false)},
+		"a copy of itself":           {Listen: ":80", CopyOf: "shop/staging"},
+		"like shop/production":       {Listen: ":80", CopyOf: "db/production"},
+		"would leave nothing to run": {Background: new(false)},
 	} {
 		s.Name, s.Hosts = "shop/staging", []string{"web"}
 		assert.ErrorContains(t, s.Validate(), want)

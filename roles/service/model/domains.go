@@ -133,7 +133,7 @@ func CheckDomain(name string) error {
 	case strings.ContainsAny(name, "/:"):
 		return fmt.Errorf("%.80q is not a domain; leave out the scheme, the port and the path", name)
 	case strings.ContainsFunc(name, func(r rune) bool { return r > '~' }):
-		return fmt.Errorf("%.80q is not a domain; write an international name as DNS has it, beginning with xn--", name)
+		return fmt.Errorf("%.80q is not a domain; write an international name in Punycode, beginning with xn--", name)
 	}
 	return fmt.Errorf("%.80q is not a domain; write it in lower case, like shop.example.org", name)
 }
@@ -152,7 +152,7 @@ func (s Settings) checkDomains() error {
 		case err != nil:
 			return fmt.Errorf("domains[%d]: %w", i, err)
 		case slices.Contains(s.Domains[:i], name):
-			return fmt.Errorf("domains[%d]: %s is there twice", i, name)
+			return fmt.Errorf("domains[%d]: %s is listed twice", i, name)
 		case name[0] == '*' && cmp.Or(s.TLS, TLSAuto) == TLSAuto && !IsLocal(name):
 			return fmt.Errorf("domains[%d]: a wildcard certificate cannot be issued automatically; list the names, or use tls: own", i)
 		}
@@ -206,11 +206,12 @@ func (s Service) checkStatic() error {
 			len(bare) > 256 || strings.ContainsAny(bare, "\x00*?#")):
 			return fmt.Errorf("static: %.80q is not a path prefix; write it like /assets/", prefix)
 		case twice && bare != prefix:
-			return fmt.Errorf("static: %s and %s are the same", bare, prefix)
+			return fmt.Errorf("static: %s and %s are the same path prefix; remove one", bare, prefix)
 		case named && (s.Image == "" || !validInImage(ofImage)):
 			return fmt.Errorf("static: %.80q is not a folder of the service's image; write it like image:/app/public/assets", folder)
 		case folder == "" || !fs.ValidPath(path.Clean(folder)) || len(folder) > 1024 || strings.ContainsAny(folder, "\x00*"):
-			return fmt.Errorf("static: %.80q is not a folder of the release; write it like public/assets, or for an image's like image:/app/public", folder)
+			return fmt.Errorf("static: %.80q is not a folder of the release; write it like public/assets, or like image:/app/public for a folder in the image",
+				folder)
 		}
 	}
 	return nil
@@ -223,7 +224,7 @@ func (s Service) checkStaticFiles(files []File, settings Settings) error {
 		inside := func(f File) bool { return strings.HasPrefix(f.Name, m.Folder+"/") }
 		switch {
 		case !settings.Public() && !s.HasProcess() && len(s.Activate) == 0:
-			return fmt.Errorf("static: %s has neither domains nor listen, so nobody could reach the site", settings.Name)
+			return fmt.Errorf("static: %s sets neither `domains` nor `listen`, so nobody could reach the site", settings.Name)
 		case s.Image == "" && s.InVolume(m.Folder):
 			return fmt.Errorf("static: %s lies in a volume, which the proxy cannot read; let the service serve those files", m.Folder)
 		case m.InImage == "" && s.Unpack == "" && m.Folder != "." && !s.WritesTo(m.Folder) && !slices.ContainsFunc(files, inside):

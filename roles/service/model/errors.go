@@ -22,13 +22,13 @@ var (
 	ErrKeyReused    = &access.Fault{
 		Status: http.StatusConflict, Code: "FY-SVC-005", Message: "the idempotency key belongs to another rollout", Hint: "use a new key",
 	}
-	ErrHostInUse = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-006", Message: "the host is connected"}
+	ErrHostInUse = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-006", Message: "the host is still connected"}
 	ErrNoBackup  = &access.Fault{
-		Status: http.StatusConflict, Code: "FY-SVC-053", Message: "the environment has no backup",
+		Status: http.StatusConflict, Code: "FY-SVC-053", Message: "the environment has no backup configured",
 		Hint: "add backup with repository and secrets to its file; see: forgeyard env set --help",
 	}
 	ErrOldHome = &access.Fault{
-		Status: http.StatusConflict, Code: "FY-SVC-054", Message: "the old home may still run the service",
+		Status: http.StatusConflict, Code: "FY-SVC-054", Message: "the host that held the data (the old home) may still run the service",
 		Hint: "switch it off, and confirm that with old_home_is_off",
 	}
 

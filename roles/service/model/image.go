@@ -25,7 +25,7 @@ func (s Service) checkImage() error {
 	case s.Unpack != "":
 		return errors.New("unpack: a container sees only its image; copy the files in with the Dockerfile")
 	case len(s.Writable) > 0:
-		return errors.New("writable: a container loses what it writes when it ends; to keep a folder, write it like volumes: {storage: /app/storage}")
+		return errors.New("writable: a container loses what it writes when it stops; to keep a folder, write it like volumes: {storage: /app/storage}")
 	}
 	if err := s.checkPort(s.Port); err != nil {
 		return err
@@ -75,9 +75,9 @@ func (s Service) checkArgs(run, args []string) error {
 	case len(args) == 0:
 		return nil
 	case s.Image == "":
-		return errors.New("args: they are for the ENTRYPOINT of an image; without one, write the whole command as run")
+		return errors.New("args: this field passes arguments to the ENTRYPOINT of an image; without an image, write the whole command under `run`")
 	case len(run) > 0:
-		return errors.New("args: run replaces the image's ENTRYPOINT, and args keeps it; give only one of the two")
+		return errors.New("args: `run` replaces the image's ENTRYPOINT, while `args` keeps it; give only one of the two")
 	}
 	return checkArguments("args", append([]string{"entrypoint"}, args...))
 }
@@ -98,10 +98,10 @@ func (s Service) checkImageSource(files []File) error {
 	switch {
 	case s.Image == "" || s.hasLayout(files):
 	case fileNamed(files, path.Clean(s.Image)) != nil:
-		return fmt.Errorf("image: the release has %s as a plain file; make it with podman save or docker save, "+
+		return fmt.Errorf("image: the release has %s as a plain file, not as an image; make it with podman save or docker save, "+
 			"and release it again with this file's name ending in .yaml, .yml or .json", s.Image)
 	case !runs.ValidImage(s.Image) || !strings.Contains(path.Base(s.Image), ":"):
-		return fmt.Errorf("image: the release has no OCI layout or archive %.140q; it has %s. A registry's name needs a tag, like ghcr.io/acme/shop:1.4",
+		return fmt.Errorf("image: the release has no OCI layout or archive %.140q; it has %s. An image from a registry needs a tag, like ghcr.io/acme/shop:1.4",
 			s.Image, FileNames(files))
 	}
 	return nil

@@ -73,7 +73,7 @@ func (l Limits) check() error {
 
 func (s Service) checkLimits(l Limits) error {
 	if l != (Limits{}) && s.Image == "" {
-		return errors.New("limits: they apply to containers, and the service has no image")
+		return errors.New("limits: this field applies only to containers, and the service has no image")
 	} else if err := l.check(); err != nil {
 		return fmt.Errorf("limits.%w", err)
 	}
@@ -107,7 +107,8 @@ func (s Service) checkOverridesFit(settings Settings) error {
 		case s.Image == "":
 			return fmt.Errorf("image: %s has limits, which apply only to containers; add an image, or remove the limits", settings.Name)
 		case !has && (len(s.Processes) > 0 || name != Web):
-			return fmt.Errorf("processes: %s has limits for %s, which the service lacks; a service without processes has only web", settings.Name, name)
+			return fmt.Errorf("processes: %s has limits for %s, which the service lacks; a service without `processes` has only the process `web`",
+				settings.Name, name)
 		}
 	}
 	return nil

@@ -32,9 +32,9 @@ func (q LogQuery) Validate() error {
 	case err != nil:
 		return fmt.Errorf("grep: %w; escape a special character with a backslash", err)
 	case !q.Until.IsZero() && q.Until.Before(q.Since):
-		return fmt.Errorf("until: %s is before since", q.Until.Format(time.RFC3339))
+		return fmt.Errorf("until: %s is earlier than the time given as `since`", q.Until.Format(time.RFC3339))
 	case q.Requests && q.Process != "":
-		return fmt.Errorf("process: the request log cannot be filtered by process; leave out either process or requests")
+		return fmt.Errorf("process: the request log cannot be filtered by process; leave out either the parameter `process` or `requests`")
 	}
 	return nil
 }

@@ -141,7 +141,7 @@ func checkNames[V any](field string, m map[string]V) error {
 func checkCount(name string, n int) error {
 	switch {
 	case name == Web && n != 1:
-		return errors.New("web runs once on each host; use its server's own setting, such as gunicorn --workers")
+		return errors.New("the process `web` must have a count of 1; for more workers, use the web server's own setting, such as gunicorn --workers")
 	case n < 0 || n > maxCopies:
 		return fmt.Errorf("%d is not between 0 and %d", n, maxCopies)
 	}
@@ -169,13 +169,13 @@ func (s Service) checkProcesses() error {
 	case err != nil || len(s.Processes) == 0:
 		return err
 	case len(s.Run) > 0:
-		return errors.New("run: with processes, each has its own run; move this one to processes.web")
+		return errors.New("run: a service with `processes` cannot have a top-level `run`; move this command to processes.web")
 	case s.Health != Health{}:
-		return errors.New("health: with processes, each has its own health; move this one to processes.web")
+		return errors.New("health: a service with `processes` cannot have a top-level `health`; move it to processes.web")
 	case len(s.Args) > 0:
-		return errors.New("args: with processes, each has its own args; move these to processes.web")
+		return errors.New("args: a service with `processes` cannot have top-level `args`; move them to processes.web")
 	case s.Port != 0:
-		return errors.New("port: with processes, each has its own port; move this one to processes.web")
+		return errors.New("port: a service with `processes` cannot have a top-level `port`; move it to processes.web")
 	}
 	for _, name := range names(s.Processes) {
 		p := s.Processes[name]
@@ -183,7 +183,7 @@ func (s Service) checkProcesses() error {
 			return fmt.Errorf("processes.%s.%w", name, err)
 		}
 		if len(p.Run) == 0 && s.Image == "" {
-			return fmt.Errorf("processes.%s: it needs run, because the service has no image", name)
+			return fmt.Errorf("processes.%s: the field `run` is required, because the service has no image", name)
 		}
 	}
 	return nil
@@ -223,12 +223,12 @@ func (s Service) checkTasks() error {
 		}
 		switch {
 		case len(t.Run)+len(t.Args) == 0:
-			return fmt.Errorf("tasks.%s: it needs run", name)
+			return fmt.Errorf("tasks.%s: the field `run` is missing", name)
 		case err != nil:
 		case t.Cron != "":
 			_, err = t.Next(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
 		case t.Zone != "":
-			err = errors.New("zone: it needs a cron schedule; add cron, like \"0 3 * * *\"")
+			err = errors.New("zone: a time zone needs a cron schedule; add cron, like \"0 3 * * *\"")
 		}
 		if err != nil {
 			return fmt.Errorf("tasks.%s.%w", name, err)

@@ -35,13 +35,13 @@ func (s Service) checkProtocol() error {
 	case protocol != ProtocolHTTP && protocol != ProtocolH2C && protocol != ProtocolTCP:
 		return fmt.Errorf("protocol: %.40q is not http, h2c or tcp; for gRPC, write h2c", protocol)
 	case !s.HasWeb():
-		return errors.New("protocol: it applies to the service's process, and the service has none; add run or image")
+		return errors.New("protocol: this field applies to the service's process, and the service has none; add run or image")
 	case protocol == ProtocolTCP && health.HTTP != "":
 		return errors.New("protocol: a tcp service is healthy when it listens on its port; remove health.http")
 	case protocol == ProtocolTCP && health.ChecksFrontPage():
 		return errors.New("protocol: a tcp service has no pages; remove health.front_page")
 	case protocol == ProtocolTCP && len(s.Static) > 0:
-		return errors.New("protocol: the proxy serves no files at the port of a tcp service; remove static")
+		return errors.New("protocol: the proxy serves no files at the port of a tcp service; remove `static`")
 	}
 	return nil
 }
@@ -49,7 +49,7 @@ func (s Service) checkProtocol() error {
 // checkProtocolFits checks the protocol against an environment's settings.
 func (s Service) checkProtocolFits(settings Settings) error {
 	if protocol, _ := s.web(); protocol == ProtocolTCP && (settings.Listen == "" || len(settings.Domains) > 0) {
-		return fmt.Errorf("protocol: a tcp service is reached only by its port, so give %s a listen like private:5432, and no domains", settings.Name)
+		return fmt.Errorf("protocol: a tcp service is reached only by its port, so give %s a `listen` address like private:5432, and no domains", settings.Name)
 	}
 	return nil
 }

@@ -44,18 +44,18 @@ func (s Service) checkProxy() error {
 		return fmt.Errorf("proxy.error_page: %.80q is not a path that static serves; write it like /assets/502.html, with static: {/assets/: public/assets}",
 			p.ErrorPage)
 	case p.CacheControl != "" && len(s.Static) == 0:
-		return fmt.Errorf("proxy.cache_control: it applies to static files, and the service has none; add a folder like static: dist")
+		return fmt.Errorf("proxy.cache_control: this field applies to static files, and the service has none; add a folder like static: dist")
 	case len(p.CacheControl) > 256 || strings.ContainsFunc(p.CacheControl, func(r rune) bool { return r < ' ' || r > '~' || r == ':' }):
-		return fmt.Errorf("proxy.cache_control: %.80q is not a value of that header; write it like \"max-age=31536000, immutable\"", p.CacheControl)
+		return fmt.Errorf("proxy.cache_control: %.80q is not a valid Cache-Control value; write it like \"max-age=31536000, immutable\"", p.CacheControl)
 	case p.SinglePage && len(s.Static) == 0:
-		return fmt.Errorf("proxy.single_page: it needs a folder with an index.html; add one like static: dist")
+		return fmt.Errorf("proxy.single_page: this field needs a folder with an index.html; add one like static: dist")
 	}
 	return within("proxy.timeout", p.Timeout, 24*time.Hour)
 }
 
 func (s Settings) checkRedirect() error {
 	if s.RedirectTo != "" && (!slices.Contains(s.Domains, s.RedirectTo) || strings.HasPrefix(s.RedirectTo, "*")) {
-		return fmt.Errorf("redirect_to: %.140q is not one of the environment's domains; name the one to which the others lead, without a wildcard",
+		return fmt.Errorf("redirect_to: %.140q is not one of the environment's domains; name the one to which the others should redirect, without a wildcard",
 			s.RedirectTo)
 	}
 	return nil

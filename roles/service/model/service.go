@@ -72,17 +72,17 @@ func (s Service) Validate(files []File, settings Settings) error {
 	}
 	switch {
 	case !s.HasWeb() && len(s.Static) == 0 && settings.Listen == "" && settings.Public():
-		return fmt.Errorf("run: %s has domains, so the service needs a command that listens on $PORT, or static", settings.Name)
+		return fmt.Errorf("run: %s has domains, so the service needs a command that listens on $PORT, or a `static` folder", settings.Name)
 	case !s.HasWeb() && len(s.Static) == 0 && settings.Listen != "":
 		return fmt.Errorf("run: %s listens on %s, so the service needs a command that listens on $PORT", settings.Name, settings.Listen)
 	case s.Health.HTTP != "" && !settings.Public():
-		return fmt.Errorf("health.http: %s has no listen and no domains, so the service gets no port", settings.Name)
+		return fmt.Errorf("health.http: %s sets neither `listen` nor `domains`, so the service gets no port", settings.Name)
 	case s.Unpack != "" && fileNamed(files, s.Unpack) == nil:
 		return fmt.Errorf("unpack: the release has no file %.140q; it has %s", s.Unpack, FileNames(files))
 	}
 	for i, name := range s.Secrets {
 		if _, set := settings.Env[name]; set {
-			return fmt.Errorf("secrets[%d]: %s is in the env of %s too", i, name, settings.Name)
+			return fmt.Errorf("secrets[%d]: %s is also set under `env` in the settings of %s", i, name, settings.Name)
 		}
 	}
 	for i, dir := range s.Writable {
@@ -104,11 +104,11 @@ func (s Service) ValidateAlone() error {
 	archive := slices.ContainsFunc([]string{".tar", ".tar.gz", ".tgz", ".tar.zst"}, func(end string) bool { return strings.HasSuffix(s.Unpack, end) })
 	switch {
 	case s.HasProcess() && len(s.Activate) > 0:
-		return errors.New("activate: this field is only for a service without run; to run something first, use before")
+		return errors.New("activate: this field is only for a service without `run`; to run something first, use `before`")
 	case s.HasProcess() && len(s.Deactivate) > 0:
-		return errors.New("deactivate: this field is only for a service without run; a process is stopped with SIGTERM")
+		return errors.New("deactivate: this field is only for a service without `run`; a process is stopped with SIGTERM")
 	case s.HasProcess() && len(s.Check) > 0:
-		return errors.New("check: this field is only for a service without run; use health")
+		return errors.New("check: this field is only for a service without `run`; use `health` instead")
 	case s.Unpack != "" && !archive:
 		return fmt.Errorf("unpack: %.80q does not end in .tar, .tar.gz, .tgz or .tar.zst", s.Unpack)
 	case len(s.Secrets) > runs.MaxSecrets:
@@ -177,11 +177,11 @@ func (s Service) checkHealth(h Health) error {
 	case err != nil || h.Command == nil:
 		return err
 	case s.Image == "":
-		return errors.New("health.command: it runs in the service's container, and the service has no image; use health.http")
+		return errors.New("health.command: this check runs in the service's container, and the service has no image; use health.http")
 	case s.Init != nil && !*s.Init:
-		return errors.New("health.command: it is run by the init process, which init: false leaves out; use health.http or health.front_page")
+		return errors.New("health.command: this check needs the container's init process, which init: false disables; use health.http or health.front_page")
 	case len(*h.Command) == 0:
-		return errors.New("health.command: it is empty; write it like [/app, health]")
+		return errors.New("health.command: the command is empty; write it like [/app, health]")
 	}
 	return checkArguments("health.command", *h.Command)
 }
@@ -189,9 +189,9 @@ func (s Service) checkHealth(h Health) error {
 func (h Health) check() error {
 	switch _, badPath := url.ParseRequestURI(h.HTTP); {
 	case h.HTTP != "" && (badPath != nil || !strings.HasPrefix(h.HTTP, "/")):
-		return fmt.Errorf("health.http: %.80q is not a path; write it like /up, and a host name as health.host", h.HTTP)
+		return fmt.Errorf("health.http: %.80q is not a path; write it like /up, and put a host name in health.host", h.HTTP)
 	case h.Host != "" && h.HTTP == "" && !h.ChecksFrontPage():
-		return errors.New("health.host: it is the Host header of a request; add the path as health.http")
+		return errors.New("health.host: this field sets the Host header of a request; add the path as health.http")
 	case h.Host != "" && !hostHeader.MatchString(h.Host):
 		return fmt.Errorf("health.host: %.80q is not a host name; write it like shop.example.org", h.Host)
 	case h.Interval != 0 && time.Duration(h.Interval) < minInterval:
@@ -222,7 +222,7 @@ func (s Service) checkWritable() error {
 	for i, dir := range s.Writable {
 		clean := path.Clean(dir)
 		if clean == "." || !fs.ValidPath(clean) || len(dir) > 1024 || strings.ContainsAny(dir, "\x00*") {
-			return fmt.Errorf("writable[%d]: %.80q is not a folder below the release's own; write it like tmp or .next/cache", i, dir)
+			return fmt.Errorf("writable[%d]: %.80q is not a folder inside the release's folder; write it like tmp or .next/cache", i, dir)
 		}
 		for _, earlier := range s.Writable[:i] {
 			if overlap(clean, path.Clean(earlier)) {
@@ -255,7 +255,7 @@ func (s Service) eachCommand(check func(field string, argv []string) error) (err
 func checkArguments(field string, argv []string) error {
 	all := strings.Join(argv, " ")
 	if argv[0] == "" || len(all) > runs.MaxArgumentBytes || !utf8.ValidString(all) || strings.ContainsRune(all, 0) {
-		return fmt.Errorf("%s: it needs a program, and at most %d bytes of UTF-8 without a NUL", field, runs.MaxArgumentBytes)
+		return fmt.Errorf("%s: the command needs a program, and may have at most %d bytes of UTF-8 without a NUL", field, runs.MaxArgumentBytes)
 	}
 	return nil
 }

@@ -141,7 +141,7 @@ func (s Settings) Validate() error {
 	case !environmentName.MatchString(s.Name):
 		return fmt.Errorf("name: %.140q is not PROJECT/NAME in lower case, like shop/production", s.Name)
 	case len(s.Hosts) == 0:
-		return errors.New("hosts: give the labels of its hosts, like [env=production]")
+		return errors.New("hosts: give the labels that select the environment's hosts, like [env=production]")
 	case s.Follow != "" && (!environmentName.MatchString(s.Follow) || !strings.HasPrefix(s.Follow, s.Project()+"/")):
 		return fmt.Errorf("follow: %.140q is not a channel of the project; write it like %s/stable", s.Follow, s.Project())
 	case s.Service != "" && runs.ValidateName("service", s.Service) != nil:
@@ -209,7 +209,7 @@ func (p Policy) validate() error {
 	case p.Absent < 0:
 		return errors.New("absent: must be 0 or more")
 	case p.Soak != 0 && p.Canary == 0:
-		return errors.New("soak: it applies only to a rollout with a canary; add canary: 1")
+		return errors.New("soak: this field applies only to a rollout with a canary; add canary: 1")
 	case p.MaxErrors != "" && (!ok || !percent):
 		return fmt.Errorf("max_errors: %.20q is not a percentage; write it like 1%%", string(p.MaxErrors))
 	case p.Batch != "" && (!batchOK || batch == 0 || !batchPercent && batch != math.Trunc(batch)):

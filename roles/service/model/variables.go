@@ -48,7 +48,7 @@ func (r VariableRequest) Validate() error {
 	case len(all) == 0:
 		return ErrInvalid.Because("the request names no variable")
 	case r.Absent != nil && *r.Absent < 0:
-		return ErrInvalid.Because("absent must be 0 or more")
+		return ErrInvalid.Because("the field `absent` must be 0 or more")
 	}
 	values := map[string]string{}
 	maps.Copy(values, r.Set)

@@ -46,12 +46,12 @@ func TestBackupStepsAreParsedAndValidated(t *testing.T) {
 	for text, problem := range map[string]string{
 		"backup: {dump: pg_dump >dumps/db, load: [pg_restore], volumes: dumps}": "",
 		"backup: {stop: true}":    "",
-		"":                        "are not a backup",
-		"backup: {dump: pg_dump}": "name the volume that it writes to",
+		"":                        "does not give a consistent backup",
+		"backup: {dump: pg_dump}": "name the volume that the dump writes to",
 		"backup: {dump: pg_dump, volumes: [/dumps]}":       "not a path",
-		"backup: {dump: pg_dump, volumes: dumps}":          "add load",
+		"backup: {dump: pg_dump, volumes: dumps}":          "add backup.load",
 		"backup: {dump: save, volumes: [data, dumps]}":     "",
-		"backup: {load: psql, stop: true}":                 "add dump",
+		"backup: {load: psql, stop: true}":                 "add backup.dump",
 		"backup: {dump: pg_dump, stop: true}":              "remove either dump or stop",
 		"backup: {stop: true}\nsecrets: [RESTIC_PASSWORD]": "must not reach the service",
 	} {

@@ -68,7 +68,7 @@ func refuseComposeFields(v ron.Value) error {
 		switch key := yamlfile.Key(f); {
 		case yamlfile.IsNull(f.Value): // Skip a field without a value, whatever its name.
 		case composeAdvice(key) != "":
-			return f.Key.Errorf("unknown field %q, which is Compose's; %s", key, composeAdvice(key))
+			return f.Key.Errorf("unknown field %q, which belongs to Docker Compose; %s", key, composeAdvice(key))
 		case key == "port" && (f.Value.Kind == ron.List || strings.Contains(f.Value.Text, ":")):
 			return f.Value.Errorf("port: %s", onePort)
 		}
@@ -131,7 +131,7 @@ func readVolumeItem(item ron.Value) (ron.Field, error) {
 		}
 	}
 	if name == "" || path == "" || strings.ContainsAny(name, "/.~") {
-		return ron.Field{}, item.Errorf("volumes: each needs a name and a path, like {storage: /app/storage}; a folder of the host cannot be mounted")
+		return ron.Field{}, item.Errorf("volumes: each volume needs a name and a path, like {storage: /app/storage}; a folder of the host cannot be mounted")
 	}
 	return yamlfile.Field(name, yamlfile.Like(item, ron.String, path)), nil
 }

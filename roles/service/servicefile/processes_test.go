@@ -16,11 +16,11 @@ func TestProcessesTasksAndImagesAreChecked(t *testing.T) {
 	files, settings := []model.File{{Name: "image/index.json"}}, model.Settings{Name: "shop/production", Listen: ":80"}
 	for text, want := range map[string]string{
 		"image: image\nprocesses: {web: , health: probe, count: {run: [tally], count: 2}}": "",
-		"run: a\nprocesses: {web: b}":                                            "move this one to processes.web",
+		"run: a\nprocesses: {web: b}":                                            "move this command to processes.web",
 		"processes: {app: b}":                                                    "has no process named web",
-		"processes: {web: {run: a, count: 2}}":                                   "web runs once on each host",
+		"processes: {web: {run: a, count: 2}}":                                   "the process `web` must have a count of 1",
 		"processes: {web: a, Worker: b}":                                         "is not a valid name",
-		"processes: {web: a, worker: }":                                          "it needs run",
+		"processes: {web: a, worker: }":                                          "the field `run` is",
 		"run: a\ntasks: {bill: {run: b, cron: nightly}}":                         "five fields",
 		"run: a\ntasks: {bill: {run: b, cron: '0 3 * * *', zone: Mars/Tharsis}}": "is not a time zone",
 		"run: a\ntasks: {bill: {run: b, timeout: 60}}":                           "needs a unit",

@@ -60,9 +60,9 @@ func TestNewerSettingsRequireAKeeperCapability(t *testing.T) {
 
 func TestInvalidValuesOfNewerSettingsAreReportedWithTheirLine(t *testing.T) {
 	for line, says := range map[string]string{
-		"writable: [/tmp]": "not a folder below", "writable: [../x]": "not a folder below", "writable: .": "not a folder below", "writable: [tmp, tmp/pids/]": "overlap",
+		"writable: [/tmp]": "not a folder inside", "writable: [../x]": "not a folder inside", "writable: .": "not a folder inside", "writable: [tmp, tmp/pids/]": "overlap",
 		"writable: shop": "is a file", "signal: TERM": "neither all nor main", "switch: restart": "neither beside nor stop-first",
-		"deactivate: x": "without run", "health: {host: a}": "add the path", "health: {http: /, host: \"https://a\"}": "not a host name",
+		"deactivate: x": "without `run`", "health: {host: a}": "add the path", "health: {http: /, host: \"https://a\"}": "not a host name",
 		"health: {interval: 1ms}": "less than", "health: {interval: 5}": "needs a unit",
 	} {
 		_, err := revision("run: x\n"+line, "listen: 80")

@@ -40,7 +40,7 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepa
 		return out, fmt.Errorf("%s cannot be read: %w", path, err)
 	}
 	if len(src) > ron.MaxSize {
-		return out, fmt.Errorf("%s: it has more than 1 MiB (%d bytes)", path, ron.MaxSize)
+		return out, fmt.Errorf("%s: the file is larger than 1 MiB (%d bytes)", path, ron.MaxSize)
 	}
 	v, err := yamlfile.Parse(path, userinput.Text(src), kind) // The YAML parser also reads JSON.
 	if err != nil {
@@ -120,7 +120,7 @@ func loosenService(name string, v *ron.Value) error {
 		}
 	case "args":
 		if text && strings.ContainsAny(v.Text, "\"'\\$") {
-			return v.Errorf("args: no shell splits them; write them as a list, like [serve, --port, \"8000\"]")
+			return v.Errorf("args: the arguments are not split by a shell; write them as a list, like [serve, --port, \"8000\"]")
 		} else if text {
 			var words []ron.Value
 			for argument := range strings.FieldsSeq(v.Text) {

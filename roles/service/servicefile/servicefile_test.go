@@ -27,7 +27,7 @@ func TestEnvironmentFileAcceptsCRLFAndUnquotedValues(t *testing.T) {
 
 func TestBadEnvironmentNamesFileLineAndCause(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                             `^p.yaml: it is empty`,
+		"":                             `^p.yaml: the file is empty`,
 		"name: production\nhosts: [a]": `^p.yaml:1:\d+: name: .*PROJECT/NAME`,
 		environment + "rollout:\n    canary: 1\n    soak: 1m\n  batch: 1\n": `^p.yaml:6: .*indentation`,
 		environment + "listen: http":                                        `^p.yaml:3:\d+: listen: `,

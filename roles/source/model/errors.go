@@ -10,7 +10,7 @@ import (
 
 // The errors. `forgeyard explain CODE` has their long texts.
 var (
-	ErrInvalid = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-SRC-001", Message: "a name or a right is not valid"}
+	ErrInvalid = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-SRC-001", Message: "a name or an access right is not valid"}
 	ErrNoForge = &access.Fault{
 		Status: http.StatusUnprocessableEntity, Code: "FY-SRC-002", Message: "no such forge",
 		Hint: "add it to source.forges in the configuration of every daemon",
@@ -19,7 +19,7 @@ var (
 		Status: http.StatusUnprocessableEntity, Code: "FY-SRC-003", Message: "the repository cannot be read",
 		Hint: "check its name, and that the forge's token may read it",
 	}
-	ErrExists       = &access.Fault{Status: http.StatusConflict, Code: "FY-SRC-004", Message: "a repository of this name exists"}
+	ErrExists       = &access.Fault{Status: http.StatusConflict, Code: "FY-SRC-004", Message: "a repository of this name already exists"}
 	ErrState        = &access.Fault{Status: http.StatusConflict, Code: "FY-SRC-005", Message: "the build's state does not allow this"}
 	ErrNotAvailable = &access.Fault{Status: http.StatusConflict, Code: "FY-SRC-006", Message: "this fleet cannot build repositories"}
 	ErrSignature    = &access.Fault{

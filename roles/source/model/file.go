@@ -248,11 +248,11 @@ func (t *Triggers) validate() error {
 func (r ReleaseSpec) validate(run runs.RunSpec) error {
 	switch {
 	case !channelName.MatchString(r.Project):
-		return fmt.Errorf("project: %.80q is not 1 to 64 lower-case letters, digits or any of . _ -", r.Project)
+		return fmt.Errorf("project: %.80q must be 1 to 64 lower-case letters, digits or any of . _ -", r.Project)
 	case r.Promote != "" && !channelName.MatchString(r.Promote):
 		return fmt.Errorf("promote: %.80q is not a channel name; write it without the project, like staging", r.Promote)
 	case slices.Equal(r.Only.Events, []Event{PullEvent}):
-		return fmt.Errorf("only.events: a pull request never releases; write push or tag")
+		return fmt.Errorf("only.events: a pull request cannot create a release; write push or tag")
 	case len(r.Files) == 0:
 		return fmt.Errorf("files: name the outputs to release, like build/app")
 	}

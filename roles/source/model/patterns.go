@@ -139,7 +139,7 @@ func (f File) Warnings() (warnings []string) {
 func (f Filter) validate() error {
 	for i, e := range f.Events {
 		if !slices.Contains(Events(), e) {
-			return fmt.Errorf("events[%d]: %.40q is none of push, tag, pull_request, schedule and manual", i, string(e))
+			return fmt.Errorf("events[%d]: %.40q must be push, tag, pull_request, schedule or manual", i, string(e))
 		}
 	}
 	for field, patterns := range map[string]Patterns{"branches": f.Branches, "tags": f.Tags, "paths": f.Paths} {

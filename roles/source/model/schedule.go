@@ -26,7 +26,7 @@ func (s Schedule) Next(t time.Time) (time.Time, error) {
 
 func (s Schedule) validate() error {
 	if !runs.IsPlain(s.Name, runs.MaxLabel) {
-		return fmt.Errorf("name: %.80q is not 1 to %d letters, digits or any of . _ - / : =", s.Name, runs.MaxLabel)
+		return fmt.Errorf("name: %.80q must be 1 to %d letters, digits or any of . _ - / : =", s.Name, runs.MaxLabel)
 	}
 	_, err := s.Next(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
 	return err

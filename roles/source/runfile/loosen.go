@@ -109,7 +109,7 @@ func loosenJobField(name string, v *ron.Value) error {
 		v.Text = strings.TrimPrefix(v.Text, "on_") // Also accept GitLab's spelling, such as on_failure.
 	case "argv":
 		if v.Kind == ron.String {
-			return v.Errorf("argv is a list of a program and its arguments; for a command line write run instead")
+			return v.Errorf("argv must be a list of a program and its arguments; for a command line, use run instead")
 		}
 		for i := range v.Items {
 			yamlfile.AsText(&v.Items[i])
@@ -131,7 +131,7 @@ func loosenJobField(name string, v *ron.Value) error {
 		}
 	case "steps":
 		if v.Kind == ron.String {
-			return v.Errorf("steps: begin each step with \"- \"; for one script write run instead")
+			return v.Errorf("steps: begin each step with \"- \"; for a single script, use `run` instead")
 		}
 		for i := range v.Items {
 			step := &v.Items[i]

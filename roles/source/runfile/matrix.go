@@ -86,7 +86,8 @@ func (e *expander) expand(job ron.Value, name string, matrix ron.Value) (jobs []
 		return nil, err
 	}
 	if placeholder.MatchString(name) {
-		return nil, matrix.Errorf("matrix: write the job's name without placeholders; each job gets its values appended, like \"test (linux, 1.26)\"")
+		return nil, matrix.Errorf("matrix: write the job's name without placeholders; " +
+			"the matrix values are appended to each job's name, like \"test (linux, 1.26)\"")
 	}
 	var keys []string
 	for _, c := range combinations {
@@ -103,7 +104,7 @@ func (e *expander) expand(job ron.Value, name string, matrix ron.Value) (jobs []
 		}
 		full := c.jobName(name)
 		if slices.Contains(e.made[name], full) {
-			return nil, matrix.Errorf("matrix: it makes the job %q twice", full)
+			return nil, matrix.Errorf("matrix: two combinations give the same job name, %q", full)
 		}
 		for i, f := range made.Fields {
 			if yamlfile.Key(f) == "name" {
@@ -203,7 +204,7 @@ func combinationsOf(matrix ron.Value) ([]combination, error) {
 		}
 	}
 	if len(all) == 0 || len(all) > maxCombinations {
-		return nil, matrix.Errorf("matrix: it makes %d jobs, but must make 1 to %d", len(all), maxCombinations)
+		return nil, matrix.Errorf("matrix: the combinations give %d jobs, but must give 1 to %d", len(all), maxCombinations)
 	}
 	return all, nil
 }
@@ -290,7 +291,7 @@ func settingOf(f ron.Field) (setting, error) {
 	yamlfile.AsText(&f.Value)
 	if f.Value.Kind != ron.String && !yamlfile.IsNull(f.Value) || !matrixKey.MatchString(yamlfile.Key(f)) {
 		return setting{}, f.Value.Errorf(
-			"matrix: %.40q needs a key of letters and digits, and plain values; for values that belong together use include", yamlfile.Key(f))
+			"matrix: %.40q needs a key of letters and digits, and plain values; for values that belong together, use `include`", yamlfile.Key(f))
 	}
 	return setting{yamlfile.Key(f), f.Value.Text}, nil
 }

@@ -69,7 +69,7 @@ func TestMistakesNameFileLineAndCause(t *testing.T) {
 		job + "    lables: [x]":                                "f:4:5: unknown field `lables` in jobs[0]; did you mean `labels`?",
 		job + "    run: again":                                 `f:4:5: "run" is given twice`,
 		job + "    argv: [make]":                               "f:3:10: jobs[0].run: a job may have only one of",
-		job + "    argv: make test":                            "f:4:11: argv is a list",
+		job + "    argv: make test":                            "f:4:11: argv must be a list",
 		job + "    secrets: [TOKEN=hunter2]":                   "f:4:15: jobs[0].secrets[0]: give only a name",
 		job + "    outputs: [{name: o, path: o, when: never}]": `jobs[0].outputs[0].when: "never" is neither`,
 		job + "---\n" + job:                                    "f:4: a second document",
@@ -77,7 +77,7 @@ func TestMistakesNameFileLineAndCause(t *testing.T) {
 		"jobs:\n\t- name: a":                                   "indent with spaces, not tabs",
 		"jobs: &a [*a]":                                        "levels",
 		job + "    outputs:\n      - path: *.xml":              "f:5: did not find expected alphabetic or numeric character; quote a value",
-		"# nothing":                                            "it is empty",
+		"# nothing":                                            "the file is empty",
 	} {
 		_, err := Read("f", strings.NewReader(text))
 		require.ErrorContains(t, err, want)

@@ -49,7 +49,7 @@ func checkTopLevel(run ron.Value) error {
 		if meant := ron.Suggest(yamlfile.Key(f), known); meant != "" {
 			return f.Key.Errorf("unknown field `%.40s`; did you mean `%s`?", yamlfile.Key(f), meant)
 		}
-		return f.Key.Errorf("unknown field `%.40s`; the file has %s", yamlfile.Key(f), strings.Join(known, ", "))
+		return f.Key.Errorf("unknown field `%.40s`; the valid fields are %s", yamlfile.Key(f), strings.Join(known, ", "))
 	}
 	return nil
 }

@@ -166,7 +166,7 @@ func (r *rules) classify(h *tar.Header, e *entry) error {
 	case tar.TypeSymlink:
 		e.kind, e.target = symlink, h.Linkname
 		if !Inside(e.path, h.Linkname) || len(h.Linkname) > r.limits.PathLen {
-			return ErrLink.Because("link %q to %q may lead out of the tree", shown(h.Name), shown(h.Linkname))
+			return ErrLink.Because("link %q to %q may point outside the archive's root folder", shown(h.Name), shown(h.Linkname))
 		}
 	case tar.TypeLink:
 		target, err := r.cleanPath(h.Linkname)
@@ -214,7 +214,7 @@ func (r *rules) place(e *entry) error {
 		case symlink:
 			return ErrEscape.Because("entry %q passes through the link %q", shown(e.path), shown(parent))
 		case file:
-			return ErrTypeSwitch.Because("entry %q lies below the file %q", shown(e.path), shown(parent))
+			return ErrTypeSwitch.Because("entry %q has a parent, %q, that is a file and not a directory", shown(e.path), shown(parent))
 		default:
 			r.seen[parent] = directory
 			if err := r.count(e.path, 0); err != nil {
@@ -227,7 +227,7 @@ func (r *rules) place(e *entry) error {
 		return ErrTypeSwitch.Because("entry %q appears both as a %s and as a %s", shown(e.path), was, e.kind)
 	}
 	if e.hard && e.target == e.path {
-		return ErrLink.Because("hard link %q to itself", shown(e.path))
+		return ErrLink.Because("hard link %q points to itself", shown(e.path))
 	}
 	r.seen[e.path], e.again = e.kind, again
 	return nil
@@ -238,9 +238,9 @@ func (r *rules) count(name string, size int64) error {
 	r.contents.Bytes += size
 	switch {
 	case r.contents.Entries > r.limits.Entries:
-		return ErrLimit.Because("the archive has more than %d entries, at %q", r.limits.Entries, shown(name))
+		return ErrLimit.Because("the archive has more than %d entries; the limit was reached at entry %q", r.limits.Entries, shown(name))
 	case r.contents.Bytes > r.limits.Bytes:
-		return ErrLimit.Because("the archive has more than %d bytes, at %q", r.limits.Bytes, shown(name))
+		return ErrLimit.Because("the archive has more than %d bytes; the limit was reached at entry %q", r.limits.Bytes, shown(name))
 	}
 	return nil
 }

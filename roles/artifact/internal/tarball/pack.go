@@ -148,7 +148,7 @@ func (p *packer) dangling() (names []string) {
 // add packs a path and everything below it. It first packs any parent directories that are not packed yet.
 func (p *packer) add(top string) error {
 	if !filepath.IsLocal(top) {
-		return ErrEscape.Because("%q does not lie below the directory to pack", shown(top))
+		return ErrEscape.Because("%q is not inside the directory to pack", shown(top))
 	}
 	for i := range len(top) {
 		if above := top[:i]; top[i] == '/' && p.rules.seen[above] == 0 {

@@ -92,10 +92,10 @@ func call[Out any](ctx context.Context, m Modules, g *participant.Generation, mo
 	dec := json.NewDecoder(bytes.NewReader(output))
 	dec.DisallowUnknownFields()
 	if err = dec.Decode(&out); err == nil && (dec.More() || bytes.TrimSpace(output)[0] != '{') {
-		err = errors.New("it is not one JSON object")
+		err = errors.New("the module's output is not a single JSON object")
 	}
 	if err != nil {
-		return out, fmt.Errorf("its answer is invalid: %w", err)
+		return out, fmt.Errorf("the module's response is invalid: %w", err)
 	}
 	return out, nil
 }
@@ -148,7 +148,7 @@ func change(run *runner.RunSpec, d guest.Decision) error {
 	for name, c := range d.Jobs {
 		i := slices.IndexFunc(run.Jobs, func(j runner.JobSpec) bool { return j.Name == name })
 		if i < 0 {
-			return fmt.Errorf("it changes the job %.80q, which the run does not have", name)
+			return fmt.Errorf("the module changes the job %.80q, which the run does not have", name)
 		}
 		job := &run.Jobs[i]
 		if c.Priority != nil {
@@ -164,7 +164,7 @@ func change(run *runner.RunSpec, d guest.Decision) error {
 		}
 	}
 	if err := run.Validate(); err != nil {
-		return fmt.Errorf("its changes make the run invalid: %w", err)
+		return fmt.Errorf("the module's changes make the run invalid: %w", err)
 	}
 	return nil
 }

@@ -72,14 +72,14 @@ type response struct {
 func (a response) check() error {
 	switch class := a.Status / 100; {
 	case a.Status != 0 && class != 2 && class != 4:
-		return fmt.Errorf("its status %d is neither 2xx nor 4xx", a.Status)
+		return fmt.Errorf("the response's status %d is neither 2xx nor 4xx", a.Status)
 	case a.Run == nil:
 		return nil
 	case class == 4:
-		return fmt.Errorf("it requests a run, but also rejects the webhook with status %d", a.Status)
+		return fmt.Errorf("the response requests a run, but also rejects the webhook with status %d", a.Status)
 	}
 	if err := a.Run.Validate(); err != nil {
-		return fmt.Errorf("its run is invalid: %w", err)
+		return fmt.Errorf("the run in the response is invalid: %w", err)
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func (h Hooks) deliver(r *http.Request) (status int, result model.HookResult, er
 	}
 	err = h.pinned(r.Context(), module, func(ctx context.Context, g *participant.Generation) error {
 		if !slices.Contains(g.Manifest.Names(), module) {
-			return access.ErrNotFound.Because("no module %.80q is live", module).Hinted("see the live modules: forgeyard deploy status")
+			return access.ErrNotFound.Because("no module named %.80q is live", module).Hinted("see the live modules: forgeyard deploy status")
 		}
 		answer, err := call[response](ctx, h.Modules, g, module, input)
 		if err == nil {

@@ -210,7 +210,7 @@ func (a *API) list(_ http.ResponseWriter, r *http.Request) (d model.ListDocument
 	var after int64
 	if text := r.URL.Query().Get("after"); text != "" {
 		if after, err = strconv.ParseInt(text, 10, 64); err != nil || after < 1 {
-			return d, access.ErrBadRequest.Because("after: %.20q is not the value of next from an earlier page", text)
+			return d, access.ErrBadRequest.Because("after: %.20q is not the value of `next` from an earlier page", text)
 		}
 	}
 	d.Header = header("DeploymentList")
@@ -244,7 +244,7 @@ func (a *API) find(ctx context.Context, id string) (*model.Target, error) {
 	case len(found) == 0:
 		return nil, errNoDeployment.Because("there is no deployment %.40q", id)
 	case len(found) > 1:
-		return nil, errNoDeployment.Because("more than one deployment begins with %q", id)
+		return nil, errNoDeployment.Because("more than one deployment id begins with %q", id)
 	}
 	return &found[0], nil
 }

@@ -164,7 +164,7 @@ func (a *API) apply(w http.ResponseWriter, r *http.Request) (d model.TargetDocum
 func (a *API) promote(w http.ResponseWriter, r *http.Request, request record.Request) (d model.TargetDocument, err error) {
 	request.By, request.Key = caller(r.Context()), r.Header.Get(runner.IdempotencyHeader)
 	if store.Text(request.Key, maxCaller) != request.Key {
-		return d, access.ErrBadRequest.Because("the idempotency key is not UTF-8 of at most %d bytes", maxCaller)
+		return d, access.ErrBadRequest.Because("the idempotency key must be UTF-8 of at most %d bytes", maxCaller)
 	}
 	t, created, err := a.cfg.DB.Promote(r.Context(), request)
 	switch {

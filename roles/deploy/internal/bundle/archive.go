@@ -115,7 +115,7 @@ func readEntry(r *tar.Reader, name string, limit int64) ([]byte, error) {
 	h, err := r.Next()
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("it is not a complete deployment bundle: looking for %s: %w", name, err)
+		return nil, fmt.Errorf("the file is not a complete deployment bundle: looking for %s: %w", name, err)
 	case h.Name != name || h.Typeflag != tar.TypeReg:
 		return nil, fmt.Errorf("the bundle contains %.80q where %s was expected", h.Name, name)
 	case h.Size > limit:

@@ -78,7 +78,7 @@ func ParseManifest(text []byte) (Manifest, error) {
 		return m, err
 	}
 	if !bytes.Equal(m.Canonical(), text) {
-		return m, errors.New("it is not in canonical form (RFC 8785)")
+		return m, errors.New("the manifest is not in canonical form (RFC 8785)")
 	}
 	return m, nil
 }

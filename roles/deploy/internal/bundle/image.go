@@ -67,11 +67,11 @@ func ReadImageFile(file io.ReaderAt) (artifact []byte, image *io.SectionReader, 
 	}
 	h, err := r.Next()
 	if err != nil || h.Name != imageEntry || h.Size > MaxImage {
-		return nil, nil, fmt.Errorf("it does not hold an image of at most %d bytes", MaxImage)
+		return nil, nil, fmt.Errorf("the file does not hold a daemon image of at most %d bytes", MaxImage)
 	}
 	offset, _ := in.Seek(0, io.SeekCurrent) // Asking for the current offset cannot fail.
 	if digest, _, err := Hash(r); err != nil || digest != m.Image {
-		return nil, nil, errors.New("its image is cut short, or does not match the sha256 in the manifest")
+		return nil, nil, errors.New("the bundle's daemon image is cut short, or does not match the sha256 in the manifest")
 	}
 	artifact, err = pack(m, nil)
 	return artifact, io.NewSectionReader(file, offset, h.Size), err

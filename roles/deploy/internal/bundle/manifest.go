@@ -118,7 +118,7 @@ var (
 // CheckName returns an error if name is not a valid module name.
 func CheckName(name string) error {
 	if len(name) > 64 || !namePattern.MatchString(name) {
-		return fmt.Errorf("module name %.80q is not KIND.NAME in at most 64 lower-case letters, digits, dots, - and _", name)
+		return fmt.Errorf("module name %.80q must have the form KIND.NAME, with at most 64 lower-case letters, digits, dots, - and _", name)
 	}
 	return nil
 }
@@ -127,7 +127,7 @@ func CheckName(name string) error {
 func (m Manifest) check() error {
 	for _, f := range [][2]string{{"repository", m.Repository}, {"toolchain", m.Toolchain}, {"abi", m.ABI}} {
 		if !labelPattern.MatchString(f[1]) {
-			return fmt.Errorf("%s %.80q is not 1 to 256 printable ASCII characters", f[0], f[1])
+			return fmt.Errorf("%s %.80q must be 1 to 256 printable ASCII characters", f[0], f[1])
 		}
 	}
 	switch {
@@ -138,9 +138,9 @@ func (m Manifest) check() error {
 	case m.Classification.Class != Direct && m.Classification.Class != Structural:
 		return fmt.Errorf("classification %.80q is neither %s nor %s", m.Classification.Class, Direct, Structural)
 	case m.Image != "" && !digestPattern.MatchString(string(m.Image)):
-		return fmt.Errorf("image %.80q is not a SHA-256", m.Image)
+		return fmt.Errorf("image %.80q is not a SHA-256 digest", m.Image)
 	case len(m.Modules) > MaxModules:
-		return fmt.Errorf("it has %d modules; the limit is %d", len(m.Modules), MaxModules)
+		return fmt.Errorf("the bundle has %d modules; the limit is %d", len(m.Modules), MaxModules)
 	}
 	for _, f := range m.Private {
 		if !fs.ValidPath(f.Path) || !strings.HasPrefix(f.Path, "priv/") || !digestPattern.MatchString(string(f.SHA256)) {
@@ -164,13 +164,13 @@ func (m Manifest) check() error {
 func (m Module) check() error {
 	switch {
 	case m.Size < 1 || m.Size > MaxModule:
-		return fmt.Errorf("its size is %d bytes; a module has 1 to %d", m.Size, MaxModule)
+		return fmt.Errorf("the module has %d bytes, but must have 1 to %d", m.Size, MaxModule)
 	case m.Memory < MinMemory || m.Memory > MaxMemory:
-		return fmt.Errorf("memory is %d bytes; allowed are %d to %d", m.Memory, MinMemory, MaxMemory)
+		return fmt.Errorf("memory is %d bytes; it must be between %d and %d", m.Memory, MinMemory, MaxMemory)
 	case m.DeadlineMS < 1 || m.DeadlineMS > MaxDeadline.Milliseconds():
-		return fmt.Errorf("deadline is %d ms; allowed are 1 to %d", m.DeadlineMS, MaxDeadline.Milliseconds())
+		return fmt.Errorf("deadline is %d ms; it must be between 1 and %d", m.DeadlineMS, MaxDeadline.Milliseconds())
 	case len(m.Vectors) > MaxVectors:
-		return fmt.Errorf("it has %d test vectors; the limit is %d", len(m.Vectors), MaxVectors)
+		return fmt.Errorf("the module has %d test vectors; the limit is %d", len(m.Vectors), MaxVectors)
 	}
 	for _, v := range m.Vectors {
 		if v.Name == "" || !json.Valid([]byte(v.Input)) || !json.Valid([]byte(v.Output)) {

@@ -189,7 +189,7 @@ func (a *attempt) finalize(ctx context.Context) error {
 	fleet, began := a.cfg.Fleet, time.Now()
 	a.cfg.Changed()
 	if cause := failures(fleet.fanOut(ctx, fleet.Timeout, a.deployment.Nodes, participant.Finalize, a.request)); cause != "" {
-		a.cfg.Logger.Warn("some nodes missed the end of the deployment; they will load the live revision by themselves",
+		a.cfg.Logger.Warn("some nodes were not notified of the deployment's outcome; they will load the live revision by themselves",
 			"deployment", a.deployment.ID, "cause", cause)
 	}
 	a.cfg.Took(string(model.PhaseFinalize), time.Since(began))

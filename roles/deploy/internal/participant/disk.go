@@ -158,7 +158,8 @@ func (n *Node) readFence() (deployed bool) {
 		return true
 	}
 	for _, t := range f.Transactions {
-		n.cfg.Logger.Warn("the last process ended during a deployment; the live revision will be read from PostgreSQL", "deployment", t.Deployment)
+		n.cfg.Logger.Warn("this daemon's previous process exited during a deployment; the live revision will be read from PostgreSQL",
+			"deployment", t.Deployment)
 	}
 	return f.Revision != "" || len(f.Transactions) > 0
 }

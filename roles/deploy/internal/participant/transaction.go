@@ -288,7 +288,7 @@ func (n *Node) outcomeOf(deployment string) (model.NodeOutcome, bool) {
 	return "", false
 }
 
-var errUndecided = errors.New("a deployment is open")
+var errUndecided = errors.New("a deployment is still in progress on this node")
 
 // resolve finishes this node's part in each deployment that has a final state in PostgreSQL, is missing there, or expired before its commit. The parameter
 // "states" holds the deployments' states in PostgreSQL, and readIn is the cluster's recovery generation before they were read. Both are zero if PostgreSQL

@@ -42,7 +42,7 @@ func (h *Host) withInstance(ctx context.Context, m namedModule, f func(*worker) 
 			err = f(w)
 		}
 		if w.stopped && ctx.Err() == nil {
-			h.cfg.Logger.Warn("a module process has ended; the next call starts another", "module", m.name, "pid", w.cmd.Process.Pid, "cause", err)
+			h.cfg.Logger.Warn("a module process has exited; the next call starts another", "module", m.name, "pid", w.cmd.Process.Pid, "cause", err)
 		}
 		return err
 	}

@@ -74,7 +74,7 @@ func Remove(argv, env []string) error {
 	for failures, pause := 0, removePause; ; pause = min(2*pause, time.Second) {
 		_, err := Command{Argv: argv, Env: env}.Output(ctx)
 		if err == nil && remains(ctx, argv, env) {
-			err = errors.New("its removal is already in progress")
+			err = errors.New("the container's removal is already in progress")
 		}
 		if err == nil || errors.Is(err, ErrDockerDown) {
 			return err

@@ -196,7 +196,7 @@ func pageOf(r *http.Request) (p page, err error) {
 	}
 	if q.Get("after") != "" {
 		if p.after, err = strconv.ParseInt(q.Get("after"), 10, 64); err != nil || p.after < 1 {
-			return p, access.ErrBadRequest.Because("after must be the value of next from an earlier page")
+			return p, access.ErrBadRequest.Because("the parameter `after` must be the value of `next` from an earlier page")
 		}
 	}
 	return p, nil

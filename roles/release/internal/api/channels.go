@@ -126,7 +126,8 @@ func (a api) checkSettings(in model.ChannelRequest) error {
 	for i, name := range *in.Publishers {
 		switch {
 		case !slices.Contains(a.Publishers, name):
-			return model.ErrChannel.Because("this daemon has no publisher %.80q; it has: %s", name, cmp.Or(strings.Join(a.Publishers, ", "), "none")).
+			return model.ErrChannel.Because("this daemon has no publisher named %.80q; its publishers are: %s",
+				name, cmp.Or(strings.Join(a.Publishers, ", "), "none")).
 				Hinted("publishers are defined under release.publishers in the configuration of every daemon")
 		case slices.Contains((*in.Publishers)[:i], name):
 			return model.ErrChannel.Because("publisher %s is named twice", name)
@@ -154,7 +155,7 @@ func (a api) checkPublishers(ctx context.Context, names []string) error {
 }
 
 func inFlight(c model.Channel) error {
-	return model.ErrInFlight.Because("channel %s/%s has promotion %s in flight", c.Project, c.Name, c.InFlight).
+	return model.ErrInFlight.Because("channel %s/%s has promotion %s in progress", c.Project, c.Name, c.InFlight).
 		Hinted("wait for it or cancel it; see: forgeyard release show %s", c.InFlight)
 }
 

@@ -81,7 +81,7 @@ func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	after, asked := int64(math.MinInt64), r.URL.Query()
 	if text := asked.Get("after"); text != "" {
 		if after, err = strconv.ParseInt(text, 10, 64); err != nil {
-			return 0, nil, access.ErrBadRequest.Because("after must be empty, or the value of next from the previous response")
+			return 0, nil, access.ErrBadRequest.Because("the parameter `after` must be empty, or the value of `next` from the previous response")
 		}
 	}
 	type row struct {
@@ -125,7 +125,7 @@ func pruneRule(in model.PruneRequest) (keep int, age time.Duration, err error) {
 	}
 	if in.Keep != nil {
 		if keep = *in.Keep; keep < 0 {
-			return 0, 0, access.ErrBadRequest.Because("keep must not be negative")
+			return 0, 0, access.ErrBadRequest.Because("the field `keep` must not be negative")
 		}
 	}
 	if in.OlderThan != "" {

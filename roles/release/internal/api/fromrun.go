@@ -36,7 +36,7 @@ func (o output) String() string { return o.Job + "/" + o.Name }
 func (a api) copyRun(ctx context.Context, run string, picks []model.Selection) (files []model.File, err error) {
 	// Without this check, whoever may create releases could publish the artifacts of any run.
 	if !access.CallerOf(ctx).May(access.RunRead) {
-		return nil, model.ErrRun.Because("a release from a run also needs the permission %s", access.RunRead).Hinted("use a token that has it")
+		return nil, model.ErrRun.Because("creating a release from a run also needs the permission %s", access.RunRead).Hinted("use a token that has it")
 	}
 	outputs, err := a.outputsOf(ctx, run)
 	if err == nil && len(picks) > 0 {

@@ -33,7 +33,7 @@ func (a api) checkGate(ctx context.Context, n channelName, after string) (string
 		return "", err
 	}
 	if project != n.project {
-		return "", model.ErrChannel.Because("a gate compares versions, so its environment must be of the project %s", n.project)
+		return "", model.ErrChannel.Because("a gate compares versions, so the gate's environment must belong to the project %s", n.project)
 	}
 	var follows []string
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
@@ -45,7 +45,8 @@ func (a api) checkGate(ctx context.Context, n channelName, after string) (string
 	case len(follows) == 0:
 		return "", model.ErrChannel.Because("there is no environment %s", after).Hinted("--after takes an environment, not a channel; see: forgeyard env list")
 	case follows[0] == n.String():
-		return "", model.ErrChannel.Because("the environment %s follows the channel %s, so it cannot be its gate: no new version could reach it first",
+		return "", model.ErrChannel.Because("the environment %s follows the channel %s, "+
+			"so it cannot be that channel's gate: a new version could never reach the environment before the channel",
 			after, n).
 			Hinted("let that environment follow a channel of its own")
 	}

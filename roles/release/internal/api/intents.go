@@ -42,7 +42,7 @@ func (a api) promote(w http.ResponseWriter, r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	if _, err := ulid.ParseStrict(in.Overwrite); err != nil && in.Overwrite != "" {
-		return 0, nil, access.ErrBadRequest.Because("overwrite must be the id of the promotion that the publisher's channel pointer refers to")
+		return 0, nil, access.ErrBadRequest.Because("the field `overwrite` must be the id of the promotion that the publisher's channel pointer refers to")
 	}
 	request := in.Version + " " + in.Overwrite
 	if in.Expect != nil {
@@ -105,7 +105,8 @@ func (a api) rollback(_ http.ResponseWriter, r *http.Request) (int, any, error) 
 }
 
 func moved(c model.Channel, expected string) error {
-	return model.ErrMoved.Because("channel %s/%s has %s, not %.140s", c.Project, c.Name, cmp.Or(c.Version, "no release"), cmp.Or(expected, "no release")).
+	return model.ErrMoved.Because("channel %s/%s points to %s, not the expected %.140s",
+		c.Project, c.Name, cmp.Or(c.Version, "no release"), cmp.Or(expected, "no release")).
 		Hinted("see: forgeyard release history %s/%s", c.Project, c.Name)
 }
 

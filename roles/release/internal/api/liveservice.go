@@ -40,7 +40,7 @@ func (a api) liveService(ctx context.Context, project, environment string, withF
 		return live, nil
 	}
 	if !access.CallerOf(ctx).MayOn(access.ReleaseCreate, access.Project(project)) {
-		return nil, access.ErrDenied.Because("reading the service's file needs %s:%s", access.ReleaseCreate, project)
+		return nil, access.ErrDenied.Because("reading the service's file needs the permission %s:%s", access.ReleaseCreate, project)
 	}
 	digest, err := artifact.ParseDigest(row.File.Digest)
 	if err != nil {

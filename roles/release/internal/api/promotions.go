@@ -85,7 +85,7 @@ func (a api) promotion(ctx context.Context, given string) (model.Promotion, erro
 	case 0:
 		return model.Promotion{}, access.ErrNotFound.Because("no promotion %.64q", given).Hinted("list them with: forgeyard release history PROJECT/CHANNEL")
 	case 2:
-		return model.Promotion{}, access.ErrBadRequest.Because("several promotions start with %q", given).Hinted("give more of the id")
+		return model.Promotion{}, access.ErrBadRequest.Because("several promotion ids start with %q", given).Hinted("give more of the id")
 	}
 	p, err := found[0].item, error(nil)
 	p.Meta = meta("Promotion")

@@ -92,7 +92,7 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.
 			err = errors.New(err.Error())
 		}
 		if err != nil {
-			return fmt.Errorf("check whether it was delivered: %w", err)
+			return fmt.Errorf("check whether the notification was delivered: %w", err)
 		}
 		if received {
 			return nil

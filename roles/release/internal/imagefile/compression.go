@@ -58,7 +58,7 @@ func decompress(in *bufio.Reader) (io.ReadCloser, error) {
 		}
 		return z.IOReadCloser(), nil
 	default:
-		return nil, fmt.Errorf("it is compressed with %s; unpack it first, or use gzip, zstd or bzip2", suffix[1:])
+		return nil, fmt.Errorf("the archive is compressed with %s; unpack it first, or use gzip, zstd or bzip2", suffix[1:])
 	}
 }
 

@@ -24,7 +24,7 @@ import (
 type Put func(io.Reader) (model.File, error)
 
 // ErrNoImage is wrapped by the errors that an invalid archive causes.
-var ErrNoImage = errors.New("it is not what podman save or docker save writes")
+var ErrNoImage = errors.New("the file is not an archive written by podman save or docker save")
 
 const (
 	maxManifest   = 1 << 20
@@ -90,7 +90,7 @@ func read(archive io.Reader, put Put) (entries map[string]entry, manifest []byte
 		}
 		switch name := path.Clean(h.Name); {
 		case count > 4*model.MaxFiles:
-			err = errors.New("it has too many files")
+			err = errors.New("the archive has too many files")
 		case h.Typeflag == tar.TypeSymlink:
 			entries[name] = entry{link: path.Join(path.Dir(name), h.Linkname)}
 		case h.Typeflag == tar.TypeLink:
@@ -153,7 +153,7 @@ func fromDocker(entries map[string]entry, manifest []byte) (p Platform, err erro
 	if err := json.Unmarshal(manifest, &images); err != nil {
 		return p, fmt.Errorf("%w: manifest.json: %w", ErrNoImage, err)
 	} else if len(images) != 1 {
-		return p, fmt.Errorf("%w for one image: it has %d", ErrNoImage, len(images))
+		return p, fmt.Errorf("%w for a single image: it contains %d images", ErrNoImage, len(images))
 	}
 	find := func(name string) entry {
 		e := entries[path.Clean(name)]

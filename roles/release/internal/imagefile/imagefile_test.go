@@ -79,7 +79,7 @@ func TestArchiveMayBeCompressedWithBzip2(t *testing.T) {
 func TestArchivesThatAreNotImagesAreRefused(t *testing.T) {
 	for want, text := range map[string][]byte{
 		"neither manifest.json": archive("bin/sh", "a file system, as podman export writes it"),
-		"it has 2":              archive("manifest.json", "[{},{}]"),
+		"it contains 2 images":  archive("manifest.json", "[{},{}]"),
 		`it lacks "gone.tar"`:   archive("c", "{}", "manifest.json", `[{"Config":"c","Layers":["gone.tar"]}]`),
 		"compressed with xz":    []byte("\xfd7zXZ\x00\x00"),
 		"compressed with zip":   []byte("PK\x03\x04"),

@@ -52,7 +52,7 @@ type layoutReader struct {
 	found     Platforms
 }
 
-var errIncomplete = errors.New("the layout is incomplete")
+var errIncomplete = errors.New("the OCI image layout is incomplete")
 
 // ReadPlatforms returns the images of a layout, without attestations and without the platforms that were not saved. It reads no layer.
 func ReadPlatforms(layout []model.File, read func(model.File) ([]byte, error)) (Platforms, error) {
@@ -61,7 +61,7 @@ func ReadPlatforms(layout []model.File, read func(model.File) ([]byte, error)) (
 		return nil, err
 	}
 	if len(r.found) == 0 {
-		return nil, errors.New("the layout has no complete image")
+		return nil, errors.New("the OCI image layout has no complete image")
 	}
 	return r.found, nil
 }
@@ -72,7 +72,7 @@ func (r *layoutReader) file(name string) (model.File, error) {
 	case i < 0:
 		return model.File{}, fmt.Errorf("%w: it lacks %.200q", errIncomplete, name)
 	case name != v1.ImageIndexFile && name != container.BlobPath(r.files[i].Digest.String()):
-		return model.File{}, fmt.Errorf("the layout is damaged: %.200q has the digest %s", name, r.files[i].Digest)
+		return model.File{}, fmt.Errorf("the OCI image layout is damaged: %.200q has the digest %s", name, r.files[i].Digest)
 	}
 	return r.files[i], nil
 }
@@ -133,7 +133,7 @@ func (r *layoutReader) addPlatform(manifest manifestOrIndex) (err error) {
 	}
 	diffIDs := p.config.RootFS.DiffIDs
 	if len(diffIDs) != len(manifest.Layers) {
-		return fmt.Errorf("the image's manifest has %d layers, and its configuration has %d", len(manifest.Layers), len(diffIDs))
+		return fmt.Errorf("the image's manifest has %d layers, but its configuration has %d", len(manifest.Layers), len(diffIDs))
 	}
 	for i, d := range manifest.Layers {
 		f, err := r.file(container.BlobPath(d.Digest))
@@ -142,13 +142,13 @@ func (r *layoutReader) addPlatform(manifest manifestOrIndex) (err error) {
 		}
 		diffID, err := artifact.ParseDigest(string(diffIDs[i]))
 		if err != nil {
-			return fmt.Errorf("the image's configuration: %w", err)
+			return fmt.Errorf("the image's configuration is invalid: %w", err)
 		}
 		layer := model.Layer{DiffID: diffID, Digest: f.Digest, Size: f.Size, MediaType: v1.MediaTypeImageLayer}
 		if layer.Digest != diffID {
 			suffix := compressionOfType(d.MediaType)
 			if suffix == "" {
-				return fmt.Errorf("the image is damaged: layer %d has the digest %s, and should have %s", i+1, f.Digest, diffID)
+				return fmt.Errorf("the image is damaged: layer %d has the digest %s, but should have %s", i+1, f.Digest, diffID)
 			}
 			layer.MediaType += suffix
 		}
@@ -158,7 +158,7 @@ func (r *layoutReader) addPlatform(manifest manifestOrIndex) (err error) {
 	if i < 0 {
 		r.found = append(r.found, p)
 	} else if r.found[i].configFile != p.configFile || !slices.Equal(r.found[i].Layers, p.Layers) {
-		return fmt.Errorf("the layout has several images for %.100q, and must have one", p.name())
+		return fmt.Errorf("the OCI image layout has several images for %.100q, but must have only one", p.name())
 	}
 	return nil
 }

@@ -104,7 +104,7 @@ func (c *candidates) news() (queue []func(*pgx.Batch)) {
 		case v.State == outcome.Open && p.WantsApproval:
 			add(promotionNewsSQL, p.message(model.ApprovalWanted, p.Action+" requested by "+p.RequestedBy), p.ID, p.ID)
 		case v.Overdue && !p.GateAnnounced:
-			add(promotionNewsSQL, p.message(model.GateHeld, "it waits for "+v.Why), p.ID, p.ID+gateSuffix)
+			add(promotionNewsSQL, p.message(model.GateHeld, "skipped, because it depends on "+v.Why), p.ID, p.ID+gateSuffix)
 		}
 	}
 	return queue

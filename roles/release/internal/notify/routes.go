@@ -66,7 +66,8 @@ func (n Notifier) test(w http.ResponseWriter, r *http.Request) (int, model.Notif
 	if len(l.Receivers) == 0 {
 		return 0, l, errNoReceiver.Because("this daemon has no receiver in notify.receivers")
 	} else if len(chosen) == 0 {
-		return 0, l, errNoReceiver.Because("this daemon has no receiver %.64q; it has: %s", in.Receiver, strings.Join(l.Receivers, ", "))
+		return 0, l, errNoReceiver.Because("this daemon has no notification receiver named %.64q; its receivers are: %s",
+			in.Receiver, strings.Join(l.Receivers, ", "))
 	}
 	access.Describe(r.Context(), "receiver/"+cmp.Or(in.Receiver, "*"), "")
 	message := model.Notification{

@@ -33,7 +33,7 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 	}
 	id, err := ulid.New(ulid.Now(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("agent: session id: %w", err)
+		return nil, fmt.Errorf("agent: generate a session id: %w", err)
 	}
 	return &Agent{cfg: cfg, session: id.String(), hurry: make(chan struct{})}, nil
 }

@@ -104,12 +104,12 @@ func (s *Sessions) handle(ctx context.Context, batch []inbound) {
 		s.log.Warn("the database refused a batch of agent messages; retrying for each agent separately", "messages", len(batch), "err", err)
 		for _, alone := range agents {
 			if err := s.apply(ctx, alone); err != nil {
-				s.log.Warn("messages of an agent were not handled", "agent", alone[0].from.agent, "messages", len(alone), "err", err)
+				s.log.Warn("messages from an agent could not be processed", "agent", alone[0].from.agent, "messages", len(alone), "err", err)
 			}
 		}
 		return
 	}
-	s.log.Warn("messages of agents were not handled", "agents", len(agents), "messages", len(batch), "err", err)
+	s.log.Warn("a batch of messages from agents could not be processed", "agents", len(agents), "messages", len(batch), "err", err)
 }
 
 // apply handles messages in one transaction and answers after it committed.

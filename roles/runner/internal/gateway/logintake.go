@@ -27,7 +27,7 @@ const (
 )
 
 // ErrLogFull (FY-LOG-004) means that an agent has sent more than MaxLog bytes of one log.
-var ErrLogFull = &access.Fault{Status: 413, Code: "FY-LOG-004", Message: "the log has reached its limit"}
+var ErrLogFull = &access.Fault{Status: 413, Code: "FY-LOG-004", Message: "the log has reached its size limit"}
 
 const logSQL = `
 SELECT log_bytes FROM forge.leases

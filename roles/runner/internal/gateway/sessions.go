@@ -233,7 +233,7 @@ func (s *Sessions) Serve(ctx context.Context, agent string, link wire.Link) erro
 	}
 	id, err := ulid.New(ulid.Now(), rand.Reader)
 	if err != nil {
-		return fmt.Errorf("agent %s: link id: %w", agent, err)
+		return fmt.Errorf("agent %s: generate a connection id: %w", agent, err)
 	}
 	l := newSession(s, agent, id.String(), link)
 	welcome, err := s.register(helloCtx, l, *m.Hello)

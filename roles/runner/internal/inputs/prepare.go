@@ -104,6 +104,6 @@ func (u *Unpacker) prepare(ctx context.Context, tree wantedTree) error {
 
 func (u *Unpacker) discard(stage string) {
 	if err := u.cfg.Remove(stage); err != nil {
-		u.cfg.Logger.Warn("unused trees or evicted caches could not be removed", "err", err)
+		u.cfg.Logger.Warn("unused source trees or evicted caches could not be removed", "err", err)
 	}
 }

@@ -61,7 +61,8 @@ func (m *Manager) keepCache(c heldCache, w *workspace.Workspace) error {
 	}
 	kept, err := m.cfg.Store.Put(c.item, bytes, c.memory, dir, w.Path(workspace.Stage))
 	if err == nil && !kept {
-		err = fmt.Errorf("there is no room for its %s on the disk or within the agent's --max-cache of %s", units.Bytes(bytes), units.Bytes(m.cfg.Space))
+		err = fmt.Errorf("there is no room for the cache (%s) on the disk or within the agent's --max-cache of %s",
+			units.Bytes(bytes), units.Bytes(m.cfg.Space))
 	}
 	return err
 }
@@ -70,7 +71,7 @@ func (m *Manager) keepCache(c heldCache, w *workspace.Workspace) error {
 func (m *Manager) keepLayers(c heldCache, w *workspace.Workspace) error {
 	if store, err := realDir(w.Path(workspace.Home), layers.Store, false); err == nil { // The directory exists only if Podman has run.
 		if err := m.cfg.Runtimes.TidyOwn(store, m.cfg.Retention()); err != nil {
-			m.cfg.Logger.Warn("old images could not be removed from a job's store", "err", err)
+			m.cfg.Logger.Warn("old images could not be removed from a job's layer store", "err", err)
 		}
 		if err := container.ForgetPlace(store); err != nil {
 			return err

@@ -155,7 +155,7 @@ func underlay(staged, dest string) (inputs []string, err error) {
 // rename requires.
 func realDir(base, rel string, create bool) (string, error) {
 	if !filepath.IsLocal(rel) || filepath.Clean(rel) == "." {
-		return "", errors.New("its path is not below the job's directories")
+		return "", errors.New("the cache's path is not inside the job's directories")
 	}
 	dir, shown := base, ""
 	for part := range strings.SplitSeq("./"+filepath.Clean(rel), "/") {

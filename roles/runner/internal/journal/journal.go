@@ -222,17 +222,17 @@ func (j *Journal) readHigh() (hasChecksum bool, err error) {
 		return true, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("agent high-water mark: %w", err)
+		return false, fmt.Errorf("read the agent's record of the highest epochs: %w", err)
 	}
 	line, hasChecksum, err := seal.Open(b)
 	if err == nil {
 		err = json.Unmarshal(line, &j.high)
 	}
 	if err == nil && j.high == nil { // The file contained JSON's null.
-		err = errors.New("it contains no epochs")
+		err = errors.New("the file contains no epochs")
 	}
 	if err != nil {
-		return hasChecksum, ErrDirDamaged.Wrap(err, "the agent's high-water mark %s is damaged", path)
+		return hasChecksum, ErrDirDamaged.Wrap(err, "the agent's record of the highest epochs, %s, is damaged", path)
 	}
 	return hasChecksum, nil
 }
@@ -346,10 +346,10 @@ func (j *Journal) Admit(role fsm.Role, m Watermark) (ok, newGeneration bool, err
 func (j *Journal) writeHigh() error {
 	b, err := json.Marshal(j.high)
 	if err != nil {
-		return fmt.Errorf("agent high-water mark: %w", err)
+		return fmt.Errorf("read the agent's record of the highest epochs: %w", err)
 	}
 	if err := atomicfile.WriteOwned(filepath.Join(j.dir, highWaterFile), seal.Add(b)); err != nil {
-		return fmt.Errorf("agent high-water mark: %w", err)
+		return fmt.Errorf("read the agent's record of the highest epochs: %w", err)
 	}
 	return nil
 }

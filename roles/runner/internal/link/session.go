@@ -153,7 +153,7 @@ func (s *session) handle(m wire.Message) error {
 	case m.Drain != nil:
 		s.leases.SetDraining(m.Drain.On)
 	case m.Goodbye != nil:
-		return fmt.Errorf("the daemon closed the link: %s", m.Goodbye.Reason)
+		return fmt.Errorf("the daemon closed the connection: %s", m.Goodbye.Reason)
 	}
 	return nil
 }

@@ -90,7 +90,7 @@ func (a *API) submitOnce(ctx context.Context, r request) (id string, created boo
 }
 
 var errDenied = &access.Fault{
-	Status: http.StatusForbidden, Code: "FY-AUTH-006", Message: "the caller lacks the permission",
+	Status: http.StatusForbidden, Code: "FY-AUTH-006", Message: "the caller lacks the required permission",
 	Hint: "leave cancel out, or get a token that has the permission",
 }
 

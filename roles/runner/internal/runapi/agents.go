@@ -135,7 +135,7 @@ func (a *API) change(act agentAction) func(http.ResponseWriter, *http.Request) e
 			return access.ErrNoAgent.Because("no agent %.64q", id)
 		}
 		if len(req.Reason) > wire.MaxReason || model.ValidateName("reason", "x"+req.Reason) != nil && req.Reason != "" {
-			return access.ErrBadRequest.Because("reason: it is longer than %d bytes or not printable", wire.MaxReason)
+			return access.ErrBadRequest.Because("reason: the text must be printable and at most %d bytes long", wire.MaxReason)
 		}
 		var n int64
 		err := a.cfg.Store.Batch(r.Context(), func(b *pgx.Batch) { b.Queue(act.sql, id, req.Reason).Exec(gateway.RowsAffected(&n)) })

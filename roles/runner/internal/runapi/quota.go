@@ -74,9 +74,9 @@ func (q *quota) admit(ctx context.Context, queue string, n int) error {
 	defer q.mu.Unlock()
 	switch {
 	case q.byQueue[queue]+n > q.limits.Queue:
-		return ErrQueueFull.Because("%d jobs wait in queue %s, and %d more would exceed its limit of %d", q.byQueue[queue], queue, n, q.limits.Queue)
+		return ErrQueueFull.Because("%d jobs are waiting in queue %s, and %d more would exceed its limit of %d", q.byQueue[queue], queue, n, q.limits.Queue)
 	case q.total+n > q.limits.Total:
-		return ErrQueueFull.Because("%d jobs wait in all queues, and %d more would exceed the limit of %d", q.total, n, q.limits.Total)
+		return ErrQueueFull.Because("%d jobs are waiting across all queues, and %d more would exceed the limit of %d", q.total, n, q.limits.Total)
 	}
 	return nil
 }

@@ -47,7 +47,8 @@ func (a *API) removeAgent(w http.ResponseWriter, r *http.Request) (int, model.Ag
 	var removed int64
 	err = a.cfg.Store.Batch(r.Context(), func(b *pgx.Batch) { query.Affected(b, &removed, removeAgentSQL, id, AgentSilence) })
 	if err == nil && removed == 0 {
-		err = errAgentInUse.Because("agent %s is %s and holds %d leases; only one that is away and holds none can be removed", id, doc.State, doc.Held)
+		err = errAgentInUse.Because("agent %s is %s and holds %d leases; an agent can be removed only when it is away and holds no leases",
+			id, doc.State, doc.Held)
 	}
 	return http.StatusOK, doc, err
 }

@@ -73,7 +73,7 @@ func replayed(ctx context.Context, db gateway.Database, r request) (id string, e
 // checkKey validates an idempotency key. The empty key means none and is valid.
 func checkKey(key string) error {
 	if len(key) > model.MaxIdempotencyKey || key != "" && model.ValidateName("idempotency key", key) != nil {
-		return ErrSpec.Because("the idempotency key is not 1 to %d printable bytes", model.MaxIdempotencyKey)
+		return ErrSpec.Because("the idempotency key must be 1 to %d printable bytes", model.MaxIdempotencyKey)
 	}
 	return nil
 }

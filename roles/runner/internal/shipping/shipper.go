@@ -94,7 +94,7 @@ func (sh *Shipper) begin(lease string, s *spool.Spool) {
 		switch err := sh.ship(lease, s); {
 		case err == nil:
 		case transfer.IsFinal(err):
-			sh.cfg.Logger.Warn("a log was refused; the rest of it is dropped", "lease", lease, "err", err)
+			sh.cfg.Logger.Warn("the upload of a job's log was refused, so the rest of that log is dropped", "lease", lease, "err", err)
 		case sh.life.Err() == nil:
 			sh.cfg.Logger.Warn("a log could not be stored in time; the rest of it is dropped", "lease", lease)
 		default: // Keep the spool file, so that the agent uploads it after a restart.

@@ -123,7 +123,7 @@ func (a API) available() error {
 	case err != nil:
 		return err
 	case !a.Runnable && view.Role(fsm.SourceCoordinator).Vacant():
-		return model.ErrNotAvailable.Because("no daemon runs the SourceCoordinator").Hinted("add it to the setting roles, or leave that setting out")
+		return model.ErrNotAvailable.Because("no daemon runs the SourceCoordinator role").Hinted("add it to the setting `roles`, or leave that setting out")
 	case !a.HasBlobs:
 		return model.ErrNotAvailable.Because("builds need an artifact store").Hinted("set cas.url in the configuration of every daemon")
 	}

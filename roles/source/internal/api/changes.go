@@ -54,7 +54,7 @@ func (a API) changes(_ http.ResponseWriter, r *http.Request) (_ int, doc model.C
 	}
 	f := a.Forges[forgeName]
 	if f == nil {
-		return 0, doc, model.ErrNoForge.Because("this daemon has no forge %s", forgeName)
+		return 0, doc, model.ErrNoForge.Because("this daemon has no forge named %s", forgeName)
 	}
 	remote, err := f.Remote(ctx, to.Repository)
 	var ends [2]git.Commit

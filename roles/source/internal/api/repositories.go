@@ -106,7 +106,8 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 		return 0, repo, err
 	}
 	if f == nil {
-		return 0, repo, model.ErrNoForge.Because("this daemon has no forge %.64q; it has: %s", in.Forge, cmp.Or(strings.Join(a.forgeNames(), ", "), "none"))
+		return 0, repo, model.ErrNoForge.Because("this daemon has no forge named %.64q; its forges are: %s",
+			in.Forge, cmp.Or(strings.Join(a.forgeNames(), ", "), "none"))
 	}
 	if f.API != nil && strings.Count(in.Name, "/") != 1 {
 		return 0, repo, model.ErrInvalid.Because("%s is not OWNER/NAME", in.Name).Hinted("write it as the forge does, like acme/shop")
@@ -157,7 +158,7 @@ func (a API) refuseOtherSpelling(ctx context.Context, f *forge.Forge, name strin
 	all, err := a.repositories(ctx, "")
 	for _, r := range all {
 		if r.Forge == f.Name && r.Name != name && strings.EqualFold(r.Name, name) {
-			return model.ErrExists.Because("the fleet builds %s already, as %s", name, r.Name).Hinted("write its name as %s", r.Name)
+			return model.ErrExists.Because("the fleet already builds %s under the name %s", name, r.Name).Hinted("write its name as %s", r.Name)
 		}
 	}
 	return err

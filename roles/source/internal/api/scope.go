@@ -63,7 +63,7 @@ func (a API) mayGrant(ctx context.Context, in model.RightsRequest) error {
 	for _, right := range *cmp.Or(in.Releases, &[]model.ReleaseRight{}) {
 		project := access.Project(right.Project)
 		if !who.MayOn(access.ReleaseCreate, project) || !who.MayOn(access.ReleasePromote, project+right.Channel) {
-			return model.ErrRight.Because("granting releases also needs the permissions %s and %s for %.80s",
+			return model.ErrRight.Because("granting the right to create releases also needs the permissions %s and %s for %.80s",
 				access.ReleaseCreate, access.ReleasePromote, strings.TrimSuffix(project+right.Channel, "/")).
 				Hinted("use a token that has them")
 		}

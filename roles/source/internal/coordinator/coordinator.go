@@ -188,7 +188,7 @@ func (c *Coordinator) forgeOf(r repository) (*forge.Forge, error) {
 	if f := c.Forges[r.Forge]; f != nil {
 		return f, nil
 	}
-	return nil, fmt.Errorf("the daemon that owns the SourceCoordinator has no forge %q in source.forges", r.Forge)
+	return nil, fmt.Errorf("the daemon that owns the SourceCoordinator role has no forge named %q in source.forges", r.Forge)
 }
 
 // as returns a context in which the repository is the caller, so that runs, releases and promotions are attributed to it.

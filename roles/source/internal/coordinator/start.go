@@ -41,7 +41,7 @@ func givesUp(err error, age time.Duration) bool {
 }
 
 // errInOrder pauses a build with a concurrency group at its first step, so that builds enter the group in order. The build loop decides when it continues.
-var errInOrder = errors.New("the build enters its concurrency group in order")
+var errInOrder = errors.New("the build is waiting for its turn to enter its concurrency group")
 
 func (c *Coordinator) start(ctx, calls context.Context, g cluster.RoleGuard, b build) (err error) {
 	if b.HasPlan { // An earlier attempt may already have submitted the run.

@@ -79,7 +79,7 @@ func (g *Git) Usable(ctx context.Context) error {
 	case ctx.Err() != nil: // A timeout does not mean that git is too old.
 		return nil
 	case tooOld.Match(version):
-		err = fmt.Errorf("%.40s is older than %s", bytes.TrimSpace(version), LeastVersion)
+		err = fmt.Errorf("%.40s is older than the minimum version %s", bytes.TrimSpace(version), LeastVersion)
 	}
 	g.usable.Store(err == nil)
 	return err
@@ -234,7 +234,7 @@ func (c command) stream(ctx context.Context, read func(io.Reader) error) error {
 	return readErr
 }
 
-var errTooMuch = errors.New("git's output is too large")
+var errTooMuch = errors.New("git's output exceeds the size limit")
 
 // output runs the command and returns what it printed.
 func (c command) output(ctx context.Context) (text []byte, err error) {

@@ -79,7 +79,7 @@ func (m *Mirror) write(ctx context.Context, change func(context.Context) error) 
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, fetchTimeout, fmt.Errorf("not finished within %s", fetchTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, fetchTimeout, fmt.Errorf("the fetch did not finish within %s", fetchTimeout))
 	defer cancel()
 	return change(ctx)
 }

@@ -116,7 +116,7 @@ func (r *Refs) parse(listing string) error {
 	return nil
 }
 
-var errNotSmart = errors.New("not an answer of Git's smart HTTP protocol")
+var errNotSmart = errors.New("the response does not follow Git's smart HTTP protocol")
 
 // advertisement asks an HTTP server for its refs, and returns them as ls-remote prints them.
 func (g *Git) advertisement(ctx context.Context, r Remote) ([]byte, error) {

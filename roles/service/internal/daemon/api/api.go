@@ -129,7 +129,7 @@ func (a API) available() error {
 	case err != nil:
 		return err
 	case !a.Runnable && view.Role(fsm.DeploymentCoordinator).Vacant():
-		return model.ErrNotAvailable.Because("no daemon runs the DeploymentCoordinator").Hinted("add it to the setting roles, or leave that setting out")
+		return model.ErrNotAvailable.Because("no daemon runs the DeploymentCoordinator role").Hinted("add it to the setting `roles`, or leave that setting out")
 	case a.Releases.Files == nil:
 		return record.ErrNoStore
 	}
@@ -157,7 +157,8 @@ func (a API) read(ctx context.Context, name string) (record.Snapshot, error) {
 func requireReadable(ctx context.Context, s record.Snapshot, except string) error {
 	for name := range s.Unreadable {
 		if name != except {
-			return model.ErrState.Because("this cannot be checked while %s cannot be read from the database", nameFor(ctx, name)).
+			return model.ErrState.Because("the request cannot be checked against the other environments, because %s cannot be read from the database",
+				nameFor(ctx, name)).
 				Hinted("see: forgeyard cluster doctor")
 		}
 	}

@@ -47,7 +47,7 @@ func (a API) cancelTask(_ http.ResponseWriter, r *http.Request) (int, model.Comm
 	if open := p.OpenStart(task); open != nil {
 		return a.cancel(r, p, open.ID)
 	}
-	return 0, model.Command{}, model.ErrState.Because("no task %s is running in %s", task, p.Name).Hinted("see: forgeyard env tasks %s", p.Name)
+	return 0, model.Command{}, model.ErrState.Because("no task named %s is running in %s", task, p.Name).Hinted("see: forgeyard env tasks %s", p.Name)
 }
 
 // cancel answers once the host has begun to stop the command, or if the command has ended.

@@ -256,8 +256,9 @@ func (a API) removeCertificate(_ http.ResponseWriter, r *http.Request) (_ int, l
 	for _, e := range s.Environments {
 		for _, d := range (place{e, s}).judged().DomainStates() {
 			if wide := model.Wildcard(d.Name); usesOwn(d, name) && (wide == name || !stored(wide) || !access.CallerOf(ctx).May(access.EnvManage)) {
-				return 0, list, model.ErrState.Because("%s of %s has no other certificate", d.Name, nameFor(ctx, e.Name)).
-					Hinted("first take it out of the domains, or change their tls")
+				return 0, list, model.ErrState.Because("the domain %s of %s has no other certificate, so this one cannot be removed",
+					d.Name, nameFor(ctx, e.Name)).
+					Hinted("first remove the domain from the environment, or change the environment's `tls` setting")
 			}
 		}
 	}

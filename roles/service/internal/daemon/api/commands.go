@@ -136,7 +136,8 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 			return "", errNoBackup(p.Name)
 		}
 		if _, has := p.Tasks()[task]; !has {
-			return "", access.ErrNotFound.Because("%s has no task %s", p.Served.Revision.Version, task).Hinted("list them with: forgeyard env tasks %s", p.Name)
+			return "", access.ErrNotFound.Because("version %s has no task named %s", p.Served.Revision.Version, task).
+				Hinted("list them with: forgeyard env tasks %s", p.Name)
 		}
 		if err := p.refuseLostHome(); err != nil && task != model.BackupAcceptTask {
 			return "", err
@@ -209,7 +210,7 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 		case len(able) == 0:
 			return "", model.ErrState.Because("%s", p.Incapable(present, p.CommandNeeds("")))
 		case len(others) >= maxExecs:
-			return "", model.ErrState.Because("%s runs %d commands already", p.Name, maxExecs).
+			return "", model.ErrState.Because("%s already runs %d commands, which is the limit", p.Name, maxExecs).
 				Hinted("list them with: forgeyard env tasks %s --all; end one with: forgeyard env tasks %[1]s --cancel ID", p.Name)
 		}
 		if in.Host != "" {

@@ -208,7 +208,7 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 		return nil
 	}
 	if !who.MayOn(access.EnvExec, settings.Name) {
-		return access.ErrDenied.Because("a change of backup also needs the permission %s for %s", access.EnvExec, settings.Name)
+		return access.ErrDenied.Because("changing the setting `backup` also needs the permission %s for %s", access.EnvExec, settings.Name)
 	}
 	if settings.Backup == nil || old.Served == nil {
 		return nil

@@ -123,7 +123,7 @@ func checkPorts(ctx context.Context, s record.Snapshot, settings model.Settings)
 		ports, named := wire.PortsOf(h), len(settings.Domains) > 0
 		clash := func(listener, listen, namer string) error {
 			return model.ErrDomain.Because("on %s, the listen address %s of %s uses a port that the domains of %s need", h.Name, listen, listener, namer).
-				Hinted("choose another listen, or replace it by domains; the old port is closed by the next deployment")
+				Hinted("choose another `listen` address, or use `domains` instead; the old port is closed by the next deployment")
 		}
 		if named && ports.Takes(settings.Listen) {
 			return clash(settings.Name, settings.Listen, settings.Name)

@@ -222,7 +222,8 @@ func (a API) delete(_ http.ResponseWriter, r *http.Request) (int, model.Environm
 	access.Describe(r.Context(), "environment/"+doc.Name, "")
 	tag, err := a.Store.Exec(r.Context(), deleteSQL, doc.Name)
 	if err == nil && tag.RowsAffected() == 0 {
-		err = model.ErrState.Because("%s runs a service, or has a rollout in flight", doc.Name).Hinted("stop it first: forgeyard env stop %s --wait", doc.Name)
+		err = model.ErrState.Because("%s still runs a service, or has a rollout in progress", doc.Name).
+			Hinted("stop it first: forgeyard env stop %s --wait", doc.Name)
 	}
 	a.Bus.Notify(events.Rollouts)
 	return http.StatusOK, doc, err

@@ -27,7 +27,7 @@ func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, erro
 	query, lines, err := logQuery(r)
 	after := store.Text(r.URL.Query().Get("after"), 64)
 	if after != "" && only == "" {
-		err = model.ErrInvalid.Because("after: each host has its own position in the log, so give the parameter host too")
+		err = model.ErrInvalid.Because("after: each host has its own position in the log, so give the parameter `host` too")
 	}
 	if err != nil {
 		return 0, logs, err
@@ -41,7 +41,7 @@ func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, erro
 		return !reported || report.Left || only != "" && h.Name != only
 	})
 	if only != "" && len(hosts) == 0 {
-		return 0, logs, model.ErrNoHost.Because("no host %.80s has run %s", only, p.Name)
+		return 0, logs, model.ErrNoHost.Because("no host named %.80s has run %s", only, p.Name)
 	}
 	if query != nil && only == "" { // each host has its own cursor, so this only lists the hosts
 		logs.Hosts = make([]model.HostLog, len(hosts))

@@ -92,7 +92,7 @@ func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, mode
 	}
 	access.Describe(r.Context(), "environment/"+p.Name, in.Reason)
 	if !p.Settings.Public() {
-		return 0, model.Environment{}, model.ErrState.Because("%s has neither domains nor listen, so it has no visitors", p.Name).
+		return 0, model.Environment{}, model.ErrState.Because("%s sets neither `domains` nor `listen`, so it has no visitors", p.Name).
 			Hinted("to stop its processes: forgeyard env stop %s", p.Name)
 	}
 	if err := a.checkEnforceable(r.Context(), p.Settings, wire.CanRules, "maintenance of an environment"); err != nil {

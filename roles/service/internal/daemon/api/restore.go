@@ -92,7 +92,7 @@ func (a API) move(w http.ResponseWriter, r *http.Request) (int, model.Rollout, e
 			err = model.ErrState.Because("%s is not running, or has no data host (home) to move from", p.Name).
 				Hinted("start it first: forgeyard env deploy %s", p.Name)
 		case in.To == p.Home.Host:
-			err = model.ErrState.Because("%s is the home of %s already", in.To, p.Name).Hinted("see: forgeyard env status %s", p.Name)
+			err = model.ErrState.Because("%s already holds the data of %s", in.To, p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		default:
 			return a.restoreRequest(ctx, p, "", record.Restore{Action: model.Move, To: in.To, Of: p.Name, Backup: *source.Settings.Backup})
 		}
@@ -126,7 +126,7 @@ func (p place) firstVersionFrom(source place) string {
 }
 
 func errNoBackup(environment string) error {
-	return model.ErrNoBackup.Because("%s has no backup", environment)
+	return model.ErrNoBackup.Because("%s has no backup configured", environment)
 }
 
 // mayChangeHome refuses to change the home host while a rollout is in progress, or if the environment cannot have a home.
@@ -143,7 +143,7 @@ func (a API) mayChangeHome(p place, what string) error {
 	// A running rollout blocks the change, unless it is only the automatic restart after a dependency's address has changed. That restart just delays it.
 	case p.Running != nil && p.Running.RequestedBy != record.ByAddress,
 		slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool { return r.Restore != nil }):
-		return model.ErrState.Because("%s has a rollout in flight", p.Name).Hinted("wait for it, or: forgeyard env abort %s", p.Name)
+		return model.ErrState.Because("%s has a rollout in progress", p.Name).Hinted("wait for it, or: forgeyard env abort %s", p.Name)
 	}
 	return nil
 }
@@ -157,13 +157,13 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 	var revision model.Revision
 	switch {
 	case version != "" && !access.CallerOf(ctx).MayOn(access.EnvDeploy, p.Name):
-		err = access.ErrDenied.Because("starting another version also needs the permission %s", access.EnvDeploy)
+		err = access.ErrDenied.Because("restoring with a different version also needs the permission %s", access.EnvDeploy)
 	case version != "":
 		revision, err = a.Releases.Revision(ctx, p.Settings, version)
 		revision, request.Overlay = p.Complete(revision)
 		request.Revision, request.Selector = &revision, p.Settings.Hosts
 	case p.Served == nil:
-		err = model.ErrState.Because("%s has never run, so a version must be named", p.Name).
+		err = model.ErrState.Because("%s has never run, so you must name the version to start", p.Name).
 			Hinted("add --version; see: forgeyard release list %s", p.Settings.Project())
 	default:
 		revision = p.Served.Revision
@@ -204,7 +204,7 @@ func (p place) lacksAddress(host, ip string) bool {
 // refuseAbandoned returns an error while the home host serves a version other than the live one, because it gave up on a failed rollback.
 func (p place) refuseAbandoned() error {
 	if r := p.Reports[p.Home.Host]; p.judged().HomeGaveUp() {
-		return model.ErrState.Because("%s could not start %s, and serves %s", p.Home.Host, p.Live.Revision.Version, r.Version).
+		return model.ErrState.Because("%s could not start %s, and still serves %s", p.Home.Host, p.Live.Revision.Version, r.Version).
 			Hinted("keep that version first: forgeyard env rollback %s --to %s", p.Name, r.Version)
 	}
 	return nil
@@ -215,7 +215,7 @@ func (p place) refuseAbandoned() error {
 func (p place) chooseTarget(named string, labels []string) (string, error) {
 	hosts := slices.Concat(p.Select(labels))
 	if named == "" && len(hosts) != 1 {
-		return "", model.ErrState.Because("%s has no data host (home), and %d hosts have its labels", p.Name, len(hosts)).Hinted("name one with --to")
+		return "", model.ErrState.Because("%s has no data host (home), and %d hosts match its labels", p.Name, len(hosts)).Hinted("name one with --to")
 	}
 	target := cmp.Or(named, append(hosts, "")[0])
 	if !slices.ContainsFunc(p.Hosts, func(h model.Host) bool { return h.Name == target }) {
@@ -251,7 +251,7 @@ func (a API) setHome(w http.ResponseWriter, r *http.Request) (int, model.Environ
 		return 0, model.Environment{}, err
 	}
 	if host := p.Host(in.Host); !host.Carries(p.Settings.Hosts) && (p.Live == nil || !host.Carries(p.Live.Selector)) {
-		return 0, model.Environment{}, model.ErrState.Because("there is no host %s with the labels of %s", in.Host, p.Name).
+		return 0, model.Environment{}, model.ErrState.Because("no host named %s has the labels that %s selects", in.Host, p.Name).
 			Hinted("add the labels first: forgeyard host label %s %s", in.Host, labelWords(p.Settings.Hosts))
 	}
 	if err := a.mayChangeHome(p, "a home"); err != nil {

@@ -33,7 +33,7 @@ func (a API) request(action model.Action, build builder) http.Handler {
 			return 0, model.Rollout{}, err
 		}
 		if in.Absent != nil && *in.Absent < 0 {
-			return 0, model.Rollout{}, model.ErrInvalid.Because("absent must be 0 or more")
+			return 0, model.Rollout{}, model.ErrInvalid.Because("the field `absent` must be 0 or more")
 		}
 		return a.requestOnce(r, fmt.Sprintf("%s %s %s", action, nameOf(r), in.Version), in, build)
 	})
@@ -117,7 +117,8 @@ func (p place) refuseHold() error {
 	if host == "" {
 		return nil
 	}
-	return model.ErrState.Because("%s runs %s, which the database lacks", host, cmp.Or(p.Reports[host].Version, "nothing")).
+	return model.ErrState.Because("%s runs %s, which the database lacks: the fleet has no record of that rollout",
+		host, cmp.Or(p.Reports[host].Version, "nothing")).
 		Hinted("choose what is to run: forgeyard env deploy %s VERSION", p.Name)
 }
 
@@ -129,20 +130,22 @@ func (p place) version(given string) (string, error) {
 	if given == "" && p.Served != nil {
 		for _, r := range p.Open() { // deploying the live version would undo or supersede that rollout
 			if v := r.Revision.Version; v != "" && v != p.Served.Revision.Version {
-				return "", model.ErrState.Because("%s has a rollout of %s in flight, so a version must be named", p.Name, v).
+				return "", model.ErrState.Because("%s has a rollout of %s in progress, so you must name the version to deploy", p.Name, v).
 					Hinted("wait for it, or: forgeyard env deploy %s %s", p.Name, v)
 			}
 		}
 		return p.Served.Revision.Version, nil
 	}
 	if given == "" && p.Publication.RolledBack {
-		return "", model.ErrState.Because("%s is not running, and its channel has %s, which was rolled back, so a version must be named", p.Name, p.Published).
+		return "", model.ErrState.Because("%s is not running, and its channel points to %s, which was rolled back, so you must name the version to deploy",
+			p.Name, p.Published).
 			Hinted("see: forgeyard env history %s", p.Name)
 	}
 	if version := cmp.Or(given, p.Published); version != "" {
 		return version, nil
 	}
-	return "", model.ErrState.Because("%s is not running, so a version must be named", p.Name).Hinted("see: forgeyard release list %s", p.Settings.Project())
+	return "", model.ErrState.Because("%s is not running, so you must name the version to deploy", p.Name).
+		Hinted("see: forgeyard release list %s", p.Settings.Project())
 }
 
 func (a API) deploy(ctx context.Context, p place, given string) (record.Request, error) {

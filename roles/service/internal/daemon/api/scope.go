@@ -47,7 +47,8 @@ func (a API) maySet(ctx context.Context, settings model.Settings) error {
 		return nil
 	}
 	if settings.Follow != "" && !who.MayOn(access.EnvDeploy, settings.Name) {
-		return access.ErrDenied.Because("the setting follow deploys automatically, so it also needs the permission %s for %s", access.EnvDeploy, settings.Name)
+		return access.ErrDenied.Because("the setting `follow` deploys automatically, so it also needs the permission %s for %s",
+			access.EnvDeploy, settings.Name)
 	}
 	s, err := a.read(ctx, "")
 	if err != nil || slices.ContainsFunc(s.Environments, func(e *record.Environment) bool {

@@ -70,7 +70,8 @@ func (a API) rawInput(_ http.ResponseWriter, r *http.Request) (int, model.Comman
 		return 0, model.CommandInputProgress{}, err
 	}
 	if r.ContentLength < 1 || r.ContentLength > model.MaxTransfer {
-		return 0, model.CommandInputProgress{}, model.ErrInvalid.Because("send 1 to %d bytes, with a Content-Length", model.MaxTransfer)
+		return 0, model.CommandInputProgress{}, model.ErrInvalid.Because("the request body must have 1 to %d bytes and a Content-Length header",
+			model.MaxTransfer)
 	}
 	answer := wire.Transferred{Offset: int64(offset)}
 	err = a.transfer(r, wire.Transfer{Offset: int64(offset), Size: r.ContentLength}, func(keeper io.ReadWriter) error {

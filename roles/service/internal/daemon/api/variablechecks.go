@@ -38,7 +38,7 @@ func (p place) checkSecretVariables(who access.Caller, in model.VariableRequest)
 			return model.ErrInvalid.Because("%s belongs to the backup of %s, and must not reach the service", name, p.Name).
 				Hinted("choose another name, or name the backup's secret BACKUP_%s", model.ResticVariable(name))
 		case isNew && p.Settings.Access != nil && p.Settings.Access.PasswordSecret == name:
-			return model.ErrInvalid.Because("%s is the password of the site", name).
+			return model.ErrInvalid.Because("the secret %s holds the password of the site", name).
 				Hinted("choose another name, or change the password with: forgeyard secret set %s --env %s", name, p.Name)
 		case isNew && value == "":
 			return model.ErrInvalid.Because("the value of %s is empty", name).Hinted("check the command that should have produced the value")
@@ -110,7 +110,8 @@ func (p place) checkVariablesFit(in model.VariableRequest) error {
 // failed, it would roll back to an unproven revision. The watch period of a plain restart does not count, because a restart introduces no revision.
 func (p place) refuseBusy(endWatch bool) error {
 	if open := p.Open(); len(open) > 0 {
-		return model.ErrBusy.Because("the %s by %s is in progress", strings.TrimSpace(string(open[0].Action)+" "+open[0].Revision.Version), open[0].RequestedBy)
+		return model.ErrBusy.Because("the %s requested by %s is still in progress",
+			strings.TrimSpace(string(open[0].Action)+" "+open[0].Revision.Version), open[0].RequestedBy)
 	}
 	live := p.Live
 	if !p.Serves() || live.Progress.Prior == "" || live.Irreversible {
@@ -128,7 +129,7 @@ func (p place) refuseBusy(endWatch bool) error {
 		watched = watched || r.Watching
 	}
 	if watched && !endWatch && (live.Action != model.Restart || live.VariableChange != nil) {
-		return model.ErrBusy.Because("the last rollout is still in its watch period of %s; --end-watch ends that early", live.Policy.WatchTime())
+		return model.ErrBusy.Because("the last rollout is still in its watch period of %s; --end-watch ends the period early", live.Policy.WatchTime())
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 		entry.Busy(stalledAfter)
 		busy, err := x.exchange(ctx)
 		if err != nil && ctx.Err() == nil {
-			actors.Report(ctx, fmt.Errorf("exchange the hosts' reports and orders: %w", err))
+			actors.Report(ctx, fmt.Errorf("exchange the hosts' reports and desired state: %w", err))
 			x.dropLinksInOutage()
 			wake = nil // After a failure, ignore wake-ups and retry only when the timer fires.
 		} else {
@@ -261,7 +261,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	x.withheld = nil
 	if len(unreadable) > 0 {
 		name := slices.Min(slices.Collect(maps.Keys(unreadable)))
-		x.withheld = fmt.Errorf("send the orders of %s: %w", name, unreadable[name])
+		x.withheld = fmt.Errorf("send the desired state of %s: %w", name, unreadable[name])
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -197,7 +197,7 @@ func (f *Front) watch(p *child) {
 		if err == nil || started {
 			return
 		}
-		f.log.Error("the public ports are not served", "err", err)
+		f.log.Error("the proxy is not serving the public ports", "err", err)
 	}
 }
 

@@ -300,7 +300,8 @@ func (d *decision) judgeWatch() {
 	}
 	switch {
 	case why != "" && w.prior == nil:
-		d.log.Warn("the new revision failed in its watch period, with no earlier one to switch back to", "version", u.Revision.Version, "why", why)
+		d.log.Warn("the new revision failed while it was monitored after the rollout, and there is no earlier revision to switch back to",
+			"version", u.Revision.Version, "why", why)
 		d.WatchFailure = why
 		d.endWatch()
 	case why != "":

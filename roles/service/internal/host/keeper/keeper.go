@@ -70,9 +70,9 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, net.ErrClosed):
-			return fmt.Errorf("the keeper's socket: %w", err)
+			return fmt.Errorf("accept connections on the keeper's socket: %w", err)
 		default: // Other errors, such as running out of file descriptors, must not stop the services.
-			cfg.Logger.Warn("cannot accept the link's connection", "err", err)
+			cfg.Logger.Warn("cannot accept a connection from the host's link process", "err", err)
 			_ = backoff.Sleep(ctx, time.Second) // after a cancellation, the next Accept fails and stops the loop
 		}
 	}

@@ -34,7 +34,7 @@ func (r replacer) run(ctx context.Context, requests <-chan os.Signal) {
 			return
 		case <-requests:
 		}
-		r.log.Info("the keeper replaces its binary once no rollout, watch or command runs")
+		r.log.Info("the keeper will replace its binary once no rollout, watch period or command is in progress")
 		err := r.succession.CheckSuccessor(ctx)
 		for err == nil {
 			if err = r.tryToReplace(ctx); errors.Is(err, ErrBusy) {

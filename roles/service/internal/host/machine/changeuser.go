@@ -128,7 +128,7 @@ func (r userRecord) refusal(account, namespace bool) error {
 func lookUp(name string) (owner, error) {
 	known, err := user.Lookup(name)
 	if err != nil {
-		return owner{}, fmt.Errorf("this host has no account %s", name)
+		return owner{}, fmt.Errorf("this host has no user account named %s", name)
 	}
 	uid, _ := strconv.ParseUint(known.Uid, 10, 32) // user and group ids are always numeric on Linux
 	gid, _ := strconv.ParseUint(known.Gid, 10, 32)

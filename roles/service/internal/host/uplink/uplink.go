@@ -135,7 +135,7 @@ func (l *Link) Forget(environment string) {
 }
 
 // ErrLost means that the daemon's answer did not arrive, or was interrupted.
-var ErrLost = errors.New("the link to the daemon broke")
+var ErrLost = errors.New("the connection to the daemon was lost")
 
 // Fetch waits until a link process is connected, asks it to download a file, and returns its answer.
 func (l *Link) Fetch(ctx context.Context, f wire.Fetch) (Delivery, error) {

@@ -46,7 +46,7 @@ func (a *attempt) handleError(w http.ResponseWriter, _ *http.Request, err error)
 		a.err = err
 		return
 	}
-	a.exchange.Note("502 for an upgrade of the protocol: " + err.Error())
+	a.exchange.Note("answered 502 to a protocol upgrade request: " + err.Error())
 	w.WriteHeader(http.StatusBadGateway)
 }
 
