@@ -55,7 +55,7 @@ func Command(build string) *cobra.Command {
 			cfg.Logger = slog.New(charm.NewWithOptions(lines, charm.Options{ReportTimestamp: true, TimeFormat: time.RFC3339Nano}))
 			defer hangup.Handle(cfg.Logger, shutDown)()
 			exit := watchdog.Exit(func(code int, reason string) {
-				cfg.Logger.Error("ending this process", "reason", reason, "exit", code)
+				cfg.Logger.Error("shutting down this process", "reason", reason, "exit", code)
 				lines.Flush(logBound)
 			})
 			watch := watchdog.Arm(ctx, cfg.Grace+stopBound, exit)

@@ -178,7 +178,7 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 		f.Note(sharedPasswordWarning, "an earlier --init")
 	}
 	if givenPassword != "" && givenPassword != r.Password() {
-		f.Note("the fleet's backup keeps its own password, and ignores the RESTIC_PASSWORD of %s", s.secrets)
+		f.Note("the fleet's backup keeps its own password, and ignores the RESTIC_PASSWORD in %s", s.secrets)
 	}
 	if warning := backups.StaleKeysWarning(saved, r); warning != "" {
 		f.Note("warning: %s", warning)
@@ -299,5 +299,5 @@ func (f *fleetApp) backUpFolder(ctx context.Context, succeeded, callsFleet bool)
 	if refusal := (*cluster.Error)(nil); errors.As(err, &refusal) {
 		advice = refusal.Hint
 	}
-	f.Note("warning: the fleet's backup may lack changes of this folder: %v; %s", err, advice)
+	f.Note("warning: the fleet's backup may lack changes made in this folder: %v; %s", err, advice)
 }

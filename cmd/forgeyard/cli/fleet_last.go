@@ -76,7 +76,7 @@ func (f *fleetApp) confirmAndDepart(ctx context.Context, in installer.Installer,
 	for _, loss := range departure.Losses {
 		lines = append(lines, "warning: "+loss)
 	}
-	if err := f.confirm(ctx, yes, strings.Join(lines, "\n"), "Stop the sites, and take the last backup?"); err != nil {
+	if err := f.confirm(ctx, yes, strings.Join(lines, "\n"), "Stop the sites, and take the final backup?"); err != nil {
 		return err
 	}
 	return move.Run(ctx, departure)
@@ -93,7 +93,7 @@ func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
 	// Always ask for confirmation, even if no successor is found, because a restore that is still running has left no snapshot yet.
 	successor, err := move.Successor(ctx)
 	if err != nil {
-		f.Note("warning: the repository cannot tell whether another server has restored this fleet: %v", err)
+		f.Note("warning: the backup repository cannot be read to check whether another server has restored this fleet: %v", err)
 	}
 	if move.Snapshot() != "" {
 		danger := "a new server may be restoring this fleet"

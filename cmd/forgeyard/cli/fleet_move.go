@@ -38,7 +38,7 @@ func (f *fleetApp) moveCommand() *cobra.Command {
 			}
 			for old := range addresses {
 				for _, file := range setup.FilesThatName(in.Folder, old) {
-					f.Note("warning: %s names %s; if it means this machine, correct it, and repeat the command", file, old)
+					f.Note("warning: the file %s still mentions %s; if that refers to the moved machine, correct the file, and repeat the command", file, old)
 				}
 			}
 			if err := in.Move(c.Context(), addresses); err != nil {

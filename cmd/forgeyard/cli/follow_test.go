@@ -108,7 +108,7 @@ func TestCtrlCLeavesTheRunRunning(t *testing.T) {
 	s.IO = shell.IO{In: strings.NewReader(""), Out: &s.out, Err: &s.err}
 	code := Run(ctx, s.IO, Deps{}, []string{"run", "submit", "--wait", "--endpoint", url, "--", "true"})
 	require.Equal(t, shell.ExitInterrupted, code)
-	require.Contains(t, s.err.String(), "still running: forgeyard run show 01JDVW0000000000000000RUN1\n")
+	require.Contains(t, s.err.String(), "the run is still in progress; see: forgeyard run show 01JDVW0000000000000000RUN1\n")
 }
 
 // stopAfter cancels after the given number of writes.

@@ -64,7 +64,7 @@ func (a *app) login(ctx context.Context, paste bool) error {
 		receive = a.codeFromPerson
 	}
 	if in.Code, err = receive(waiting, page.URL, oauth2.S256ChallengeFromVerifier(in.Verifier)); errors.Is(err, context.DeadlineExceeded) {
-		return &shell.Refusal{Message: "no sign-in within ten minutes", Hint: "try again; if the browser is on another machine, add --paste"}
+		return &shell.Refusal{Message: "the sign-in was not completed within ten minutes", Hint: "try again; if the browser is on another machine, add --paste"}
 	} else if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (a *app) login(ctx context.Context, paste bool) error {
 		return err
 	}
 	if cmp.Or(a.Shown.TokenFile, a.IO.Getenv("FORGEYARD_TOKEN_FILE"), a.IO.Getenv("FORGEYARD_TOKEN"), a.IO.Getenv("FORGEYARD_CERT")) != "" {
-		a.Note("a token or certificate is set, and commands prefer it to this login")
+		a.Note("a token or certificate is configured, and commands will use that instead of this login")
 	}
 	doc.Token = ""
 	return a.Print(shell.Result{Doc: doc, Names: []string{"session/" + doc.ID}, Draw: func(p *shell.Painter) {
@@ -94,7 +94,7 @@ func (a *app) codeFromPerson(ctx context.Context, page, challenge string) (strin
 	if err := a.showLink(page + "?challenge=" + challenge); err != nil {
 		return "", err
 	}
-	a.Note("then paste the code that it shows, and press Enter:")
+	a.Note("then paste the code that the page shows, and press Enter:")
 	return shell.UntilInterrupted(ctx, func() (string, error) {
 		line, _ := bufio.NewReader(a.IO.In).ReadString('\n') // The error is ignored, because the input may end without a newline.
 		if line = strings.TrimSpace(line); line == "" {

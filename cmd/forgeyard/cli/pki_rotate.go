@@ -210,7 +210,9 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 		return err
 	}
 	if !r.Switched {
-		return &shell.Refusal{Message: "the new authority does not sign yet", Hint: "first run: forgeyard pki rotate switch --dir " + render.Path(dir)}
+		return &shell.Refusal{
+			Message: "the new certificate authority does not sign certificates yet", Hint: "first run: forgeyard pki rotate switch --dir " + render.Path(dir),
+		}
 	}
 	req := admin.RotateRequest{Rotation: rotationOf(r), Retire: fsm.UnixMilli(r.From.NotAfter.UnixMilli()), Force: force}
 	doc, err := a.checkRotation(ctx, dir, req)

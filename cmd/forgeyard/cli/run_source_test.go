@@ -38,5 +38,5 @@ func TestPackingStopsWhenTheSourceExceedsTheSizeLimit(t *testing.T) {
 		require.NoError(t, err)
 	}
 	_, err := limit.Write([]byte{0})
-	require.ErrorContains(t, err, "more than "+shell.BytesText(runner.MaxSource))
+	require.ErrorContains(t, err, "larger than "+shell.BytesText(runner.MaxSource))
 }

@@ -76,7 +76,7 @@ func CommandWithOutside(version server.Version, adjust func(*Outside)) *cobra.Co
 			defer lines.Close(logBound)
 			currentLogger.Store(newLogger(lines, config.Log{}))
 			exit := watchdog.Exit(func(code int, reason string) {
-				currentLogger.Load().Error("ending this process", "reason", reason, "exit", code)
+				currentLogger.Load().Error("shutting down this process", "reason", reason, "exit", code)
 				lines.Flush(logBound)
 			})
 			watch := watchdog.Arm(ctx, stopBound+stopGrace, exit)
@@ -207,7 +207,7 @@ func open(out *Outside, cfg config.Config) (err error) {
 	}
 	for _, dir := range []string{cfg.DataDir, cfg.IdentityDir()} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return cluster.ErrStoreFailed.Wrap(err, "%s could not be made", dir)
+			return cluster.ErrStoreFailed.Wrap(err, "the directory %s could not be created", dir)
 		}
 	}
 	out.Admin, err = server.ListenAdmin(cfg.Admin.Socket)

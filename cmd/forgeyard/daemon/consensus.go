@@ -177,7 +177,7 @@ func join(p *process, joiner *membership.Joiner, node *raftnode.Node, start Star
 	})
 }
 
-var errNoView = errors.New("no committed view has arrived yet")
+var errNoView = errors.New("this daemon has not received the cluster's committed state yet")
 
 func (c *consensus) hasView(context.Context) error {
 	if !c.backend.View().Initialised() {

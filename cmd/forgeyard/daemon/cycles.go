@@ -68,7 +68,7 @@ func (l *laterParts) awaitRequests(ctx context.Context) (unfinished int) {
 func (l *laterParts) servingButForDrain(ctx context.Context) error {
 	api := l.api.Load()
 	if api == nil {
-		return errors.New("it is still starting")
+		return errors.New("the daemon is still starting")
 	}
 	for _, r := range api.checks.Run(ctx) {
 		if r.Err != nil && r.Name != "membership" {

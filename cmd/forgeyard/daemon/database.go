@@ -82,7 +82,7 @@ func (db *database) migrate(ctx context.Context) error {
 	// because another daemon may have applied it.
 	db.migrating.Store(err != nil && !errors.Is(err, store.ErrDSN))
 	if err != nil && !isPermanent(err) {
-		db.log.Warn("PostgreSQL is not ready; roles stay off until it is", "error", err)
+		db.log.Warn("PostgreSQL is not ready; this daemon runs no roles until then", "error", err)
 	}
 	return err
 }

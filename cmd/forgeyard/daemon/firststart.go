@@ -97,7 +97,7 @@ func useTicket(ctx context.Context, c *consensus, recovery dbrecovery.Recovery, 
 	return firststart.Remove(c.cfg.DataDir)
 }
 
-var errNotJoined = errors.New("this node has not joined yet")
+var errNotJoined = errors.New("this node has not joined the cluster yet")
 
 // finishJoining waits until this node has joined the cluster, and then promotes it if it should be a voter.
 func finishJoining(ctx context.Context, c *consensus, voter bool) error {
@@ -121,7 +121,7 @@ func retryFirstStart(ctx context.Context, log *slog.Logger, step func() error) e
 			return nil
 		}
 		if !errors.Is(err, errNotJoined) && !errors.Is(err, errNoView) {
-			log.Info("the first start has not finished yet", "error", err)
+			log.Info("the setup at this daemon's first start has not finished yet", "error", err)
 			refusals++
 		}
 		if ended := backoff.Sleep(ctx, backoff.Delay(refusals, firstStartRetry, 30*time.Second)); ended != nil {

@@ -32,7 +32,7 @@ func (n *agentCount) Type() string   { return "number" }
 func (n *agentCount) Set(text string) error {
 	count, err := strconv.Atoi(text)
 	if err != nil || count < 1 {
-		return errors.New("a fleet without an agent runs no job; name at least 1")
+		return errors.New("a fleet needs at least 1 agent to run jobs")
 	}
 	*n = agentCount(count)
 	return nil
@@ -202,7 +202,7 @@ func ports(base int) fleet.Ports {
 func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 	left, err := sweep()
 	if err != nil {
-		return fmt.Errorf("remove what a killed fleet left: %w", err)
+		return fmt.Errorf("clean up after a development fleet that was killed: %w", err)
 	}
 	dir, temporary, err := makeDir(o.keep)
 	if err != nil {

@@ -129,7 +129,7 @@ func actOnHost(ctx context.Context, f *fleet.Fleet, what, name string) error {
 		}
 		return nil
 	}
-	return fmt.Errorf("no host %q in this fleet; there are %s", name, strings.Join(known, ", "))
+	return fmt.Errorf("no host named %q is in this fleet; its hosts are %s", name, strings.Join(known, ", "))
 }
 
 func statusOf(f *fleet.Fleet) Status {

@@ -69,7 +69,7 @@ func (d *demoRun) checkBuilds(ctx context.Context) error {
 	}
 	d.print("builds", "%d pushes, %d builds, %d runs, %d succeeded", d.pushed, builds, runs, succeeded)
 	if builds != d.pushed || commits != builds || succeeded != builds || runs != builds {
-		return fmt.Errorf("not every push has one successful build and one run")
+		return fmt.Errorf("not every push has exactly one successful build and one run")
 	}
 	return nil
 }

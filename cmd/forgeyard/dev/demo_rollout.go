@@ -97,7 +97,7 @@ func (d *demoRun) visitAll(ctx context.Context) (stop func() (requests int, fail
 func (d *demoRun) checkHosts(ctx context.Context) error {
 	for _, url := range d.site.urls {
 		if version, err := visit(ctx, url); err != nil || version != d.rollout.Receipt.Version {
-			return errors.Join(err, fmt.Errorf("%s serves %q, and the receipt says %s", url, version, d.rollout.Receipt.Version))
+			return errors.Join(err, fmt.Errorf("%s serves %q, but the rollout's receipt records version %s", url, version, d.rollout.Receipt.Version))
 		}
 	}
 	var rollouts, receipts int
@@ -106,7 +106,7 @@ func (d *demoRun) checkHosts(ctx context.Context) error {
 	}
 	d.print("service", "%d rollouts, %d receipts; all %d hosts serve %s, as the last one says", rollouts, receipts, len(d.site.urls), d.rollout.Receipt.Version)
 	if rollouts != receipts {
-		return errors.New("not every rollout has one receipt")
+		return errors.New("not every rollout has exactly one receipt")
 	}
 	return nil
 }

@@ -150,7 +150,7 @@ func (e *example) awaitBuild(ctx context.Context) (string, error) {
 		return e.build.State.Final(), err
 	})
 	if err == nil && (e.build.State != model.Succeeded || len(e.build.Releases) == 0) {
-		err = fmt.Errorf("it is %s: %s; see: forgeyard build why %s", e.build.State, e.build.Reason, exampleName)
+		err = fmt.Errorf("the build is %s: %s; see: forgeyard build why %s", e.build.State, e.build.Reason, exampleName)
 	}
 	if err != nil {
 		return "", err
@@ -178,7 +178,7 @@ func (e *example) awaitRollout(ctx context.Context) (string, error) {
 			return false, err
 		}
 		if r := env.Latest; r != nil && r.State.Final() {
-			return false, fmt.Errorf("it is %s: %s; see: forgeyard env receipt %s", r.State, r.Reason, e.site.name)
+			return false, fmt.Errorf("the rollout is %s: %s; see: forgeyard env receipt %s", r.State, r.Reason, e.site.name)
 		}
 		return env.Live != nil && !slices.ContainsFunc(env.Hosts, func(h service.HostStatus) bool { return !h.Current }), nil
 	})

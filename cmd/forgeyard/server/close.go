@@ -12,7 +12,7 @@ import (
 )
 
 // ErrRequestsCut is part of the error of [Server.Close] if requests were still running at its deadline.
-var ErrRequestsCut = errors.New("requests were cut off")
+var ErrRequestsCut = errors.New("requests were cut off at the shutdown deadline")
 
 // Close stops accepting, ends streams at once, gives other requests until ctx ends or StopTimeout, aborts the rest, and
 // returns after every serving goroutine has exited.

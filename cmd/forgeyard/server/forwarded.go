@@ -52,7 +52,7 @@ func (p PublicName) admit(r *http.Request) (*http.Request, error) {
 	isProved := err == nil && subtle.ConstantTimeCompare([]byte(key), []byte(p.Key)) == 1
 	switch restricted := len(p.Addresses) > 0; {
 	case !isProved && restricted:
-		return r, errUnlisted.Because("the host cannot determine your address, and this name only allows certain addresses").
+		return r, errUnlisted.Because("the host cannot determine your address, and this domain allows only certain addresses").
 			Hinted("leave out the header X-Forwarded-For; if a balancer sends it, an admin must list that in trusted_proxies")
 	case !isProved:
 		return r, nil

@@ -76,7 +76,7 @@ func (a Access) byToken(header []string) (access.Caller, error) {
 	case a.Tokens == nil:
 		return access.Caller{}, errUnknown.Because("this daemon accepts no signed tokens: api.tokens.keys is not set")
 	case len(header) != 1 || !strings.EqualFold(scheme, "Bearer") || text == "":
-		return access.Caller{}, token.ErrMalformed.Because("the Authorization header is not one bearer token")
+		return access.Caller{}, token.ErrMalformed.Because("the Authorization header must contain exactly one bearer token")
 	}
 	return a.Tokens.Verify(text)
 }

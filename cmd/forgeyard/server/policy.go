@@ -48,7 +48,7 @@ func permitted(w http.ResponseWriter, r *http.Request, route access.Route, calle
 	case !caller.MaySomewhere(p):
 		return errDenied.Because("%s lacks the permission %s", caller, p)
 	case route.Scope == nil:
-		return errDenied.Because("%s has %s only for some resources, but this request concerns the whole fleet", caller, p)
+		return errDenied.Because("%s has the permission %s only for some resources, but this request concerns the whole fleet", caller, p)
 	case route.Scope.Name == nil:
 		return nil
 	}
@@ -96,7 +96,7 @@ func (s *Server) audited(action string, next http.Handler) http.Handler {
 		}
 		// A caller must not be able to avoid the audit record by disconnecting.
 		if err := s.cfg.Audit.Record(context.WithoutCancel(r.Context()), record); err != nil {
-			s.cfg.Logger.Error("audit record lost", "action", record.Action, "actor", record.Actor, "target",
+			s.cfg.Logger.Error("an audit record could not be written", "action", record.Action, "actor", record.Actor, "target",
 				record.Target, "outcome", record.Outcome, "error", err)
 		}
 	})

@@ -168,7 +168,7 @@ func checkType(r *http.Request, upload bool) error {
 	given, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	switch {
 	case err != nil:
-		return errContentType.Because("the request has a body and no valid Content-Type")
+		return errContentType.Because("the request has a body but no valid Content-Type")
 	case !upload && given != "application/json":
 		return errContentType.Because("this path takes application/json, not %s", given)
 	case upload && (given == "application/x-www-form-urlencoded" || given == "multipart/form-data" || given == "text/plain"):

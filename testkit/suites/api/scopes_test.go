@@ -114,7 +114,7 @@ func askBeyondScopes(w *world) {
 	w.ok(w.admin.SetEnvironment(ctx, service.Settings{Name: "bank/production", Hosts: []string{"bank"}}))
 	team := as("env.manage:shop", "env.read:shop", "env.deploy:shop/staging")
 	w.ok(team.SetEnvironment(ctx, service.Settings{Name: "shop/staging", Hosts: []string{"stage"}, Follow: "shop/beta"}))
-	denied("follow deploys automatically")(team.SetEnvironment(ctx, service.Settings{Name: "shop/live", Hosts: []string{"stage"}, Follow: "shop/beta"}))
+	denied("`follow` deploys automatically")(team.SetEnvironment(ctx, service.Settings{Name: "shop/live", Hosts: []string{"stage"}, Follow: "shop/beta"}))
 	denied("host bank-1 belongs to")(team.SetEnvironment(ctx, service.Settings{Name: "shop/staging", Hosts: []string{"linux"}}))
 	denied("concerns the whole fleet")(team.LabelHost(ctx, "bank-1", service.LabelRequest{Add: []string{"stage"}}))
 	if hosts := must(team.Hosts(ctx))(w).Hosts; assert.Len(w.t, hosts, 1) {

@@ -249,7 +249,7 @@ func TestProductionWaitsForStaging(t *testing.T) {
 		require.Equal(t, "https://ci.test/console/promotions/"+p.ID, n.Link)
 
 		for after, want := range map[string]string{
-			"shop/production": "follows the channel shop/production", "blog/staging": "of the project shop", "stagin": "no environment shop/stagin",
+			"shop/production": "follows the channel shop/production", "blog/staging": "must belong to the project shop", "stagin": "no environment shop/stagin",
 		} {
 			_, err := s.via.Ask(t.Context(), http.MethodPost, "/v1/channels/shop/production", nil, release.ChannelRequest{After: &after}, nil)
 			require.ErrorContains(t, err, want)

@@ -215,7 +215,7 @@ func (m *month) move(successor int) {
 	old.outside.await("curl -s --cacert /srv/share/visitors.crt https://shop.example.org | grep 'Down for maintenance'")
 	on := time.Now()
 	old.refuses("sudo systemctl start forgeyard", "refused")
-	old.refuses("forgeyard fleet apply", "has taken its last backup")
+	old.refuses("forgeyard fleet apply", "has taken its final backup")
 
 	said := m.run(answering(m.commands("On the new server"), "forgeyard"))
 	require.Contains(m.t, said, "point these names at the new server: shop.example.org, staging.example.org, "+m.name)

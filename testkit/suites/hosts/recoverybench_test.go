@@ -47,7 +47,7 @@ func BenchmarkRecovery(b *testing.B) {
 
 	prepare(3)
 	s.pointDNS(s.name, s.shell, outside)
-	data, err := time.ParseDuration(regexp.MustCompile(`back after (\S+)`).FindStringSubmatch(s.run(recovery[1]))[1])
+	data, err := time.ParseDuration(regexp.MustCompile(`running again after (\S+)`).FindStringSubmatch(s.run(recovery[1]))[1])
 	require.NoError(b, err)
 	require.Equal(b, "2400000\n", s.run(count))
 	s.await("forgeyard fleet backup")

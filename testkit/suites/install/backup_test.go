@@ -42,7 +42,7 @@ func TestSingleDaemonFleetIsRestoredFromItsBackup(t *testing.T) {
 	t.Log(s.setUpBackup())
 	require.Regexp(t, `last backup +.* ago`, s.run(asAdmin+"forgeyard cluster status"))
 	require.Contains(t, s.run(asAdmin+"forgeyard actors"), "fleet-backup")
-	s.refuses("forgeyard fleet backup --dir early", "a copy from before")
+	s.refuses("forgeyard fleet backup --dir early", "a copy of the fleet folder from before")
 
 	worthlessBackupsFail(s)
 	daemonHoldsNoAuthority(s)

@@ -98,7 +98,7 @@ func TestStandaloneGrowsIntoAFleet(t *testing.T) {
 	require.Contains(t, out, "from one machine")
 	require.Contains(t, out, "from the fleet")
 	require.Regexp(t, `encrypts +1\n`, s.run(". ~/.local/share/forgeyard/env; forgeyard secret keys"), "the fleet has the standalone daemon's key")
-	s.refuses("forgeyard standalone", "the directory of a cluster now")
+	s.refuses("forgeyard standalone", "now belongs to a cluster")
 }
 
 func TestDBARunsThePrintedSQL(t *testing.T) {

@@ -124,7 +124,7 @@ func TestFaultsOfASingleNodeAreDiagnosedAndRepaired(t *testing.T) {
 	require.NoError(t, os.Mkdir(cas, 0o700))
 	require.NoError(t, c.Resume(s.ctx()))
 	s.awaitVoters(3)
-	fails("cluster doctor", "this cluster has had a store: is it mounted?")
+	fails("cluster doctor", "this cluster has used a store before; is it mounted?")
 	require.Contains(t, s.run("cluster status"), "DEGRADED")
 	require.NoError(t, os.Remove(cas), "nothing was written to the mount point")
 	require.NoError(t, os.Rename(cas+".share", cas))

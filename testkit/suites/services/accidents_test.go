@@ -71,7 +71,7 @@ func TestDeployWithoutAVersionIsRefusedDuringARollout(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		r, resume := w.holdAt(model.Apply, w.release(good))
-		require.Contains(t, w.refusal(envPath+"/deploy", model.RolloutRequest{}), "a rollout of "+r.Version+" in flight")
+		require.Contains(t, w.refusal(envPath+"/deploy", model.RolloutRequest{}), "a rollout of "+r.Version+" in progress")
 		resume()
 		w.ends(r, model.Live)
 		require.Equal(t, r.Version, w.ends(w.request(model.Deploy, model.RolloutRequest{}), model.Live).Version)

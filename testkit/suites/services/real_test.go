@@ -166,7 +166,7 @@ func TestRealProcessesLoseNoRequest(t *testing.T) {
 
 	code, out = m.try("env", "set", m.write("bad.yaml", "name: shop/production\nhosts: [env=production]\nrollout:\n  soak: 2m\n"))
 	require.Equal(t, 2, code)
-	require.Regexp(t, `bad.yaml:4:\d+: .*it applies only to a rollout with a canary`, out)
+	require.Regexp(t, `bad.yaml:4:\d+: .*this field applies only to a rollout with a canary`, out)
 	m.rollout("stop", "--yes", "--wait")
 	m.run("env", "delete", production, "--yes")
 	require.True(t, m.holds(`SELECT count(*) = (SELECT count(*) FROM forge.rollout_receipts) FROM forge.rollouts`))

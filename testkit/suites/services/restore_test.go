@@ -146,7 +146,7 @@ func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
 		home := w.Hosts[0]
 		w.startDatabase(tcpWithVolumes)
 		w.withBackup()
-		require.Contains(t, w.runTask(model.BackupTask, model.CommandFailed).Reason, "are not a backup")
+		require.Contains(t, w.runTask(model.BackupTask, model.CommandFailed).Reason, "does not give a consistent backup")
 		require.Contains(t, w.finds("FY-SVC-052").Evidence, "backup: {stop: true}")
 		writer := w.startClient()
 		require.Contains(t, w.ends(w.restore(model.RestoreRequest{}), model.Reverted).Reason, "no complete snapshot")

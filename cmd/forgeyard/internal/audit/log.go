@@ -68,7 +68,7 @@ func (l *Log) Record(ctx context.Context, r cluster.AuditRecord) error {
 		return nil
 	}
 	if err := l.spool(e); err != nil {
-		return fmt.Errorf("audit: neither PostgreSQL nor the local file took the record: %w", err)
+		return fmt.Errorf("audit: the record could be written neither to PostgreSQL nor to the local file: %w", err)
 	}
 	select {
 	case l.waiting <- struct{}{}:
@@ -120,7 +120,7 @@ func (l *Log) spool(e model.AuditEntry) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if info, err := os.Stat(l.file); err == nil && info.Size() > maxPending {
-		return fmt.Errorf("%s is larger than %d bytes", l.file, maxPending)
+		return fmt.Errorf("the file of pending audit records, %s, is larger than %d bytes", l.file, maxPending)
 	}
 	f, err := os.OpenFile(l.file, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {

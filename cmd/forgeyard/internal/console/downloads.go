@@ -113,7 +113,7 @@ const (
 	slowTimeout    = 15 * time.Second // for a read of a whole log, output or repository
 )
 
-var errListFull = errors.New("the list is full")
+var errListFull = errors.New("the file list has reached its limit")
 
 type outputPage struct {
 	Run, Job, Name string

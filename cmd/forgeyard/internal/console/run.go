@@ -141,7 +141,7 @@ func (p *runPage) choose(v *visit, sorted []*runner.Job) {
 		p.Job = sorted[max(0, i)]
 	}
 	if i < 0 && asked != "" {
-		v.note(access.ErrNotFound.Because("the run has no job %.140q", asked))
+		v.note(access.ErrNotFound.Because("the run has no job named %.140q", asked))
 	}
 	for i := range p.Job.Leases {
 		if p.Attempt = &p.Job.Leases[i]; p.Attempt.Attempt == number(v.query("attempt")) {

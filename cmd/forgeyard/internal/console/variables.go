@@ -107,7 +107,7 @@ func changeVariable(remove bool) action {
 		case !confirmed:
 			f.typed.Value = f.present.Value
 		case q.Fields.Get("expect") != basis:
-			refusal = problemOf(errMoved.Because("%s has another value than the page showed", f.typed.Name).
+			refusal = problemOf(errMoved.Because("the value of %s has changed since the page was shown", f.typed.Name).
 				Hinted("nothing was changed; look at its present value below, and confirm again if you still want the change"))
 		default:
 			change, err := v.console.api.ChangeVariables(ctx, q.key(), name, f.request())

@@ -61,7 +61,7 @@ type Examiner struct {
 	store   inspector[storeFacts]
 }
 
-var errStarting = errors.New("no committed view has arrived yet")
+var errStarting = errors.New("this daemon has not received the cluster's committed state yet")
 
 // Module makes doctor's routes and metrics. Call Bind on the examiner before they are served.
 func Module(host module.Host, cfg Config) (module.Module, *Examiner) {

@@ -29,7 +29,7 @@ func FindRole(s health.ClusterStatus, ref string) (health.RoleRow, error) {
 		}
 	}
 	if len(found) != 1 {
-		return health.RoleRow{}, access.ErrNotFound.Because("%.64q does not name one role", ref).Hinted("choose one of %s", strings.Join(names, ", "))
+		return health.RoleRow{}, access.ErrNotFound.Because("%.64q does not match exactly one role", ref).Hinted("choose one of %s", strings.Join(names, ", "))
 	}
 	return found[0], nil
 }

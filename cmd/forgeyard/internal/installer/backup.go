@@ -40,14 +40,15 @@ func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
 // archive packs the folder. It fails if the daemons' copy may have changes that this folder lacks.
 func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.FolderArchive, error) {
 	if state.Repository != "" && !b.Overwrite && !b.files().Descends(state.FolderDigest) {
-		return model.FolderArchive{}, plan.ErrBlocked.Because("the backup holds another copy of the folder, so %s may be outdated", b.Installer.Folder.Dir).
+		return model.FolderArchive{}, plan.ErrBlocked.Because("the backup holds another copy of the fleet folder, so %s may be outdated",
+			b.Installer.Folder.Dir).
 			Hinted("work with the other copy; if this one is right, add --overwrite to forgeyard fleet backup")
 	}
 	return b.files().Archive(r)
 }
 
 func (b Backups) errNoKey() error {
-	return plan.ErrBlocked.Because("%s is a copy from before the backup was set up", b.Installer.Folder.Dir).
+	return plan.ErrBlocked.Because("%s is a copy of the fleet folder from before the backup was set up", b.Installer.Folder.Dir).
 		Hinted("work with the newer copy, or save the recovery file as %s", b.files().RecoveryFile())
 }
 

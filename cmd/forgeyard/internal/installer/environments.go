@@ -246,7 +246,7 @@ func inTurns(ctx context.Context, turns []plan.Turn, do func(i int) error) error
 					continue
 				}
 				if <-ended[j]; errs[j] != nil {
-					errs[i] = errors.New("it waits for " + earlier.Environment)
+					errs[i] = errors.New("skipped, because it depends on " + earlier.Environment)
 					return
 				}
 			}

@@ -23,7 +23,7 @@ import (
 )
 
 var errHost = &cluster.Error{
-	Kind: cluster.StorageFailure, Code: "FY-FLEET-003", Message: "a machine has failed",
+	Kind: cluster.StorageFailure, Code: "FY-FLEET-003", Message: "the command has failed on one of the machines",
 	Hint: "fix the cause and repeat the command; the machines after this one were not changed",
 }
 
@@ -104,7 +104,7 @@ func (in Installer) ApplyAll(ctx context.Context, more setup.Fleet) ([]string, e
 			return err
 		}
 		if f.Dir == in.Folder.Dir {
-			in.Note("writing %s, the key of stored secrets; keep a backup of it", f.SecretKeys().File())
+			in.Note("writing %s, the key that encrypts stored secrets; keep a backup of it", f.SecretKeys().File())
 		}
 		return f.SecretKeys().Enable()
 	})
@@ -220,7 +220,7 @@ func (in Installer) change(ctx context.Context, host string, script machine.Scri
 		return "", ctx.Err()
 	case strings.Contains(err.Error(), "\n"):
 		in.Show(err.Error())
-		return "", errHost.Because("%s: %s failed, as the lines above say", host, script)
+		return "", errHost.Because("%s: %s failed; see the output above", host, script)
 	}
 	return "", errHost.Because("%s: %v", host, err)
 }

@@ -187,7 +187,7 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 		restore := func() error { _, err := w.restore(ctx, dir, nil); return err }
 		w.refuses(dir, "no route", func() error { _, err := in.ApplyAll(ctx, setup.Fleet{Agents: []string{"typo"}}); return err })
 		w.refuses(dir, "is not h of cluster", func() error { return in.Move(ctx, map[string]string{"h": "spare"}) })
-		w.refuses(dir, "has both", func() error { return in.Move(ctx, map[string]string{"h": "b"}) })
+		w.refuses(dir, "lists both", func() error { return in.Move(ctx, map[string]string{"h": "b"}) })
 		w.refuses(dir, "no machine", func() error { return in.Remove(ctx, "typo", false) })
 		w.refuses(dir, "feature version 8 is active", func() error { return in.Upgrade(ctx, in.Folder.Hosts, []byte(`{"version": "0.7.0"}`)) })
 		w.refuses(dir, "the fleet is alive", restore)

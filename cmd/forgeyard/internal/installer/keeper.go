@@ -34,7 +34,7 @@ func (u units) upgradeKeeper(ctx context.Context, host string) error {
 			"--restart-keepers replaces it, which interrupts this host's services", host)
 		return nil
 	}
-	u.in.Note("%s: replacing the keeper and the proxy, once no rollout, watch or command runs", host)
+	u.in.Note("%s: replacing the keeper and the proxy, once no rollout, watch period or command is in progress", host)
 	errBehind := errors.New("the keeper does not run the new binary yet")
 	err := poll(ctx, handOverWithin, func() (bool, error) {
 		if state, err := ask(); err != nil || state == "current" {

@@ -72,7 +72,7 @@ func (m *Move) depart(ctx context.Context) (d plan.Departure, err error) {
 		return d, err
 	}
 	if state.Repository == "" {
-		return d, plan.ErrBlocked.Because("the fleet has no backup of itself, which a move to another server needs").
+		return d, plan.ErrBlocked.Because("moving to another server needs a backup of the fleet itself, and none is set up").
 			Hinted("set it up; see: forgeyard fleet backup --help")
 	}
 	err = m.in.withEnvironments(func(s environments) error {
@@ -154,10 +154,10 @@ func (m *Move) Run(ctx context.Context, d plan.Departure) error {
 	}
 	switch {
 	case ctx.Err() != nil:
-		m.in.Note("the sites may be closed; %s", finishOrResume)
+		m.in.Note("the sites may still be closed to visitors; %s", finishOrResume)
 		return ctx.Err()
 	case err != nil:
-		return errBackup.Because("the last backup has not finished, and the sites may be closed: %s", explain(err)).Hinted(finishOrResume)
+		return errBackup.Because("the final backup has not finished, and the sites may still be closed to visitors: %s", explain(err)).Hinted(finishOrResume)
 	}
 	e := executor{in: m.in}
 	return e.runLocked(ctx, nil, func(f plan.Facts) plan.Plan { return plan.SwitchDaemons(f, plan.SwitchOff) })
@@ -171,7 +171,7 @@ func (m *Move) SwitchOff(ctx context.Context) error {
 
 // rehearse runs every backup once while the websites are still serving. That finds a broken backup early, and leaves less to upload during the downtime.
 func (m *Move) rehearse(ctx context.Context, d plan.Departure) error {
-	m.in.Note("backing everything up once while the sites still serve")
+	m.in.Note("taking a first backup of everything while the sites are still serving")
 	var list []service.Environment
 	var state model.FleetBackup
 	err := m.in.withEnvironments(func(s environments) (err error) {
@@ -231,7 +231,7 @@ func (m *Move) freeze(ctx context.Context, s environments, d plan.Departure) err
 	}
 	changed := slices.DeleteFunc(slices.Clone(d.BackUp), func(name string) bool { return stops[name] == "" })
 	err = inTurns(ctx, independent(changed), func(i int) error {
-		s.note("%s: taking its last backup", changed[i])
+		s.note("%s: taking its final backup", changed[i])
 		return s.backUp(ctx, changed[i])
 	})
 	if err != nil {

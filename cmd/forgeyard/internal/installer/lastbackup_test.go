@@ -108,7 +108,7 @@ func TestRepeatingAnInterruptedFinalBackupLosesNoWrite(t *testing.T) {
 		requireOrder(t, changes, "back up db/live", "snapshot", "close shop/live", "stop shop/live", "stop db/live", "back up db/live", "snapshot", "standby a")
 		requireOrder(t, changes, "stop blog/live", "stop cache/live")
 		_, err := setup.Open(dir)
-		require.ErrorContains(t, err, "has taken its last backup")
+		require.ErrorContains(t, err, "has taken its final backup")
 	})
 }
 
@@ -219,7 +219,7 @@ func TestFailedDatabaseRestoreKeepsOnlyDependentEnvironmentsInMaintenance(t *tes
 		w.broken["db/live"] = true
 		dir = filepath.Join(t.TempDir(), "fleet")
 		outcome, err := w.restoreWithData(t.Context(), dir)
-		require.ErrorContains(t, err, "db/live: the restore has ended as reverted: the bucket does not answer; shop/live: it waits for db/live")
+		require.ErrorContains(t, err, "db/live: the restore has ended as reverted: the bucket does not answer; shop/live: skipped, because it depends on db/live")
 		w.requireServing("blog/live")
 		require.True(t, w.apps["shop/live"].maintenance)
 		require.Equal(t, []string{
@@ -246,7 +246,7 @@ func TestFleetRemoveHereRefusesAServerThatHasNotBeenReplaced(t *testing.T) {
 		delete(w.machines, machine.Here)
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
 		w.machines[machine.Here] = w.machines["spare"]
-		require.ErrorContains(t, refusal(), "has installed nothing on this machine")
+		require.ErrorContains(t, refusal(), "nothing was installed on this machine")
 		w.machines[machine.Here] = w.machines["a"]
 		require.ErrorContains(t, refusal(), "no other server has restored")
 
@@ -259,7 +259,7 @@ func TestFleetRemoveHereRefusesAServerThatHasNotBeenReplaced(t *testing.T) {
 		}
 		w.replaceServers(w.savedApps, w.savedCluster)
 		w.broken["db/live"] = true
-		require.ErrorContains(t, restore(), "not all environments are back")
+		require.ErrorContains(t, restore(), "not all environments are running again")
 		require.ErrorContains(t, refusal(), "the restore had not finished")
 
 		w.broken["db/live"] = false

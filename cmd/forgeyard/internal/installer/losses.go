@@ -115,10 +115,10 @@ func (r *Restore) revive(ctx context.Context) error {
 	}
 	r.outcome.Revived = slices.Sorted(slices.Values(r.progress.Revived))
 	if failure != nil {
-		return plan.ErrRestore.Because("not all environments are back: %s", explain(failure)).
+		return plan.ErrRestore.Because("not all environments are running again: %s", explain(failure)).
 			Hinted("fix the cause, and repeat the command; it skips the environments that already run. To finish by hand, repeat it without --data")
 	}
-	r.in.Note("the environments are back after %s", time.Since(began).Round(100*time.Millisecond))
+	r.in.Note("the environments are running again after %s", time.Since(began).Round(100*time.Millisecond))
 	if r.progress.Move == nil {
 		return nil
 	}

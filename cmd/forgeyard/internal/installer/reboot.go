@@ -82,7 +82,7 @@ func (r *rebooter) resume(ctx context.Context, hosts []string) (err error) {
 		return nil
 	}
 	if len(r.progress.Done) > 0 {
-		r.in.Note("continuing an interrupted run, which has rebooted %s", strings.Join(r.progress.Done, ", "))
+		r.in.Note("continuing an interrupted fleet reboot, which has already rebooted %s", strings.Join(r.progress.Done, ", "))
 	}
 	current := r.progress.Current
 	if current == nil {
@@ -92,7 +92,7 @@ func (r *rebooter) resume(ctx context.Context, hosts []string) (err error) {
 		r.progress.Current = nil // The run was interrupted before the reboot began.
 		return nil
 	}
-	r.in.Note("%s: continuing the wait for its reboot", current.Host)
+	r.in.Note("%s: still waiting for the machine to reboot", current.Host)
 	return r.finish(ctx)
 }
 
@@ -207,7 +207,8 @@ func (r *rebooter) trigger(ctx context.Context, next plan.Reboot, before setup.R
 		return err
 	}
 	if next.LosesPrimary() {
-		r.in.Note("%s: PostgreSQL's primary is here; requests that need the database fail until it or a standby serves again", next.Host)
+		r.in.Note("%s: this machine runs PostgreSQL's primary; requests that need the database will fail until the primary or a standby serves again",
+			next.Host)
 	}
 	r.in.Note("%s: rebooting", next.Host)
 	_, err := r.in.change(ctx, next.Host, machine.Reboot, nil)
@@ -230,7 +231,7 @@ func (r *rebooter) finish(ctx context.Context) error {
 	}
 	err := r.await(ctx, before.Host, limit, func() error { return r.checkRebooted(ctx, before) })
 	if err == nil {
-		r.in.Note("%s: it has booted", before.Host)
+		r.in.Note("%s: the machine has booted", before.Host)
 		err = r.awaitService(ctx, before, limit-time.Since(began))
 	}
 	if ctx.Err() != nil {

@@ -187,7 +187,7 @@ func TestRebootStopsAtAMachineThatDoesNotReturn(t *testing.T) {
 		w.machines["c"].staysDown = true
 		for range 2 {
 			_, err := w.rebootAll(t.Context(), dir)
-			require.ErrorContains(t, err, "c is not back in service after 15m0s: it does not answer")
+			require.ErrorContains(t, err, "c is not back in service after 15m0s: the machine does not answer")
 			require.Equal(t, []int{0, 0, 1, 1}, w.rebootCounts())
 		}
 		w.machines["c"].staysDown, w.machines["c"].lostStandby = false, true
@@ -243,7 +243,7 @@ func TestRebootThatWouldCauseAnOutageIsRefusedOrNeedsConfirmation(t *testing.T) 
 		in := w.open(dir)
 		in.Note = func(string, ...any) { w.oneServer = true }
 		_, err = in.Reboot(ctx, []string{"c"}, accept)
-		require.ErrorContains(t, err, "c cannot be rebooted now: that would stop the daemon")
+		require.ErrorContains(t, err, "c cannot be rebooted now: the reboot would stop the daemon")
 		require.Equal(t, []int{1, 0, 0, 0}, w.rebootCounts())
 	})
 }

@@ -82,7 +82,7 @@ func (r *rebooter) checkSpare(ctx context.Context, next *plan.Reboot, accepted [
 		return before, err
 	}
 	if boot.Inhibitors != nil {
-		return before, fmt.Errorf("%s forbids a shutdown; see systemd-inhibit --list there", strings.Join(boot.Inhibitors, " and "))
+		return before, fmt.Errorf("%s is blocking the shutdown; see systemd-inhibit --list on that machine", strings.Join(boot.Inhibitors, " and "))
 	}
 	before = setup.Rebooting{Host: next.Host, Boot: boot.ID}
 	for _, role := range next.Roles {
@@ -114,7 +114,7 @@ func (r *rebooter) checkSpare(ctx context.Context, next *plan.Reboot, accepted [
 		// Wait for rollouts. A reboot would fail one that is in progress on this host, and would interrupt the watch period in
 		// which a bad version is rolled back.
 		if runsHere && (h.Watching || e.Latest != nil && e.Latest.State == service.Running) {
-			return before, fmt.Errorf("a rollout of %s or its watch is in progress", e.Name)
+			return before, fmt.Errorf("a rollout of %s, or the watch period after it, is in progress", e.Name)
 		}
 		if h.Present && h.Healthy {
 			before.Environments = append(before.Environments, e.Name)
@@ -134,7 +134,7 @@ func hostStatus(e service.Environment, name string) (status service.HostStatus, 
 func (r *rebooter) checkRebooted(ctx context.Context, before setup.Rebooting) error {
 	switch boot, err := r.in.Machines.Boot(ctx, before.Host); {
 	case err != nil:
-		return fmt.Errorf("it does not answer (%s)", strings.Join(strings.Fields(err.Error()), " "))
+		return fmt.Errorf("the machine does not answer (%s)", strings.Join(strings.Fields(err.Error()), " "))
 	case boot.ID == before.Boot:
 		return errors.New("the machine has not shut down yet")
 	}
@@ -183,7 +183,7 @@ func (r *rebooter) checkInService(ctx context.Context, before setup.Rebooting, l
 	}
 	for _, role := range before.Roles {
 		if err := (units{r.in}).ready(ctx, before.Host, role, *link); err != nil {
-			return fmt.Errorf("its %s is not ready: %w", role.MainUnit(), err)
+			return fmt.Errorf("the systemd unit %s is not ready: %w", role.MainUnit(), err)
 		}
 	}
 	if err := r.checkEnvironments(ctx, before); err != nil {
@@ -217,7 +217,7 @@ func (r *rebooter) checkReadiness(ctx context.Context, before setup.Rebooting) e
 	}
 	status, err := r.readiness(ctx, before.Host)
 	if err == nil && status != http.StatusOK {
-		return fmt.Errorf("it does not answer %s with 200, so a load balancer sends it no requests; see: forgeyard env list", service.ReadyPath)
+		return fmt.Errorf("the host does not answer %s with 200, so a load balancer sends it no requests; see: forgeyard env list", service.ReadyPath)
 	}
 	return err
 }
@@ -232,7 +232,7 @@ func (r *rebooter) checkEnvironments(ctx context.Context, before setup.Rebooting
 		expected := runsHere && e.HealthState() != "" && slices.Contains(before.Environments, e.Name)
 		catchingUp := !h.Current && !h.GaveUp && !h.Holds && h.Rejected == ""
 		if expected && (!h.Present || !h.Healthy || catchingUp) {
-			return fmt.Errorf("%s is not healthy there: %s; see: forgeyard env status %[1]s", e.Name, cmp.Or(h.Problem, "it is starting"))
+			return fmt.Errorf("%s is not healthy on that machine: %s; see: forgeyard env status %[1]s", e.Name, cmp.Or(h.Problem, "it is starting"))
 		}
 	}
 	return err

@@ -87,7 +87,7 @@ func (u units) spareDaemon(ctx context.Context, host string) (before process, er
 		if err == nil && !answer.Allowed {
 			err = errors.New(answer.Reason)
 			if len(all) == 2 {
-				err = fmt.Errorf("%w; add a third with forgeyard fleet add daemon MACHINE", err)
+				err = fmt.Errorf("%w; add a third daemon with forgeyard fleet add daemon MACHINE", err)
 			}
 		}
 		return false, err
@@ -135,7 +135,7 @@ func (u units) spareAgent(ctx context.Context, host string, r setup.Role) (befor
 		}
 		if agent.Held != waiting {
 			waiting = agent.Held
-			u.in.Note("%s: waiting for the agent's jobs to end: %d", host, waiting)
+			u.in.Note("%s: waiting for the agent's jobs to finish (%d left)", host, waiting)
 		}
 		return false, plan.ErrBlocked.Because("the agent on %s still runs jobs after %s", host, u.in.JobWait).Hinted("repeat the command, or raise --job-wait")
 	})
@@ -163,7 +163,7 @@ func (u units) checkReady(ctx context.Context, host string, r setup.Role) error 
 func (u units) watch(ctx context.Context, host string, unit setup.Unit) error {
 	if _, err := u.in.Machines.Run(ctx, host, machine.Watch, nil, string(unit)); err != nil && ctx.Err() == nil {
 		u.in.Show(err.Error())
-		return errHost.Because("%s: %s does not start, as the lines above say", host, unit)
+		return errHost.Because("%s: %s does not start; see the output above", host, unit)
 	}
 	return nil
 }

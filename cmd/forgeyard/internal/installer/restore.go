@@ -146,7 +146,7 @@ func (r *Restore) resume(ctx context.Context) error {
 		return err
 	}
 	if newer := r.snapshot.Newer; newer != "" {
-		r.in.Note("warning: the newer snapshot %s exists, and what it has beyond %s will be lost; %s", newer, id, beginAgain)
+		r.in.Note("warning: the newer snapshot %s exists, and the changes made since %s will be lost; %s", newer, id, beginAgain)
 	}
 	_, err := r.moveStore(ctx)
 	return err
@@ -165,7 +165,7 @@ func (r *Restore) acceptAgain(db setup.Target) error {
 func (r *Restore) placeFolder() error {
 	aside := r.dir + time.Now().UTC().Format(".before-20060102T150405Z")
 	if err := os.Rename(r.dir, aside); err == nil {
-		r.in.Note("the existing folder is now %s", aside)
+		r.in.Note("the existing folder was renamed to %s", aside)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -123,7 +123,7 @@ func (r *Restore) incompleteReleases(ctx context.Context) (checked int, incomple
 	return r.snapshot.IncompleteReleases(ctx, kept)
 }
 
-var errUnclaimed = errors.New("no cluster has used the store")
+var errUnclaimed = errors.New("no cluster has used the artifact store")
 
 // nonClaimingSite is an artifact.Site that never claims an empty store.
 type nonClaimingSite struct{}

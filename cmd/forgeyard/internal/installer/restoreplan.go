@@ -168,7 +168,7 @@ func (r *Restore) unpack(ctx context.Context) (p RestorePlan, err error) {
 		return p, err
 	}
 	if r.last != nil && r.last.Complete {
-		p.Notes = append(p.Notes, "this is the last backup before a planned move, so it lacks no write")
+		p.Notes = append(p.Notes, "this is the final backup before a planned move, so it lacks no write")
 	} else if m := state.View().Maintenance; m != fsm.Normal && r.last == nil {
 		p.Notes = append(p.Notes, fmt.Sprintf("the fleet was in maintenance (%s), and stays so after a restore", m))
 	}

@@ -18,7 +18,7 @@ import (
 // reportsWithin is how long a restore waits for the connected hosts to report their access rules.
 const reportsWithin = 15 * time.Second
 
-var errNotReported = errors.New("a connected host has not reported its rules")
+var errNotReported = errors.New("a connected host has not reported its access rules")
 
 // awaitReports waits for the hosts' first status reports, and returns the environments. The restored database has only the
 // reports from the time of the snapshot.

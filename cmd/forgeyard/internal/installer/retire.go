@@ -29,7 +29,7 @@ func (m *Move) PlanRetirement(ctx context.Context) (r Retirement, err error) {
 	machines := m.in.Folder.Machines()
 	i := slices.IndexFunc(machines, func(host string) bool { return m.in.Folder.HostFiles().Owner(host) == state.Owner })
 	if i < 0 {
-		return r, plan.ErrBlocked.Because("the folder %s has installed nothing on this machine; nothing was changed", m.in.Folder.Dir).
+		return r, plan.ErrBlocked.Because("nothing was installed on this machine from the fleet folder %s; nothing was changed", m.in.Folder.Dir).
 			Hinted("run the command on the old server, with its folder")
 	}
 	r.Host = machines[i]

@@ -88,7 +88,7 @@ func (ro roster) completeVoters(ctx context.Context, asked string) error {
 		for _, host := range ro.in.Folder.Hosts {
 			if row, _, _ := ro.in.member(ctx, host, []string{asked}); row.Role == fsm.Learner {
 				_, err = call1(ctx, ro.in, API.PromoteMember, model.PromoteRequest{Node: row.Node.String()})
-				return false, errors.Join(fmt.Errorf("%d of %d daemons vote", countVoters(all), ro.in.Folder.Voters()), err)
+				return false, errors.Join(fmt.Errorf("only %d of %d daemons are voters", countVoters(all), ro.in.Folder.Voters()), err)
 			}
 		}
 		return false, nil
@@ -117,14 +117,14 @@ func (ro roster) trust(ctx context.Context, host string, quiet bool) error {
 	case !errors.Is(err, cluster.ErrFeature):
 		return err
 	case !quiet:
-		ro.in.Note("%s: its second agent is not trusted yet; repeat this command after forgeyard cluster activate", host)
+		ro.in.Note("%s: the agent that is meant for trusted builds is not trusted yet; repeat this command after forgeyard cluster activate", host)
 	}
 	return nil
 }
 
 func (ro roster) distrust(ctx context.Context, host string) error {
 	if err := ro.setTrust(ctx, host, false); err != nil {
-		return fmt.Errorf("%s: its second agent is still trusted: %w", host, err)
+		return fmt.Errorf("%s: the machine's agent for trusted builds is still trusted: %w", host, err)
 	}
 	return nil
 }

@@ -112,7 +112,7 @@ func (e *executor) do(ctx context.Context, s plan.Step) error {
 	case plan.Uninstall:
 		return e.uninstallAt(ctx, host, host)
 	case plan.SwitchOff:
-		in.Note("%s: stopping the daemon, also for later boots", host)
+		in.Note("%s: stopping the daemon and disabling its start at boot", host)
 		return e.runAndReport(ctx, host, machine.Standby, "on")
 	case plan.SwitchOn:
 		in.Note("%s: starting the daemon", host)
@@ -179,7 +179,7 @@ func (e *executor) fetchImage(ctx context.Context, from string) error {
 	files := e.in.Folder.HostFiles()
 	image, err := os.ReadFile(files.Image())
 	if err != nil || setup.Digest(image) != e.plan.Image {
-		e.in.Note("fetching the binary that the daemons run from %s", from)
+		e.in.Note("fetching the daemons' current binary from %s", from)
 		if image, err = e.in.Machines.Run(ctx, from, machine.Fetch, nil); err != nil || setup.Digest(image) != e.plan.Image {
 			return errHost.Wrap(err, "%s: its binary cannot be fetched", from)
 		}

@@ -19,7 +19,7 @@ import (
 func (in Installer) SecretsActive(ctx context.Context) error {
 	versions, err := call(ctx, in, in.Folder.Hosts, API.Versions)
 	if err == nil && versions.Active < fsm.Feature4 {
-		err = cluster.ErrFeature.Because("stored secrets need feature version %d, and %d is active", fsm.Feature4, versions.Active).
+		err = cluster.ErrFeature.Because("stored secrets need feature version %d, but only version %d is active", fsm.Feature4, versions.Active).
 			Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
 	}
 	return err
@@ -89,16 +89,17 @@ func (e *executor) installKeys(ctx context.Context, host string) error {
 	}
 	doc, err := call(ctx, e.in, []string{host}, API.SecretKeys)
 	if err != nil {
-		return errHost.Wrap(err, "the daemon on %s has not reported its encryption keys", host).Hinted("every daemon must run; then repeat the command")
+		return errHost.Wrap(err, "the daemon on %s has not reported its encryption keys", host).
+			Hinted("make sure that every daemon is running, and then repeat the command")
 	}
 	switch i := slices.IndexFunc(doc.Keys, func(k secret.Key) bool { return k.ID == e.rotation.key && k.Held }); {
 	case i < 0, e.rotation.preferred && !doc.Keys[i].Encrypts:
 		return errHost.Because("the daemon on %s does not use %s", host, setup.SecretKeysPath).
 			Hinted("take secrets.keys out of settings.ron, or rotate those keys by hand")
 	case e.rotation.preferred:
-		e.in.Note("%s: encrypts with the new key", host)
+		e.in.Note("%s: the daemon now encrypts with the new key", host)
 	default:
-		e.in.Note("%s: has the new key", host)
+		e.in.Note("%s: the new key is installed", host)
 	}
 	return nil
 }

@@ -68,7 +68,7 @@ func claimName(ctx context.Context, name string, note func(format string, args .
 	}
 	// Nothing listens on these ports of a new server, so whatever answers is another machine.
 	if answersAt(ctx, address, 80, 443, 7480) || hasOtherHostKey(ctx, netip.AddrPortFrom(address, 22), "/etc/ssh") {
-		return errServer.Because("%s leads to %s, where another machine answers", name, address).Hinted("%s", foreignHint(address))
+		return errServer.Because("%s resolves to %s, where another machine answers", name, address).Hinted("%s", foreignHint(address))
 	}
 	if err := setup.RecordPublicAddress(ctx, address); err != nil {
 		return errServer.Because("%v", err).Hinted("fix the cause, and repeat the command")
@@ -93,7 +93,7 @@ func translatedAddress(name string, addresses []netip.Addr, own setup.OwnAddress
 	case own.MayBeTranslated(foreign):
 		return foreign[0], nil
 	default:
-		return address, errServer.Because("%s must lead only to this machine, but it leads to %s", name, joinAddresses(foreign, " and ")).
+		return address, errServer.Because("%s must resolve only to this machine, but it resolves to %s", name, joinAddresses(foreign, " and ")).
 			Hinted("%s", foreignHint(foreign...))
 	}
 }

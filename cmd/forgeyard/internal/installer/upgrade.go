@@ -40,7 +40,7 @@ func (u units) switchImage(ctx context.Context, host string, r setup.Role, image
 	}
 	switch {
 	case err != nil:
-		return errHost.Because("%v; the previous binary has not come back either: %v", failure, err)
+		return errHost.Because("%v; the previous binary did not come back up either: %v", failure, err)
 	case errors.Is(failure, context.Canceled):
 		return failure
 	}

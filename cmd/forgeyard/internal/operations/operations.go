@@ -157,7 +157,7 @@ func (n *Node) isServingMember(context.Context) error {
 	}
 	view := n.host.Coordination.View()
 	if view.Confirmed.IsZero() { // A view read only from the local disk may not include a drain yet.
-		return errors.New("no leader has confirmed this node's view since its start")
+		return errors.New("no leader has confirmed this node's copy of the cluster state since the node started")
 	}
 	if m, _ := view.Member(n.host.Self.Node); m.State == fsm.Draining || m.State == fsm.Leaving {
 		return errors.New("this node is " + strings.ToLower(m.State.String()))

@@ -50,13 +50,13 @@ type Patroni struct {
 // Check returns an error that names the flag of the first invalid field.
 func (p Patroni) Check() error {
 	if !databaseName.MatchString(p.Name) {
-		return fmt.Errorf("--name: %.60q is not a lower-case letter followed by up to 39 letters, digits and underscores", p.Name)
+		return fmt.Errorf("--name: %.60q must be a lower-case letter followed by up to 39 letters, digits and underscores", p.Name)
 	}
 	if slices.Contains(reservedNames, p.Name) || strings.HasPrefix(p.Name, "pg_") {
 		return fmt.Errorf("--name: PostgreSQL, Patroni or Forgeyard already uses the name %s", p.Name)
 	}
 	if n := len(p.Addresses); n != 3 && n != 5 {
-		return fmt.Errorf("--address: etcd needs three or five machines to survive a loss, and %d were given", n)
+		return fmt.Errorf("--address: etcd needs three or five machines to survive the loss of one, but %d were given", n)
 	}
 	vpnRange := netip.MustParsePrefix("100.64.0.0/10")
 	for i, text := range p.Addresses {
@@ -64,7 +64,7 @@ func (p Patroni) Check() error {
 		case err != nil || !address.Is4():
 			return fmt.Errorf("--address: %.60q is not an IPv4 address without a port", text)
 		case !address.IsPrivate() && !vpnRange.Contains(address):
-			return fmt.Errorf("--address: %s is not in a private network, which Patroni's unencrypted API needs", text)
+			return fmt.Errorf("--address: %s is not in a private network, which is required because Patroni's API is not encrypted", text)
 		case slices.Contains(p.Addresses[:i], text):
 			return fmt.Errorf("--address: %s is given twice", text)
 		}

@@ -48,8 +48,8 @@ func read(t *testing.T, dir, name string) []byte {
 func TestPatroniRecipeRefusesBadInput(t *testing.T) {
 	require.NoError(t, shop().Check())
 	for want, change := range map[string]func(*Patroni){
-		`--name: "" is not`:                   func(p *Patroni) { p.Name = "" },
-		`--name: "my-shop" is not`:            func(p *Patroni) { p.Name = "my-shop" },
+		`--name: "" must be`:                  func(p *Patroni) { p.Name = "" },
+		`--name: "my-shop" must be`:           func(p *Patroni) { p.Name = "my-shop" },
 		"already uses the name postgres":      func(p *Patroni) { p.Name = "postgres" },
 		"already uses the name pg_shop":       func(p *Patroni) { p.Name = "pg_shop" },
 		"three or five machines":              func(p *Patroni) { p.Addresses = p.Addresses[:2] },

@@ -117,19 +117,19 @@ func TestStagingRecipeDoesNotCopyADatabaseProxyEnvironment(t *testing.T) {
 
 func TestStagingRecipeRefusesBadInput(t *testing.T) {
 	for want, change := range map[string]func(scriptFolder, *StagingRequest){
-		"--from: name the":            func(_ scriptFolder, in *StagingRequest) { in.From = nil },
-		"no such file":                func(_ scriptFolder, in *StagingRequest) { in.From = []string{"live.yaml"} },
-		"--from: service.yaml":        func(_ scriptFolder, in *StagingRequest) { in.From = []string{"service.yaml"} },
-		"name it like shop/staging":   func(_ scriptFolder, in *StagingRequest) { in.Environment = "staging/shop" },
-		"describes shop/production":   func(_ scriptFolder, in *StagingRequest) { in.Environment = "shop/production" },
-		"belongs to shop/production":  func(_ scriptFolder, in *StagingRequest) { in.Domain = "WWW.example.org." },
-		"leave out the scheme":        func(_ scriptFolder, in *StagingRequest) { in.Domain = "https://staging.example.org" },
-		"write into production":       func(_ scriptFolder, in *StagingRequest) { in.Shared = []string{"REDIS_URL"} },
-		"only the names of secrets":   func(_ scriptFolder, in *StagingRequest) { in.Shared = []string{"KEY=$(value)"} },
-		"real.yaml describes db/stag": func(f scriptFolder, _ *StagingRequest) { f.put("real.yaml", "{name: db/staging, hosts: [a]}") },
-		"name the right one":          func(f scriptFolder, _ *StagingRequest) { f.put("redis/old.yaml", "{name: db/production, hosts: [a]}") },
-		"no valid file of redis/prod": func(f scriptFolder, _ *StagingRequest) { f.put("redis/environment.yaml", "") },
-		"is a copy itself":            func(f scriptFolder, _ *StagingRequest) { f.put("production.yaml", productionFile+"copy_of: shop/live") },
+		"--from: name the":                         func(_ scriptFolder, in *StagingRequest) { in.From = nil },
+		"no such file":                             func(_ scriptFolder, in *StagingRequest) { in.From = []string{"live.yaml"} },
+		"--from: service.yaml":                     func(_ scriptFolder, in *StagingRequest) { in.From = []string{"service.yaml"} },
+		"write it like shop/staging":               func(_ scriptFolder, in *StagingRequest) { in.Environment = "staging/shop" },
+		"describes shop/production":                func(_ scriptFolder, in *StagingRequest) { in.Environment = "shop/production" },
+		"belongs to shop/production":               func(_ scriptFolder, in *StagingRequest) { in.Domain = "WWW.example.org." },
+		"leave out the scheme":                     func(_ scriptFolder, in *StagingRequest) { in.Domain = "https://staging.example.org" },
+		"write into production":                    func(_ scriptFolder, in *StagingRequest) { in.Shared = []string{"REDIS_URL"} },
+		"only the names of secrets":                func(_ scriptFolder, in *StagingRequest) { in.Shared = []string{"KEY=$(value)"} },
+		"real.yaml describes db/stag":              func(f scriptFolder, _ *StagingRequest) { f.put("real.yaml", "{name: db/staging, hosts: [a]}") },
+		"name the right one":                       func(f scriptFolder, _ *StagingRequest) { f.put("redis/old.yaml", "{name: db/production, hosts: [a]}") },
+		"no valid environment file for redis/prod": func(f scriptFolder, _ *StagingRequest) { f.put("redis/environment.yaml", "") },
+		"is a copy itself":                         func(f scriptFolder, _ *StagingRequest) { f.put("production.yaml", productionFile+"copy_of: shop/live") },
 	} {
 		in := StagingRequest{Environment: "shop/staging", From: []string{"production.yaml"}}
 		change(enterProject(t), &in)

@@ -100,7 +100,7 @@ func NewStaging(in StagingRequest) (Staging, error) {
 
 func (p *stagingPlanner) readFiles() error {
 	if len(p.in.From) == 0 {
-		return errors.New("--from: name the application's file; forgeyard env settings ENV prints one")
+		return errors.New("--from: name the application's environment file; forgeyard env settings ENV prints one")
 	}
 	for _, name := range p.in.From {
 		file, err := readEnvironment(name)
@@ -123,7 +123,7 @@ func (p *stagingPlanner) check() error {
 	case original.CopyOf != "":
 		return fmt.Errorf("--from: %s is a copy itself; name the file of %s", original.Name, original.CopyOf)
 	case path.Dir(p.in.Environment) != original.Project():
-		return fmt.Errorf("ENV: a copy runs the releases of %s, so name it like %[1]s/staging", original.Project())
+		return fmt.Errorf("the argument ENV must be in the project %s, whose releases the copy runs; write it like %[1]s/staging", original.Project())
 	case slices.ContainsFunc(original.Domains, isDomain):
 		return fmt.Errorf("--domain: %s belongs to %s; the copy needs a name of its own", p.in.Domain, original.Name)
 	}
@@ -132,7 +132,7 @@ func (p *stagingPlanner) check() error {
 			return errors.New("--share: give only the names of secrets, like SECRET_KEY_BASE")
 		}
 		if name == postgresKind.variable || name == redisKind.variable {
-			return fmt.Errorf("--share: %s would let the copy write into production's data", name)
+			return fmt.Errorf("--share: %s would let the staging copy write into production's data", name)
 		}
 	}
 	return nil
@@ -249,16 +249,17 @@ func (p *stagingPlanner) usedCopy(name string) (*environmentCopy, error) {
 	}
 	switch {
 	case len(files) == 0:
-		return nil, fmt.Errorf("no valid file of %s lies beside %s or one folder below it; name one with a second --from", name, p.in.From[0])
+		return nil, fmt.Errorf("no valid environment file for %s was found beside %s or one folder below it; name one with a second --from", name, p.in.From[0])
 	case len(files) > 1:
 		return nil, fmt.Errorf("both %s and %s describe %s; name the right one with a second --from", files[0].Path, files[1].Path, name)
 	}
 	service, err := files[0].service()
 	if err != nil {
-		return nil, fmt.Errorf("the service.yaml of %s must lie beside %s: %w", name, files[0].Path, err)
+		return nil, fmt.Errorf("the service.yaml of %s must be in the same folder as %s: %w", name, files[0].Path, err)
 	}
 	if filepath.Dir(absolute(files[0].Path)) == filepath.Dir(absolute(p.in.From[0])) && files[0].Service == p.given[0].Service {
-		return nil, fmt.Errorf("%s shares its folder with the application; move it and its service.yaml into a folder of their own", files[0].Path)
+		return nil, fmt.Errorf("the environment file %s is in the application's own folder; move that file and its service.yaml into a separate folder",
+			files[0].Path)
 	}
 	if len(service.Volumes) == 0 {
 		p.copyOf[name] = nil

@@ -78,7 +78,7 @@ func (d description) checkPrivateAddresses() error {
 	for _, host := range slices.Sorted(maps.Keys(d.PrivateAddresses)) {
 		switch address, err := netip.ParseAddr(d.PrivateAddresses[host]); {
 		case !slices.Contains(d.DeployHosts, host):
-			return fmt.Errorf("private_addresses names %q, which is not one of deploy_hosts", host)
+			return fmt.Errorf("private_addresses names %q, which is not listed under deploy_hosts", host)
 		case d.PrivateAddresses[host] == localAddress:
 		case err != nil || address.IsUnspecified():
 			return fmt.Errorf("private_addresses: give %s one IP address without a port or a prefix length, or the word %s", host, localAddress)

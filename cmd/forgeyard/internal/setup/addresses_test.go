@@ -18,7 +18,7 @@ func TestPrivateAddressesAreValidatedAndWrittenToTheKeepersUnit(t *testing.T) {
 		"none":                          {"", "one.example", "forgeyard-host\nRestart"},
 		"its own":                       {"private_addresses: {one.example: 10.1.0.1, 10.0.0.31: 10.1.0.2}", "one.example", "PRIVATE_ADDRESS=10.1.0.1\nRestart"},
 		"a local one":                   {"private_addresses: {one.example: local}", "one.example", "ip address replace 198.18.0.1/32 dev lo"},
-		"an unknown host":               {"private_addresses: {two.example: local}", "", "not one of deploy_hosts"},
+		"an unknown host":               {"private_addresses: {two.example: local}", "", "not listed under deploy_hosts"},
 		"a prefix length":               {"private_addresses: {one.example: 10.1.0.1/24}", "", "one IP address"},
 		"the same address twice":        {"private_addresses: {one.example: 10.1.0.1, 10.0.0.31: 10.1.0.1}", "", "the same address"},
 		"one flag for all hosts":        {"keeper_flags: [--private-address=10.1.0.1]", "one.example", "list each host under private_addresses"},

@@ -159,7 +159,7 @@ func (r Recovery) walk(archive []byte, visit func(name string, text []byte) erro
 		}
 		text, unread := io.ReadAll(files)
 		if err := errors.Join(err, unread); err != nil || !filepath.IsLocal(header.Name) {
-			return errFolder.Wrap(err, "the snapshot's copy of the folder is damaged").Hinted("choose another snapshot with --snapshot")
+			return errFolder.Wrap(err, "the snapshot's copy of the fleet folder is damaged").Hinted("choose another snapshot with --snapshot")
 		}
 		if err := visit(header.Name, text); err != nil {
 			return err

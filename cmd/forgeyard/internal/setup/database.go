@@ -241,7 +241,7 @@ func (d Database) prepare(ctx context.Context, dir string) (*database, error) {
 		}
 	}
 	if err != nil {
-		return nil, errDatabase.Wrap(err, "a role cannot log in")
+		return nil, errDatabase.Wrap(err, "a PostgreSQL role cannot log in")
 	}
 	if err := db.save(dir); err != nil {
 		db.close(ctx)

@@ -149,7 +149,7 @@ func OpenRestored(dir string) (Fleet, error) {
 
 func readFolder(dir string) (Fleet, error) {
 	if !exists(filepath.Join(dir, "hosts")) {
-		return Fleet{}, errFolder.Because("%s is not a folder of forgeyard init", dir).
+		return Fleet{}, errFolder.Because("%s is not a fleet folder created by forgeyard init", dir).
 			Hinted("name the folder with --dir; if it is lost, add --folder-only to: forgeyard fleet restore RECOVERY-FILE")
 	}
 	f := Fleet{Dir: dir}
@@ -201,7 +201,7 @@ func (f *Fleet) readDescription() error {
 	}
 	for host := range d.AgentFlags {
 		if host != "all" && !d.namesAgent(host) {
-			return errFolder.Because("%s: agent_flags names %q, which is neither all nor one of agents", file, host)
+			return errFolder.Because("%s: agent_flags names %q, which is neither `all` nor a machine listed under `agents`", file, host)
 		}
 	}
 	for _, agent := range d.DockerAccess {

@@ -56,7 +56,7 @@ func TestLoadBalancerSettingsChangeWithoutRestartingTheKeeper(t *testing.T) {
 		"proxy_protocol: true":              "into a list",
 		"proxy_protocol: [lb.example.org]":  `proxy_protocol: "lb.example.org" is neither an IP address nor a CIDR range`,
 		"proxy_protocol: [0.0.0.0/0]":       "would let every visitor forge their IP address",
-		"trusted_proxies: [none, 10.0.0.2]": "trusted_proxies: none cannot be combined with other entries",
+		"trusted_proxies: [none, 10.0.0.2]": "trusted_proxies: the value `none` cannot be combined with other entries",
 	} {
 		_, _, err := reopen(settings)
 		require.ErrorContains(t, err, want)

@@ -75,10 +75,10 @@ func refuseAfterLastBackup(dir string) error {
 	case last == nil, last.Restored:
 		return err
 	case last.Snapshot == "":
-		return errFolder.Because("the last backup of the fleet in %s has not finished", dir).
+		return errFolder.Because("the final backup of the fleet in %s has not finished", dir).
 			Hinted("finish it: forgeyard fleet backup --last; or start the sites again: forgeyard fleet backup --resume")
 	}
-	return errFolder.Because("the fleet in %s has taken its last backup and has stopped, so that it can move", dir).
+	return errFolder.Because("the fleet in %s has taken its final backup and has stopped, so that it can move to another server", dir).
 		Hinted("work with the folder on the new server. To uninstall the old one: forgeyard fleet remove --here; " +
 			"to give up the move: forgeyard fleet backup --resume")
 }

@@ -113,7 +113,7 @@ func BorrowLocalAdmin(ctx context.Context) (url string, drop func() error, err e
 	password := rand.Text()
 	create := "CREATE ROLE " + setupRole + " LOGIN SUPERUSER PASSWORD '" + pglogin.ScramVerifier(password) + "';"
 	if _, err := superuserSQL(ctx, dropSetupRole+create); err != nil {
-		return "", nil, errLocalPostgres.Wrap(err, "the role %s was not created", setupRole).Hinted("give --postgres the URL of an administrator")
+		return "", nil, errLocalPostgres.Wrap(err, "the PostgreSQL role %s was not created", setupRole).Hinted("give --postgres the URL of an administrator")
 	}
 	drop = func() error {
 		if _, err := superuserSQL(context.WithoutCancel(ctx), dropSetupRole); err != nil {

@@ -104,7 +104,8 @@ func (h HostFiles) ownFiles(r Role) (map[string][]byte, error) {
 			return err
 		}
 		if !plainPath.MatchString(name) {
-			return errFolder.Because("%s: name it with letters, digits and . _ - only, at most one folder deep", filepath.Join(dir, name))
+			return errFolder.Because("%s: the file's name may contain only letters, digits and . _ -, and the file may be at most one folder deep",
+				filepath.Join(dir, name))
 		}
 		files[name], err = os.ReadFile(filepath.Join(dir, name))
 		return err

@@ -52,7 +52,7 @@ func Move(f Fleet, from, to string) error {
 	case !known:
 		return errFolder.Because("the fleet has no machine %q; it has %s", from, strings.Join(listed, ", ")).Hinted("write OLD=NEW")
 	case slices.Contains(listed, from) && slices.Contains(listed, to):
-		return errFolder.Because("fleet.yaml has both %s and %s", from, to).Hinted("give each machine one address there")
+		return errFolder.Because("fleet.yaml lists both the old address %s and the new address %s", from, to).Hinted("give each machine one address there")
 	}
 	if err := create(filepath.Join(old, nameFile), []byte(from+"\n")); err != nil {
 		return err

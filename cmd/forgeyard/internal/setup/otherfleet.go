@@ -30,7 +30,7 @@ func CheckServerFolder(dir, name, owner string) error {
 		}
 	}
 	if owner != "" {
-		return errOtherFleet.Because("this machine is installed as %s, which is not a daemon of the folder %s; nothing was changed", owner, dir).
+		return errOtherFleet.Because("this machine is installed as %s, which is not a daemon of the fleet in the folder %s; nothing was changed", owner, dir).
 			Hinted("give that name with --server, and its folder with --out; if the folder is lost: forgeyard fleet restore RECOVERY-FILE --folder-only")
 	}
 	if f.Hosts != nil && !f.Has(name, Daemon) {

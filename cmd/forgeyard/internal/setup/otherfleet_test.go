@@ -17,8 +17,8 @@ func TestInitRefusesAServerOfAnotherNameOrFleet(t *testing.T) {
 		{f.Dir, "server", installed, ""},
 		{f.Dir, "shop", installed, "installed as server, and not as shop"},
 		{f.Dir, "shop", "", "the folder of the fleet on server"},
-		{f.Dir, "server", "server of cluster OTHER", "not a daemon of the folder"},
-		{empty, "server", installed, "not a daemon of the folder"},
+		{f.Dir, "server", "server of cluster OTHER", "not a daemon of the fleet in the folder"},
+		{empty, "server", installed, "not a daemon of the fleet in the folder"},
 	} {
 		if err := CheckServerFolder(c.dir, c.name, c.owner); c.refusal == "" {
 			require.NoError(t, err, c)

@@ -78,15 +78,15 @@ func parseRecovery(text []byte) (r Recovery, err error) {
 	blocks := recoveryBlock.FindAllStringSubmatch(strings.Join(strings.FieldsFunc(string(userinput.Text(text)), invisible), ""), 2)
 	switch {
 	case len(blocks) == 0:
-		return r, errors.New("it is not a recovery file, or its line BEGIN FORGEYARD RECOVERY is missing")
+		return r, errors.New("the file is not a recovery file, or its line BEGIN FORGEYARD RECOVERY is missing")
 	case len(blocks) > 1:
-		return r, errors.New("it holds more than one recovery file")
+		return r, errors.New("the file contains more than one recovery block")
 	case blocks[0][2] == "":
-		return r, errors.New("it is cut off: its last line must be :END and eight digits")
+		return r, errors.New("the file is cut off: its last line must be :END and eight digits")
 	}
 	payload, err := base64.StdEncoding.DecodeString(blocks[0][1])
 	if err != nil || !strings.HasPrefix(Digest(payload), blocks[0][2]) || json.Unmarshal(payload, &r) != nil {
-		return Recovery{}, errors.New("its checksum is wrong, so a part is missing or has been changed")
+		return Recovery{}, errors.New("the file's checksum is wrong, so a part is missing or has been changed")
 	}
 	return r, r.Check()
 }

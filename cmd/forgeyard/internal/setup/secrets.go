@@ -117,7 +117,7 @@ func (k SecretKeys) placeNextKey(place func(keys, next []byte) []byte) (id strin
 	next, err := os.ReadFile(k.nextKey())
 	ids, malformed := secret.KeyIDs(next)
 	if err := errors.Join(unread, err, malformed); err != nil || len(ids) != 1 {
-		return "", errFolder.Wrap(err, "%s must hold the keys, and %s one new key", k.File(), k.nextKey())
+		return "", errFolder.Wrap(err, "%s must contain the current keys, and %s must contain exactly one new key", k.File(), k.nextKey())
 	}
 	keys = append(bytes.TrimRight(userinput.Text(keys), "\n"), '\n')
 	if err := replace(k.File(), place(keys, next), 0o600); err != nil {

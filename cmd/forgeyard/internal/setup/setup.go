@@ -29,7 +29,7 @@ var (
 		Hint: "the user of --postgres needs CREATEROLE and CREATEDB; or add --print-sql and give the statements to a DBA",
 	}
 	errRoleExists = &cluster.Error{
-		Kind: cluster.MembershipConflict, Code: "FY-INIT-002", Message: "a role exists already, and its password is left as it is",
+		Kind: cluster.MembershipConflict, Code: "FY-INIT-002", Message: "a PostgreSQL role exists already, and its password is left as it is",
 		Hint: "give both roles' URLs with --postgres-owner and --postgres-app",
 	}
 	errInUse = &cluster.Error{
@@ -89,7 +89,7 @@ func (f Init) Write(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	if err := convertReleased(f.Dir); err != nil {
-		return Result{}, errFolder.Wrap(err, "%s cannot be converted", f.Dir)
+		return Result{}, errFolder.Wrap(err, "the fleet folder %s cannot be converted from an earlier release's layout", f.Dir)
 	}
 	db, err := f.Database.prepare(ctx, f.Dir)
 	if err != nil {
@@ -183,7 +183,7 @@ func authority(ctx context.Context, dir string, db *database, adopt bool) (*pki.
 		return pki.LoadAuthority(pkiDir(dir))
 	}
 	if !claimed.IsZero() && !adopt {
-		return nil, errInUse.Because("the database belongs to cluster %s, whose authority is not in %s", claimed, pkiDir(dir))
+		return nil, errInUse.Because("the database belongs to cluster %s, whose certificate authority is not in %s", claimed, pkiDir(dir))
 	}
 	return pki.NewAuthority(pkiDir(dir), pki.AuthorityOptions{Cluster: claimed})
 }

@@ -30,7 +30,7 @@ func HasStandalone(dir string) bool { return exists(filepath.Join(dir, "standalo
 func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, error) {
 	s := Standalone{Config: filepath.Join(dir, "standalone.ron"), AgentDir: filepath.Join(dir, "agent")}
 	if exists(filepath.Join(dir, "founder.json")) {
-		return s, errInUse.Because("%s is the directory of a cluster now", dir)
+		return s, errInUse.Because("%s now belongs to a cluster, and can no longer be used by a standalone daemon", dir)
 	}
 	if exists(s.Config) && d.Owner == "" {
 		return s, nil // Do not contact the database, because a machine that is already set up must start while PostgreSQL is down, as a daemon does.

@@ -259,7 +259,7 @@ func (s *Sessions) record(ctx context.Context, record cluster.AuditRecord) {
 		return
 	}
 	if err := s.cfg.Audit.Record(context.WithoutCancel(ctx), record); err != nil {
-		s.cfg.Logger.Error("audit record lost", "action", record.Action, "actor", record.Actor, "target", record.Target, "error", err)
+		s.cfg.Logger.Error("an audit record could not be written", "action", record.Action, "actor", record.Actor, "target", record.Target, "error", err)
 	}
 }
 

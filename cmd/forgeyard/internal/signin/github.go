@@ -42,7 +42,7 @@ func (p provider) gitHubPerson(ctx context.Context, c connection, tokens *oauth2
 		return who, errProviderDown.Because("the request to GitHub failed: %.300v", err)
 	}
 	if who.name = user.GetLogin(); who.name == "" || who.name != fsm.Clip(who.name, maxPersonName) {
-		return who, errRefused.Because("GitHub gave no usable name")
+		return who, errRefused.Because("GitHub did not return a usable user name")
 	}
 	var memberOf []string
 	err = eachPage(func(page github.ListOptions) (*github.Response, error) {
@@ -73,7 +73,8 @@ func (p provider) gitHubPerson(ctx context.Context, c connection, tokens *oauth2
 		}
 	}
 	if who.groups == nil {
-		return who, errNoGroup.Because("%s is in no organisation or team that has a permission here; GitHub names: %.300q", who.name, memberOf).
+		return who, errNoGroup.Because("%s is in no organisation or team that has a permission here; GitHub reports these memberships: %.300q",
+			who.name, memberOf).
 			Hinted("ask an owner of the organisation to approve this OAuth app, which otherwise sees no membership; " +
 				"api.oidc.groups names a team as ORGANISATION:SLUG")
 	}

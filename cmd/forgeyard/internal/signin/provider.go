@@ -110,7 +110,7 @@ func (p provider) identify(ctx context.Context, f flow, code string) (who person
 	}
 	tokens, err := c.oauth.Exchange(c.ctx, code, oauth2.VerifierOption(f.Verifier))
 	if refusal := (*oauth2.RetrieveError)(nil); errors.As(err, &refusal) && refusal.ErrorCode != "" {
-		return who, errRefused.Because("the provider refused the code: %.64s: %.200s", refusal.ErrorCode, refusal.ErrorDescription)
+		return who, errRefused.Because("the sign-in provider refused the authorization code: %.64s: %.200s", refusal.ErrorCode, refusal.ErrorDescription)
 	} else if err != nil {
 		return who, errProviderDown.Because("the sign-in provider cannot be used: %.300v", err)
 	}
@@ -137,7 +137,7 @@ func (p provider) identify(ctx context.Context, f flow, code string) (who person
 			return who, errProviderDown.Because("the provider's userinfo cannot be read: %.300v", err)
 		}
 		if info.Subject != id.Subject || info.Claims(&said) != nil {
-			return who, errRefused.Because("the provider's userinfo describes another person")
+			return who, errRefused.Because("the sign-in provider's userinfo describes another person")
 		}
 	}
 	return p.personOf(said)
@@ -168,7 +168,7 @@ func (p provider) personOf(said providerClaims) (who person, err error) {
 		return who, errRefused.Because("the provider gave no usable claim %s", p.NameClaim).
 			Hinted("ask an admin to check api.oidc.name_claim and api.oidc.scopes")
 	case p.NameClaim == "email" && strings.Trim(string(said["email_verified"]), `"`) == "false":
-		return who, errRefused.Because("the provider has not verified the address %s", names[0]).Hinted("verify it there, and sign in again")
+		return who, errRefused.Because("the sign-in provider has not verified the email address %s", names[0]).Hinted("verify it there, and sign in again")
 	}
 	who.name = names[0]
 	for _, group := range said.texts(p.GroupsClaim) {
@@ -181,7 +181,8 @@ func (p provider) personOf(said providerClaims) (who person, err error) {
 			Hinted("ask an admin to make the provider send only the groups that are assigned to this application, or to set api.oidc.groups_claim to roles")
 	}
 	if who.groups == nil {
-		return who, errNoGroup.Because("%s is in no group that has a permission here; the provider names: %.300q", who.name, said.texts(p.GroupsClaim))
+		return who, errNoGroup.Because("%s is in no group that has a permission here; the sign-in provider reports these groups: %.300q",
+			who.name, said.texts(p.GroupsClaim))
 	}
 	return who, nil
 }

@@ -150,7 +150,7 @@ func (s *Sessions) keyOf(token *jwt.Token) (any, error) {
 	}
 	node, isNode := subject.NodeID()
 	if _, member := s.cfg.Backend.View().Member(node); !isNode || !member && node != s.cfg.Backend.Self().Node {
-		return nil, errors.New("not signed by a member of the cluster")
+		return nil, errors.New("the session token was not signed by a member of the cluster")
 	}
 	return cert.PublicKey, nil
 }

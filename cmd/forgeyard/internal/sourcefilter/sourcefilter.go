@@ -87,7 +87,7 @@ func (f *Filter) askGit(ctx context.Context, below string) error {
 		names, err = ignoredWithoutRepository(ctx, dir)
 	}
 	if err != nil && f.gitignore {
-		return fmt.Errorf("--gitignore asks git about %s: %w", dir, err)
+		return fmt.Errorf("--gitignore: git failed in %s: %w", dir, err)
 	}
 	for _, name := range names {
 		f.ignored[path.Join(below, name)] = true

@@ -28,7 +28,7 @@ func TestSecondClusterUsingTheStoreIsDetectedOnAFullDisk(t *testing.T) {
 	stop := newSite(t, id, "file://"+dir, true).open().live()
 	require.ErrorIs(t, os.WriteFile(filepath.Join(dir, "ballast"), make([]byte, 1<<20), 0o600), syscall.ENOSPC)
 
-	require.ErrorContains(t, artifact.MayDelete(ctx, own.blobs), "of another copy of this cluster uses the artifact store too")
+	require.ErrorContains(t, artifact.MayDelete(ctx, own.blobs), "another copy of this cluster, also uses the artifact store")
 	stop()
 	require.NoError(t, artifact.MayDelete(ctx, own.blobs))
 }

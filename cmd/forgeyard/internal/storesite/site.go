@@ -29,8 +29,9 @@ const (
 
 // ErrOtherSite means that another copy of the cluster owns or uses the artifact store, so this one must not delete anything in it.
 var ErrOtherSite = &cluster.Error{
-	Kind: cluster.MembershipConflict, Code: "FY-CAS-020", Message: "another copy of this cluster may use the artifact store, so nothing is deleted in it",
-	Hint: "if this fleet is a restored copy, stop it and give it a store of its own; if there is no other copy: forgeyard cluster recover store",
+	Kind: cluster.MembershipConflict, Code: "FY-CAS-020",
+	Message: "another copy of this cluster may use the artifact store, so nothing is deleted from the store",
+	Hint:    "if this fleet is a restored copy, stop it and give it a store of its own; if there is no other copy: forgeyard cluster recover store",
 }
 
 // record is the content of the note "site", which names the store's owner. Its zero value means that the store has no such note.
@@ -117,12 +118,13 @@ func (k *Keeper) MayClaim(ctx context.Context) error {
 	defer cancel()
 	first, err := k.DB.Exec(ctx, claimSQL)
 	if err != nil {
-		return artifact.ErrUnavailable.Wrap(err, "the artifact store has no marker: is it mounted? Checking PostgreSQL for an earlier store failed")
+		return artifact.ErrUnavailable.Wrap(err, "the artifact store has no marker file (is it mounted?), "+
+			"and PostgreSQL could not be checked for an earlier store")
 	}
 	if first.RowsAffected() > 0 {
 		return nil
 	}
-	return artifact.ErrUnavailable.Because("the artifact store has no marker, and this cluster has had a store: is it mounted?").
+	return artifact.ErrUnavailable.Because("the artifact store has no marker file, although this cluster has used a store before; is it mounted?").
 		Hinted("mount it, or correct cas.url; if it is permanently lost, start with an empty store: forgeyard cluster recover store")
 }
 
@@ -160,9 +162,9 @@ func (k *Keeper) Owns(ctx context.Context) error {
 	case own.mayClaim && found.Highest < own.Generation:
 		return k.name(ctx, k.notes, own.StoreSite, found)
 	case found.Generation == 0:
-		return ErrOtherSite.Because("the artifact store records no owner, and this fleet is %s; nothing is deleted in it", own.StoreSite)
+		return ErrOtherSite.Because("the artifact store records no owner (this fleet is %s), so nothing is deleted from the store", own.StoreSite)
 	}
-	return ErrOtherSite.Because("the artifact store belongs to %s, and this fleet is %s; nothing is deleted in it", found.StoreSite, own.StoreSite)
+	return ErrOtherSite.Because("the artifact store belongs to %s, but this fleet is %s, so nothing is deleted from the store", found.StoreSite, own.StoreSite)
 }
 
 func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own model.StoreSite, found record) error {
@@ -198,7 +200,8 @@ func (k *Keeper) MayDelete(ctx context.Context) error {
 		return err
 	}
 	if user != "" {
-		return ErrOtherSite.Because("%s of another copy of this cluster uses the artifact store too; nothing is deleted in it", user)
+		return ErrOtherSite.Because("%s, which belongs to another copy of this cluster, also uses the artifact store, so nothing is deleted from the store",
+			user)
 	}
 	now := time.Now()
 	k.alone.Store(&now)

@@ -121,7 +121,7 @@ func TestSecondCopyOfAClusterCannotRecoverOrDeleteFromTheStore(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, drill.Owns(ctx))
 			require.ErrorIs(t, artifact.MayDelete(ctx, living.blobs), ErrOtherSite)
-			require.ErrorContains(t, artifact.MayDelete(ctx, drill.blobs), "of another copy of this cluster uses the artifact store too")
+			require.ErrorContains(t, artifact.MayDelete(ctx, drill.blobs), "another copy of this cluster, also uses the artifact store")
 			stop()
 			require.NoError(t, artifact.MayDelete(ctx, drill.blobs))
 		})

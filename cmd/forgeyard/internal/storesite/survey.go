@@ -31,7 +31,7 @@ var (
 		Hint: "name a higher one, or leave --generation out",
 	}
 	errAskedTwice = errInUse.Because("somebody else asked at the same time whether the artifact store is in use; nothing was changed, so try again")
-	errEmpty      = artifact.ErrUnavailable.Because("the artifact store has no marker: is it mounted?")
+	errEmpty      = artifact.ErrUnavailable.Because("the artifact store has no marker file: is it mounted?")
 )
 
 // Surveyor inspects the artifact store and the publishers, which a fleet shares with its earlier generations and with restored copies of itself.
@@ -128,7 +128,7 @@ func Refusal(s model.StoreSurvey, c model.StoreChoices) error {
 	case c.TakeStore:
 		return nil
 	case s.InUseBy != "":
-		return errInUse.Because("the artifact store is in use: %s of another copy of this cluster answered through it; nothing was changed", s.InUseBy)
+		return errInUse.Because("the artifact store is in use by %s, which belongs to another copy of this cluster; nothing was changed", s.InUseBy)
 	case s.Unanswered != nil && !errors.Is(s.Unanswered, errInUse):
 		return errInUse.Wrap(s.Unanswered, "could not check whether another copy of this cluster uses the artifact store; nothing was changed")
 	}
@@ -141,7 +141,7 @@ func NextGeneration(s model.StoreSurvey, known fsm.Generation, c model.StoreChoi
 	next := cmp.Or(c.Generation, used+1)
 	switch {
 	case next <= used:
-		return 0, errGeneration.Because("generation %d is not above %d, which was used before; nothing was changed", next, used)
+		return 0, errGeneration.Because("generation %d must be higher than %d, which was used before; nothing was changed", next, used)
 	case next > maxGeneration:
 		return 0, errGeneration.Because("generation %d is above the limit of %d; nothing was changed", next, uint64(maxGeneration)).
 			Hinted("name a lower one with --generation")

@@ -40,7 +40,7 @@ func (a *app) consoleCommand() *cobra.Command {
 			}
 			return a.Print(shell.Result{Doc: link, Names: []string{link.URL}, Draw: func(p *shell.Painter) {
 				p.Line("%s", link.URL)
-				a.Note("open it within two minutes; the session lasts until %s", shell.Stamp(link.SessionEnds))
+				a.Note("open the link within two minutes; the session lasts until %s", shell.Stamp(link.SessionEnds))
 			}})
 		},
 	}

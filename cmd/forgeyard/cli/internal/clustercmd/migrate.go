@@ -131,7 +131,7 @@ func (a *app) followMigrations(c *cobra.Command) (migration.Status, error) {
 			}
 		}
 		if time.Since(began) > wait {
-			return s, errMigrationPending.Because("the steps have not finished after %s", wait)
+			return s, errMigrationPending.Because("the migration steps have not finished after %s", wait)
 		}
 		select {
 		case <-c.Context().Done():

@@ -33,7 +33,7 @@ func (a *app) readComingBuild(c *cobra.Command, given string) (model.Build, erro
 		return a.readBuild(c, given) // The build may have been created just now.
 	}
 	if !a.Structured() {
-		a.Note("waiting for the push that makes build %s", given)
+		a.Note("waiting for the push that starts build %s", given)
 	}
 	for deadline := time.Now().Add(patience); errors.Is(err, model.ErrNoBuild) && time.Now().Before(deadline); b, err = a.readBuild(c, given) {
 		select {

@@ -41,7 +41,7 @@ func (a *app) printBuild(c *cobra.Command, b model.Build, wait bool) (err error)
 		err = a.Print(buildResult(b))
 	}
 	if err == nil && b.State != model.Succeeded {
-		err = errNotBuilt.Because("build %s has ended as %s", buildName(b), b.State).Hinted("see: forgeyard build why %s", buildName(b))
+		err = errNotBuilt.Because("build %s finished in the state %s", buildName(b), b.State).Hinted("see: forgeyard build why %s", buildName(b))
 	}
 	if err == nil && live {
 		err = requireLive(b)

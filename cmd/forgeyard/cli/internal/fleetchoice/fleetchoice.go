@@ -173,12 +173,12 @@ func chooseFolder(changes bool, s Sources) (Fleet, error) {
 }
 
 func disagreement(a, b Fleet) *cluster.Error {
-	return ErrAmbiguous.Because("two fleets are named, so nothing was changed:\n  %s: %s\n  %s: %s", a.Source, a, b.Source, b)
+	return ErrAmbiguous.Because("two different fleets are selected, so nothing was changed:\n  %s: %s\n  %s: %s", a.Source, a, b.Source, b)
 }
 
 func noFolder(named, other Fleet) error {
 	if other.Dir == "" {
-		return ErrAmbiguous.Because("this command needs the folder of %s, which %s names", named, named.Source).
+		return ErrAmbiguous.Because("this command needs the folder of the fleet %s (selected by %s)", named, named.Source).
 			Hinted("name the folder with --dir; if it is lost, add --folder-only to: forgeyard fleet restore RECOVERY-FILE")
 	}
 	return disagreement(named, other).Hinted("name the folder of the first with --dir, or add --dir %s for the second", render.Path(other.Dir))

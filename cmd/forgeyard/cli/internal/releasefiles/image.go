@@ -119,10 +119,10 @@ func (l *layout) add(d v1.Descriptor) (bool, error) {
 	f.path = filepath.Join(l.dir, f.Name)
 	info, err := os.Stat(f.path)
 	if err != nil {
-		return false, fmt.Errorf("the layout is incomplete: %w", err)
+		return false, fmt.Errorf("the OCI image layout is incomplete: %w", err)
 	}
 	if info.Size() != d.Size {
-		return false, fmt.Errorf("the layout is damaged: %s has %d bytes, and should have %d", f.path, info.Size(), d.Size)
+		return false, fmt.Errorf("the OCI image layout is damaged: %s has %d bytes, but should have %d", f.path, info.Size(), d.Size)
 	}
 	l.files = append(l.files, f)
 	return true, nil

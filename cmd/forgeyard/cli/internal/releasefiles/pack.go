@@ -95,7 +95,7 @@ func (s *Shipment) compress(ctx context.Context, f File) (model.Layer, error) {
 			z := gzip.NewWriter(out)
 			_, err := io.Copy(io.MultiWriter(z, sum), interruptible{ctx, io.NewSectionReader(content, 0, f.Size)})
 			if err == nil && artifact.Digest(sum.Sum(nil)) != f.Digest {
-				err = fmt.Errorf("the layout is damaged: %s does not match its digest", cmp.Or(f.path, f.Name))
+				err = fmt.Errorf("the OCI image layout is damaged: %s does not match its digest", cmp.Or(f.path, f.Name))
 			}
 			return errors.Join(err, z.Close(), out.Flush())
 		})

@@ -222,7 +222,7 @@ func download(ctx context.Context, c *client.Client, run string, x runner.Artifa
 			return err
 		}
 		if got := artifact.Digest(hash.Sum(nil)).String(); got != x.Digest {
-			return artifact.ErrMismatch.Because("the download %s has the digest %s instead of %s", shell.BytesText(n), got, x.Digest)
+			return artifact.ErrMismatch.Because("the download (%s) has the digest %s instead of %s", shell.BytesText(n), got, x.Digest)
 		}
 		return nil
 	})

@@ -75,7 +75,7 @@ func (a *app) wait(ctx context.Context, d runner.RunDocument) error {
 		ok, err := p.Look(ctx, func() (err error) { next, err = a.run(ctx, d.ID); return err })
 		switch {
 		case ctx.Err() != nil:
-			a.Note("still running: forgeyard run show %s", d.ID)
+			a.Note("the run is still in progress; see: forgeyard run show %s", d.ID)
 			return ctx.Err()
 		case err != nil:
 			return err
@@ -131,7 +131,7 @@ func (a *app) followLogs(ctx context.Context, d runner.RunDocument, jobs []strin
 	d, err = f.toEnd(ctx, d)
 	if err != nil {
 		if ctx.Err() != nil {
-			a.Note("still running: forgeyard run logs -f %s", d.ID)
+			a.Note("the run is still in progress; follow it with: forgeyard run logs -f %s", d.ID)
 		}
 		return err
 	}

@@ -150,7 +150,7 @@ func (a *app) showLogs(ctx context.Context, run string, jobs []runner.Job, attem
 		}
 		if which == 0 || which > j.Attempt {
 			if len(jobs) == 1 {
-				a.Note("job %s has no such log yet, it is %s; see: forgeyard run why %s %s", j.Name, string(j.State), run, j.Name)
+				a.Note("job %s has no such log yet, because the job is %s; see: forgeyard run why %s %s", j.Name, string(j.State), run, j.Name)
 			}
 			continue
 		}

@@ -67,7 +67,7 @@ type SourceLimit struct{ Left int64 }
 
 func (l *SourceLimit) Write(p []byte) (int, error) {
 	if l.Left -= int64(len(p)); l.Left < 0 {
-		return 0, artifact.ErrTooLarge.Because("the source has more than %s packed; leave files out with --exclude or --gitignore",
+		return 0, artifact.ErrTooLarge.Because("the source is larger than %s when packed; leave files out with --exclude or --gitignore",
 			shell.BytesText(runner.MaxSource))
 	}
 	return len(p), nil

@@ -241,10 +241,10 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 	case err != nil:
 	case waits && s.restart:
 		if err = servicecmd.Restart(a.App, c, s.scope.Environment); err != nil && change.RevertedTo == 0 {
-			a.Note("the new value stays stored; to take it back: forgeyard secret revert NAME --env %s", s.scope.Environment)
+			a.Note("the new value stays stored; to undo the change: forgeyard secret revert NAME --env %s", s.scope.Environment)
 		}
 	case waits:
-		a.Note("the running service keeps its values until: forgeyard env restart %s", s.scope.Environment)
+		a.Note("the running service keeps its old values until you run: forgeyard env restart %s", s.scope.Environment)
 	case s.restart:
 		a.Note("nothing was restarted: no running service of %s has an outdated value", s.scope.Environment)
 	}

@@ -46,7 +46,7 @@ func (a *app) awaitConfirmation(
 		case len(connected) == 0 && waited > absentPatience:
 			return false, "", errUnconfirmed.Because("%s is stored, but these hosts are absent or stopping, and may serve visitors as before: %s",
 				change, strings.Join(absent, ", ")).
-				Hinted("they get it when they connect again; if no visitor reaches them, repeat the command with --absent %d", len(absent))
+				Hinted("they get the change when they connect again; if no visitor reaches them, repeat the command with --absent %d", len(absent))
 		case waited > confirmationPatience:
 			return false, "", errUnconfirmed.Because("%s is stored, but it has not been confirmed by %s", change, strings.Join(pending(e), ", ")).
 				Hinted("see: forgeyard env status %s", name)

@@ -47,7 +47,7 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 			if err := a.prepareBackup(ctx, name, model.BackupAcceptTask, "nothing was accepted"); err != nil {
 				return err
 			}
-			a.Note("the present state is accepted, so backups delete old snapshots again")
+			a.Note("the current data is accepted as correct, so backups will resume deleting old snapshots")
 		}
 		return a.runTask(ctx, name, model.BackupTask, !detach)
 	}
@@ -84,14 +84,14 @@ func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read Va
 		return err
 	}
 	if e.Settings.Backup == nil {
-		return shell.Usagef("add backup to its file; see: forgeyard env set --help", "%s has no backup", name)
+		return shell.Usagef("add backup to its file; see: forgeyard env set --help", "no backup is set up for %s", name)
 	}
 	request := secret.SetRequest{Scope: secret.Scope{Environment: name}, Values: map[string]string{}}
 	hasSnapshot := e.Data != nil && e.Data.Backup != nil && e.Data.Backup.Last != nil
 	for _, wanted := range e.Settings.Backup.Secrets {
 		if hasSnapshot && model.ResticVariable(wanted) == "RESTIC_PASSWORD" {
 			if variables[wanted]+variables["RESTIC_PASSWORD"] != "" {
-				a.Note("%s has backups, so it keeps its stored password, and ignores the file's; to replace it, run: forgeyard secret set %s --env %s",
+				a.Note("%s has backups, so it keeps its stored password, and ignores the one in the file; to replace it, run: forgeyard secret set %s --env %s",
 					name, wanted, name)
 			}
 			continue
@@ -283,7 +283,8 @@ func (a *app) awaitHome(ctx context.Context, e model.Environment, host string) (
 	const patience = 30 * time.Second // This is longer than a failover takes.
 	for began, name := time.Now(), e.Name; e.Data == nil || e.Data.Home != host; {
 		if time.Since(began) > patience {
-			return e, model.ErrState.Because("%s has not become the home within %s", host, patience).Hinted("see: forgeyard env status %s", name)
+			return e, model.ErrState.Because("%s has not become the environment's data host (home) within %s", host, patience).
+				Hinted("see: forgeyard env status %s", name)
 		}
 		err := retry(ctx, func() (_ bool, err error) {
 			e, err = shell.Call1(ctx, a.App, (*client.Client).Environment, name)
@@ -314,7 +315,7 @@ func (a *app) awaitServing(ctx context.Context, name, home string) (e model.Envi
 		if h.Current || mayYetSwitch(model.Rollout{State: model.Live, Hosts: []model.HostStatus{h}}, time.Since(began)) {
 			return h.Current, "waiting for " + home + " to start the service", nil
 		}
-		return false, "", errNotSwitched.Because("%s is the home now, but does not serve: %s", home, cmp.Or(h.Problem, "it has not reported")).
+		return false, "", errNotSwitched.Because("%s now holds the environment's data, but is not serving: %s", home, cmp.Or(h.Problem, "it has not reported")).
 			Hinted("see: forgeyard env status %s", name)
 	})
 	return e, err

@@ -58,7 +58,7 @@ func (s session) transferOutput(ctx context.Context, t *transfers, after int64) 
 	return after, unwritten
 }
 
-var errConfirmationDue = errors.New("the output must be confirmed")
+var errConfirmationDue = errors.New("the output received so far must be acknowledged first")
 
 // untilConfirmationIsDue returns a function that passes chunks to the function write, and returns errConfirmationDue once confirmEvery has passed.
 func untilConfirmationIsDue(write func(model.Chunk) error) func(model.Chunk) error {

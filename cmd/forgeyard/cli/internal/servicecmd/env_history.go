@@ -35,7 +35,7 @@ func (a *app) envPlanCommand() *cobra.Command {
 				Doc: plan, Names: []string{"environment/" + plan.Environment}, Draw: func(p *shell.Painter) { drawRolloutPlan(p, plan) },
 			})
 			if err == nil && len(plan.Problems) > 0 {
-				err = errNotLive.Because("the deployment would not begin: %s", plan.Problems[0]).Hinted("nothing was changed")
+				err = errNotLive.Because("the rollout would not start: %s", plan.Problems[0]).Hinted("nothing was changed")
 			}
 			return err
 		}),
@@ -149,7 +149,7 @@ func (a *app) envReceiptCommand() *cobra.Command {
 				}
 				i := slices.IndexFunc(l.Rollouts, func(r model.Rollout) bool { return r.State.Final() && r.State != model.Superseded })
 				if i < 0 {
-					return model.ErrState.Because("no rollout has ended yet").Hinted("see: forgeyard env status %s", c.Flags().Arg(0))
+					return model.ErrState.Because("no rollout has finished yet").Hinted("see: forgeyard env status %s", c.Flags().Arg(0))
 				}
 				given = []string{l.Rollouts[i].ID}
 			}

@@ -170,7 +170,7 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 	}
 	for _, r := range readers {
 		if filtered && byDefault && search.Lines > 0 && counts[r.Host] == search.Lines {
-			a.Note("%s: these are its last %d matching lines; for more, use --lines or --since", r.Host, search.Lines)
+			a.Note("%s: showing only this host's last %d matching lines; for more, use --lines or --since", r.Host, search.Lines)
 		}
 	}
 	return nil

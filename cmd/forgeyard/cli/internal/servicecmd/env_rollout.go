@@ -20,7 +20,7 @@ import (
 
 var (
 	errNotLive     = &access.Fault{Code: "FY-SVC-010", Message: "the rollout did not go live"}
-	errNotSwitched = &access.Fault{Code: "FY-SVC-011", Message: "the rollout is live, and some host has not switched"}
+	errNotSwitched = &access.Fault{Code: "FY-SVC-011", Message: "the rollout is live, but at least one host has not switched to it"}
 )
 
 // These constants say how long --wait gives a host to switch to the new version once the rollout is live.
@@ -139,7 +139,7 @@ func (a *app) envAbortCommand() *cobra.Command {
 				}
 			}
 			if name := c.Flags().Arg(0); oldest.ID == "" {
-				return model.ErrState.Because("%s has no rollout in flight", name).Hinted("to go back from what is live: forgeyard env rollback %s", name)
+				return model.ErrState.Because("%s has no rollout in progress", name).Hinted("to go back from what is live: forgeyard env rollback %s", name)
 			}
 			return a.printRollout(c, oldest, wait, model.Reverted, model.Aborted)
 		}),
@@ -163,12 +163,12 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 	case !slices.Contains(wanted, r.State):
 		return notLive(r)
 	case r.Undone:
-		return errNotLive.Because("the rollout went live, and is being rolled back").Hinted("see: forgeyard env receipt %s", r.Environment)
+		return errNotLive.Because("the rollout went live, but is now being rolled back").Hinted("see: forgeyard env receipt %s", r.Environment)
 	case remaining(r) != "":
-		return errNotSwitched.Because("the stop is stored, but these processes have not exited: %s", remaining(r)).
+		return errNotSwitched.Because("the request to stop was recorded, but these processes have not exited: %s", remaining(r)).
 			Hinted("see: forgeyard env status %s", r.Environment)
 	case behind != nil:
-		return errNotSwitched.Because("the rollout is live, and these hosts have not switched: %s", strings.Join(behind, ", ")).
+		return errNotSwitched.Because("the rollout is live, but these hosts have not switched to it: %s", strings.Join(behind, ", ")).
 			Hinted("see: forgeyard env status %s", r.Environment)
 	}
 	a.noteHostWarning(r)

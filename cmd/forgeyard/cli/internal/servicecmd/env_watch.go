@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-var errWatch = &access.Fault{Code: "FY-SVC-013", Message: "the version has not passed its watch"}
+var errWatch = &access.Fault{Code: "FY-SVC-013", Message: "the version has not passed the watch period that follows its rollout"}
 
 const (
 	// reportPatience is how long a host may take to report its result after the post-rollout watch period has ended.
@@ -187,7 +187,7 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 	case waited < watch+reportPatience:
 		return false, fmt.Sprintf("%s is live, and must stay healthy through its watch of %s", r.Version, watch), nil
 	case hostsBehind(r) != nil:
-		return false, "", errNotSwitched.Because("the rollout is live, and these hosts have not switched: %s", strings.Join(hostsBehind(r), ", ")).
+		return false, "", errNotSwitched.Because("the rollout is live, but these hosts have not switched to it: %s", strings.Join(hostsBehind(r), ", ")).
 			Hinted("see: forgeyard env status %s", r.Environment)
 	}
 	return false, "", unknownOutcome(errWatch.Code, r.Environment,
@@ -227,7 +227,7 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 		}
 	}
 	if next == nil {
-		return false, "", errWatch.Because("%s went live, and is not live any more", r.Version).Hinted("see: forgeyard env status %s", r.Environment)
+		return false, "", errWatch.Because("%s went live, but is not live any more", r.Version).Hinted("see: forgeyard env status %s", r.Environment)
 	}
 	if next.Version == r.Version { // The later rollout is a restart or a redeployment of the same version, so follow its watch period instead.
 		w.rollout, w.began, w.passed = *next, time.Now(), false
@@ -237,14 +237,14 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 	watch := e.Settings.Rollout.WatchTime()
 	silent := watch > 0 && slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return !h.Present && !slices.Contains(r.Absent, h.Name) })
 	if silent || next.FinishedAt.Sub(*r.FinishedAt) < watch {
-		return false, "", errWatch.Because("%s went live, but was replaced before it had passed its watch: %s", r.Version, successor).
+		return false, "", errWatch.Because("%s went live, but was replaced before its watch period was over: %s", r.Version, successor).
 			Hinted("see: forgeyard env history %s", r.Environment)
 	}
 	if !w.passed { // Hosts report only on the live rollout, so it is unknown whether every host ran this version.
 		return false, "", unknownOutcome(errWatch.Code, r.Environment,
 			fmt.Sprintf("%s went live, but was replaced before this command had seen the end of its watch: %s", r.Version, successor))
 	}
-	w.Note("%s has been replaced since: %s", r.Version, successor)
+	w.Note("%s has since been replaced: %s", r.Version, successor)
 	return true, "", nil
 }
 
@@ -279,7 +279,7 @@ func (w *watcher) explainFailure(ctx context.Context) error {
 	case rollback.State == model.Live:
 		message = fmt.Sprintf("%s has failed its watch, and was rolled back to %s: %s", r.Version, cmp.Or(rollback.Version, "a stop"), reason)
 	case err != nil:
-		message = fmt.Sprintf("%s has failed its watch: %s", r.Version, reason)
+		message = fmt.Sprintf("%s failed in the watch period after its rollout: %s", r.Version, reason)
 	}
 	if lines := w.lastLines(ctx, rollback); len(lines) > 0 && reason != "" {
 		message += quoteLastLines(lines)

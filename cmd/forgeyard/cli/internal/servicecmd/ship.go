@@ -190,7 +190,7 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	}
 	if s.fromFile != nil && s.channel != "" {
 		if e, err := s.readEnvironment(ctx); err == nil && e.Changed {
-			s.Note("warning: the version was live already, so the new settings do not apply until you run: forgeyard env deploy %s", s.environment)
+			s.Note("warning: the version was already live, so the new settings do not apply until you run: forgeyard env deploy %s", s.environment)
 		}
 	}
 	if sources.Generate {
@@ -319,7 +319,7 @@ func (s *shipper) confirm(ctx context.Context) error {
 	if err := s.persist(ctx, func() (err error) { o, err = s.outcome(ctx); return err }); err != nil || o.Fate != model.FateFailed {
 		return err
 	}
-	return errWatch.Because("%s has failed its watch: %s", s.version, o.Reason).Hinted("see: forgeyard env logs %s", s.environment)
+	return errWatch.Because("%s has failed its watch period after the rollout: %s", s.version, o.Reason).Hinted("see: forgeyard env logs %s", s.environment)
 }
 
 func (s *shipper) outcome(ctx context.Context) (model.Outcome, error) {

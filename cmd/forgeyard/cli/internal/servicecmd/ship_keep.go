@@ -53,7 +53,7 @@ func (s *shipper) checkStillLive(ctx context.Context, kept string) error {
 		return err
 	}
 	if i := slices.IndexFunc(e.Hosts, func(h model.HostStatus) bool { return h.Holds && h.Version != kept && h.Version != s.version }); i >= 0 {
-		return model.ErrState.Because("%s runs %s, which the database lacks, so the image of %s would come back; nothing was changed",
+		return model.ErrState.Because("%s runs %s, which the database lacks a record of, so --keep-image would go back to the image of %s; nothing was changed",
 			e.Hosts[i].Name, cmp.Or(e.Hosts[i].Version, "nothing"), kept).Hinted("name the image that is to run with --image instead of --keep-image")
 	}
 	next := e.Live

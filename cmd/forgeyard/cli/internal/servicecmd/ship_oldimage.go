@@ -12,7 +12,7 @@ import (
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-var errOldImage = &access.Fault{Code: "FY-REL-017", Message: "the image of service.yaml is older than the live one"}
+var errOldImage = &access.Fault{Code: "FY-REL-017", Message: "the image named in service.yaml is older than the live one"}
 
 // checkImplied refuses the service file's image if it is older than the live one. Its error suggests the commands that the user may have meant.
 func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []release.DeployedImage, from releasefiles.Sources) error {

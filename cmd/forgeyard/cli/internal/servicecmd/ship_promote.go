@@ -24,7 +24,7 @@ func (s *shipper) readChannel(ctx context.Context) (release.History, error) {
 	h, err := shell.Call3(ctx, s.App, (*client.Client).Channel, s.project, s.channel, client.Page{})
 	if refusedAs(err, access.ErrNotFound) {
 		err = errNotReached.Because("%s follows the channel %s/%s, which does not exist", s.environment, s.project, s.channel).
-			Hinted("an admin creates it: forgeyard release channel set %s/%s", s.project, s.channel)
+			Hinted("ask an admin to create it: forgeyard release channel set %s/%s", s.project, s.channel)
 	}
 	return h, err
 }

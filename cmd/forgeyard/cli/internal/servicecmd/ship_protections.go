@@ -53,7 +53,8 @@ func (s *shipper) removeProtections(ctx context.Context) error {
 	}
 	if _, removed := missingProtections(*s.fromFile, e); len(removed) > 0 {
 		if e.Live == nil || e.Live.Version != s.version || len(changedFields(s.applied, e.Settings)) > 0 {
-			return model.ErrState.Because("%s went live, but %s was changed meanwhile, so it keeps %s", s.version, e.Name, fieldsOf(removed)).
+			return model.ErrState.Because("%s went live, but %s was changed meanwhile, so these settings were not removed: %s",
+				s.version, e.Name, fieldsOf(removed)).
 				Hinted("see: forgeyard env settings %s", e.Name)
 		}
 		for _, p := range removed {

@@ -48,7 +48,7 @@ func (a *App) RememberConnection(c Connection) (replaced string, err error) {
 		replaced = before
 	}
 	if err := a.storeAuthority(c.Address); err != nil {
-		return "", fmt.Errorf("store the authority: %w", err)
+		return "", fmt.Errorf("store the CA certificate: %w", err)
 	}
 	if err := replacePrivate(a.endpointFile("logins", c.Address), string(c.Token)+"\n"); err != nil {
 		return "", fmt.Errorf("store the token: %w", err)

@@ -141,7 +141,7 @@ func (a *App) calledFleet() fleetchoice.Fleet {
 func (a *App) checkCalledFleet() error {
 	choice, err := fleetchoice.Choose(fleetchoice.Command{Changes: a.changes}, a.sources())
 	if other := choice.Overruled; other.Source != "" && !a.Structured() {
-		a.Note("note: this calls %s, which %s names, and not %s", choice.Fleet, choice.Source, other)
+		a.Note("note: this command calls the fleet %s (selected by %s), not %s", choice.Fleet, choice.Source, other)
 	}
 	return err
 }

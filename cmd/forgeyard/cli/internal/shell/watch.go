@@ -94,7 +94,7 @@ func (a *App) watchLines() func(any, func(*Painter), error) error {
 func timeless(doc []byte) ([]byte, error) {
 	var v any
 	if err := json.Unmarshal(doc, &v); err != nil {
-		return nil, errors.Join(errors.New("read back a document"), err)
+		return nil, errors.Join(errors.New("the watched document is not valid JSON"), err)
 	}
 	return json.Marshal(stripTimes(v))
 }

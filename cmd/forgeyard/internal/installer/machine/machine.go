@@ -50,7 +50,7 @@ const (
 )
 
 // ErrBusy means that another command holds a machine's lock.
-var ErrBusy = errors.New("the machine is locked")
+var ErrBusy = errors.New("another command holds the machine's lock")
 
 // Machines reaches machines by their names or addresses. It is safe for concurrent use.
 type Machines interface {

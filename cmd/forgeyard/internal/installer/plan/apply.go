@@ -128,7 +128,7 @@ func (f Facts) refuseLostMembers() error {
 	if lost == nil {
 		return nil
 	}
-	refusal := ErrBlocked.Because("%s has been a member, and has lost its data; no machine was changed", lost[0])
+	refusal := ErrBlocked.Because("%s was a member of the cluster, but has lost its data; no machine was changed", lost[0])
 	if 2*len(lost) >= members { // Too few voters remain for a quorum, which removing the member would need.
 		return refusal.Hinted(RecoveryAdvice)
 	}
@@ -215,7 +215,7 @@ func Upgrade(f Facts, request UpgradeRequest) Plan {
 	}
 	for _, h := range p.Hosts {
 		if h.New || !h.machine.isOurs() {
-			p.refuse(ErrBlocked.Because("this folder has installed nothing on %s; no machine was changed", h.Host).
+			p.refuse(ErrBlocked.Because("nothing was installed on %s from this fleet folder; no machine was changed", h.Host).
 				Hinted("install it first: forgeyard fleet apply"))
 		}
 		if runs := h.machine.State.Feature; request.Supports > 0 && request.Supports < runs {

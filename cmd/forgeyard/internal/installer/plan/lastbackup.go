@@ -89,7 +89,7 @@ func CheckOneHistory(environments []service.Environment, fleetFork string) error
 	if accept == nil {
 		return nil
 	}
-	return ErrBlocked.Because("the backups also have the snapshots of a rehearsal or of another copy of the fleet; nothing was stopped").
+	return ErrBlocked.Because("the backups also have the snapshots of a trial restore or of another copy of the fleet; nothing was stopped").
 		Hinted("switch that copy off, and if this fleet is the real one, run: %s", strings.Join(accept, "; "))
 }
 
@@ -180,15 +180,16 @@ type RetirementFacts struct {
 func Retire(f RetirementFacts) (evidence string, _ error) {
 	switch {
 	case f.Moved && f.DaemonRuns:
-		return "", ErrBlocked.Because("the daemon on this machine still runs, although its fleet has taken its last backup; nothing was changed").
+		return "", ErrBlocked.Because("the daemon on this machine still runs, although its fleet has taken its final backup; nothing was changed").
 			Hinted("finish the move first: forgeyard fleet backup --last")
 	case f.Moved && f.NoRepository != nil && f.NameLeadsAway:
-		return "its fleet has taken its last backup, and that name now leads to another machine", nil
+		return "its fleet has taken its final backup, and that name now leads to another machine", nil
 	case f.Moved && f.NoRepository != nil:
-		return "", ErrBlocked.Because("the repository cannot tell whether another server has restored this fleet; nothing was changed: %v", f.NoRepository).
+		return "", ErrBlocked.Because("the backup repository cannot be read to check whether another server has restored this fleet; nothing was changed: %v",
+			f.NoRepository).
 			Hinted("repeat the command when the repository answers, or when %s leads to the new server", f.Host)
 	case f.Moved && f.Successor == nil:
-		return "", ErrBlocked.Because("no other server has restored this fleet's last backup yet; nothing was changed").
+		return "", ErrBlocked.Because("no other server has restored this fleet's final backup yet; nothing was changed").
 			Hinted("run forgeyard fleet restore on the new server first; to give up the move: forgeyard fleet backup --resume")
 	case f.Moved && !f.Successor.Finished:
 		return "", ErrBlocked.Because("%s, but the restore had not finished then, so this machine may have the only usable data; nothing was changed",
@@ -196,9 +197,9 @@ func Retire(f RetirementFacts) (evidence string, _ error) {
 	case f.Moved:
 		return f.Successor.String(), nil
 	case f.NameLeadsAway:
-		return "that name now leads to another machine, but this one has taken no last backup, and may still serve visitors", nil
+		return "that name now leads to another machine, but this one has taken no final backup, and may still serve visitors", nil
 	}
-	refusal := ErrBlocked.Because("this machine is still %s, and its fleet has not moved; nothing was changed", f.Host)
+	refusal := ErrBlocked.Because("this machine is still %s, and its fleet has not moved to another server; nothing was changed", f.Host)
 	if f.Only {
 		return "", refusal.Hinted("run the command on the old server; for a move, see: forgeyard fleet backup --help")
 	}

@@ -141,7 +141,7 @@ func TestOldServerIsUninstalledOnlyAfterItHasBeenReplaced(t *testing.T) {
 		{RetirementFacts{Moved: true}, "no other server has restored"},
 		{RetirementFacts{Moved: true, Successor: &Successor{Finished: true}}, ""},
 		{RetirementFacts{Moved: true, Successor: &Successor{}, NameLeadsAway: true}, "the restore had not finished"},
-		{RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked")}, "cannot tell"},
+		{RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked")}, "cannot be read"},
 		{RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked"), NameLeadsAway: true}, ""},
 		{RetirementFacts{DaemonRuns: true, NameLeadsAway: true}, ""},
 	} {

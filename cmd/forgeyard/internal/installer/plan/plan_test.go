@@ -90,7 +90,7 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 		},
 			"write-tickets, install b, await b daemons, install a, await a daemons"},
 		"a new host":            {apply, func(f *fleet) { f.h.wipe() }, "fetch-image a, .*install h, await h"},
-		"a wiped member":        {apply, func(f *fleet) { f.b.wipe() }, "^b has been a member.*fleet restore"},
+		"a wiped member":        {apply, func(f *fleet) { f.b.wipe() }, "^b was a member.*fleet restore"},
 		"no database":           {apply, func(f *fleet) { f.b.wipe(); f.NoAdmissions = errors.New("refused") }, "^refused$"},
 		"an edit":               {apply, func(f *fleet) { f.b.State.Files[settings] = "x" }, "^trust a.*b: keeping"},
 		"a conflict":            {apply, func(f *fleet) { f.b.State.Files[settings] = "x"; f.b.changeInFolder() }, "--overwrite$"},
@@ -125,7 +125,7 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 		"a downgrade":                       {upgrade(UpgradeRequest{Supports: FeatureOf(model.Version{Version: "78c83016"}), Active: 8}), unchanged, "^feature version 8.*at most 7"},
 		"a downgrade by two":                {upgrade(UpgradeRequest{Supports: FeatureOf(model.Version{Version: "0.6.0+x"}), Active: 7}), unchanged, "at most 6"},
 		"a downgrade before the activation": {upgrade(UpgradeRequest{Supports: 7, Active: 7}), unchanged, "^switch-image b"},
-		"an upgrade of an empty machine":    {upgrade(UpgradeRequest{}), func(f *fleet) { f.h.wipe() }, "installed nothing on h"},
+		"an upgrade of an empty machine":    {upgrade(UpgradeRequest{}), func(f *fleet) { f.h.wipe() }, "nothing was installed on h"},
 		"an older program":                  {overwrite, func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() + 1; f.Machines = f.Machines[2:] }, "^b runs Forgeyard 0.*newer program"},
 		"a program of the same release":     {apply, func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() }, "^trust a"},
 		"the way back with an older program": {upgrade(UpgradeRequest{Supports: 9, Active: 9}), func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() + 1 },
@@ -171,7 +171,7 @@ func TestRestoreAndDrillPlansRefuseUnsafeStates(t *testing.T) {
 		"a silent successor":      {func(f *fleet, r *RestoreFacts) { f.h.cutOff(); r.Replaced = map[string]string{"old": "h"} }, "no route", "no route"},
 		"another platform":        {func(_ *fleet, r *RestoreFacts) { r.Platform = "linux/arm64" }, "cannot run", "cannot run"},
 		"a database with data":    {func(_ *fleet, r *RestoreFacts) { r.Database.Tables = 1 }, "not empty", "not empty"},
-		"another role's database": {func(_ *fleet, r *RestoreFacts) { r.Database.Foreign = true }, "another role", "another role"},
+		"another role's database": {func(_ *fleet, r *RestoreFacts) { r.Database.Foreign = true }, "another PostgreSQL role", "another PostgreSQL role"},
 		"an old server":           {func(_ *fleet, r *RestoreFacts) { r.NoDatabase = errors.New("too old") }, "too old", "too old"},
 	} {
 		f := newFleet()

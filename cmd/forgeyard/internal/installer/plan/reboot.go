@@ -35,7 +35,7 @@ func CheckReboots(machines []Machine) error {
 			return err
 		}
 		if !m.isOurs() {
-			return ErrBlocked.Because("this folder has installed nothing on %s; no machine was rebooted", m.Host).
+			return ErrBlocked.Because("nothing was installed on %s from this fleet folder; no machine was rebooted", m.Host).
 				Hinted("install it first with forgeyard fleet apply, or name the other machines")
 		}
 	}
@@ -82,7 +82,7 @@ func (r Reboot) Outages() (outages []Outage, err error) {
 	w, e := r.Forecast, r.Forecast.Effects
 	if !w.Allowed && w.Before.Voters > 1 {
 		if w.Before.Voters == 2 {
-			return nil, fmt.Errorf("%s; add a third with forgeyard fleet add daemon MACHINE", w.Reason)
+			return nil, fmt.Errorf("%s; add a third daemon with forgeyard fleet add daemon MACHINE", w.Reason)
 		}
 		return nil, fmt.Errorf("%s; %s", w.Reason, w.Hint)
 	}
@@ -121,7 +121,7 @@ func (r Reboot) CheckAccepted(accepted []Outage) error {
 	outages, err := r.Outages()
 	for _, o := range outages {
 		if !slices.ContainsFunc(accepted, func(a Outage) bool { return a.Name == o.Name }) {
-			return fmt.Errorf("that would stop %s: %s", o.Name, o.Reason)
+			return fmt.Errorf("the reboot would stop %s: %s", o.Name, o.Reason)
 		}
 	}
 	return err

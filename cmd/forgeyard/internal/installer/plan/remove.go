@@ -20,9 +20,10 @@ func Remove(f Facts, removal Removal) (p Plan) {
 	m, lost := removal.Machine, removal.Lost
 	switch {
 	case len(m.Issued) == 0:
-		p.refuse(ErrBlocked.Because("the fleet has no machine %q", m.Host).Hinted("see fleet.yaml"))
+		p.refuse(ErrBlocked.Because("the fleet has no machine named %q", m.Host).Hinted("see fleet.yaml"))
 	case len(f.Daemons) == 0:
-		p.refuse(ErrBlocked.Because("%s is the last daemon", m.Host).Hinted("%s. To uninstall the fleet: forgeyard fleet remove --all", RecoveryAdvice))
+		p.refuse(ErrBlocked.Because("%s is the last daemon, so it cannot be removed", m.Host).
+			Hinted("%s. To uninstall the fleet: forgeyard fleet remove --all", RecoveryAdvice))
 	case !m.reached():
 		p.refuse(ErrBlocked.Because("%s does not answer: %s", m.Host, m.Unreachable).Hinted("if it is permanently lost, add --lost"))
 	case len(removal.Serves) > 0:

@@ -115,16 +115,18 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 	case m.State.Runs(setup.DaemonUnit):
 		return errFleetRunning(m.Host)
 	case m.State.Standby && f.Drill:
-		r.Machines[m.Host] = "has taken the last backup of a move, so a restore would need another machine"
+		r.Machines[m.Host] = "has taken the final backup of a move, so a restore would need another machine"
 	case m.State.Standby:
 		return ErrRestore.Because("%s is the old server of a move, and its files may be outdated; nothing was changed", m.Host).
 			Hinted("restore on the new machine, with --replace %s=NEW; "+
 				"to run the fleet on the old one again, run there: forgeyard fleet backup --resume", m.Host)
 	case slices.Contains(f.Occupied, m.Host) && (m.isEmpty() || m.Has(setup.Daemon)) && !f.Drill:
-		return ErrRestore.Because("%s has volumes of an earlier installation, which would take the place of the last backup; nothing was changed", m.Host).
+		return ErrRestore.Because("%s has volumes of an earlier installation, which would be used instead of the data in the backup; nothing was changed",
+			m.Host).
 			Hinted("use an empty machine, or uninstall Forgeyard there, and move the folder /var/lib/forgeyard-host away")
 	case m.isEmpty() && f.Platform != "" && f.Platform != m.State.Platform:
-		return ErrRestore.Because("%s cannot run the snapshot's binary for %s", m.Host, f.Platform).Hinted("name one that it can run with --binary")
+		return ErrRestore.Because("%s cannot run the snapshot's binary, which was built for %s", m.Host, f.Platform).
+			Hinted("name one that it can run with --binary")
 	case m.isEmpty():
 		r.Machines[m.Host] = "is empty, and will be installed"
 		r.Retire[m.Host] = m.Issued
@@ -222,7 +224,7 @@ func checkEmpty(db setup.Target) error {
 		return ErrRestore.Because("the database %s is not empty; nothing was changed", db).
 			Hinted("name a new one with --database; if it has the fleet's newest data, see instead: forgeyard cluster recover quorum --help")
 	case db.Foreign:
-		return ErrRestore.Because("the database %s belongs to another role; nothing was changed", db).
+		return ErrRestore.Because("the database %s belongs to another PostgreSQL role; nothing was changed", db).
 			Hinted("name a new one with --database, or give its roles with --postgres-owner and --postgres-app")
 	}
 	return nil

@@ -14,7 +14,7 @@ import (
 
 // ErrOutdated means that this copy of the fleet's folder lacks changes that the fleet already has.
 var ErrOutdated = &cluster.Error{
-	Kind: cluster.MembershipConflict, Code: "FY-FLEET-007", Message: "this copy of the folder is outdated",
+	Kind: cluster.MembershipConflict, Code: "FY-FLEET-007", Message: "this copy of the fleet folder is outdated",
 	Hint: getCurrentCopy + "; to undo the other copy's changes on purpose, add --use-this-folder",
 }
 
@@ -33,13 +33,14 @@ func (f Facts) observed() []Machine {
 func (f Facts) Outdated() error {
 	for _, m := range f.observed() {
 		if m.isOurs() && !f.Versions.Include(m.State.Version) {
-			return ErrOutdated.Because("this folder lacks a change that %s got from another copy (%s); nothing was changed", m.Host, m.State.Version.Made)
+			return ErrOutdated.Because("this folder lacks a change that %s got from another copy of the fleet folder (%s); nothing was changed",
+				m.Host, m.State.Version.Made)
 		}
 	}
 	// Earlier releases and the `forgeyard pki` commands record no folder version. Their changes are detected through the copy
 	// of the folder that they upload for the backup.
 	if slices.ContainsFunc(f.Daemons, func(m Machine) bool { return m.OtherBackup }) {
-		return ErrOutdated.Because("the fleet's backup holds another copy of the fleet's folder, whose changes this one lacks; nothing was changed")
+		return ErrOutdated.Because("the fleet's backup holds another copy of the fleet's folder, with changes that this folder lacks; nothing was changed")
 	}
 	return nil
 }
@@ -51,7 +52,7 @@ var errOlderProgram = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY
 func (f Facts) refuseOlderProgram() error {
 	for _, m := range f.observed() {
 		if m.isOurs() && m.State.Feature > fsm.LatestFeature() {
-			return errOlderProgram.Because("%s runs Forgeyard %s, and this program would install the units of %s; nothing was changed",
+			return errOlderProgram.Because("%s runs Forgeyard %s, but this program would install the systemd units of %s; nothing was changed",
 				m.Host, features.Release(m.State.Feature), features.Release(fsm.LatestFeature())).
 				Hinted("repeat the command with the newer program, which is /opt/forgeyard/current on %s", m.Host)
 		}

@@ -85,7 +85,7 @@ func continueOnLoss(ctx context.Context, host module.Host, recovery dbrecovery.R
 		}
 		host.Logger.Warn("the database lacked commits and was recovered, as postgres.on_loss specifies", "detail", record.Detail)
 		if err := host.Audit.Record(ctx, record); err != nil {
-			host.Logger.Error("audit record lost", "action", record.Action, "error", err)
+			host.Logger.Error("an audit record could not be written", "action", record.Action, "error", err)
 		}
 	}
 }

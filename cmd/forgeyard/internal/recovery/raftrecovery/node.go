@@ -47,7 +47,7 @@ type Stopped struct {
 // Open locks a node's data directory by binding its administration socket, as a daemon does.
 func Open(cfg config.Config) (*Stopped, error) {
 	if cfg.Cluster.Mode != config.Distributed {
-		return nil, errStandalone.Because("this configures a standalone daemon, which has no Raft state; name the node's file with --config")
+		return nil, errStandalone.Because("the configuration is for a standalone daemon, which has no Raft state; name the node's file with --config")
 	}
 	tls := cfg.Cluster.TLS
 	identity, err := pki.Load(tls.Cert.Name, tls.Key.Name, tls.CA.Name)
@@ -66,12 +66,13 @@ func Open(cfg config.Config) (*Stopped, error) {
 		return nil, errDirectory.Wrap(err, "")
 	}
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok && int(stat.Uid) != os.Geteuid() {
-		return nil, errDirectory.Because("%s belongs to user %d, whose daemon could not open files of user %d", cfg.DataDir, stat.Uid, os.Geteuid())
+		return nil, errDirectory.Because("%s belongs to user %d, but this command runs as user %d, so the daemon could not open the files that it would write",
+			cfg.DataDir, stat.Uid, os.Geteuid())
 	}
 	self := cluster.Identity{Cluster: identity.Subject().Cluster, Node: node, Incarnation: cluster.NewIncarnationID()}
 	s := &Stopped{cfg: cfg, identity: identity, files: FilesOf(cfg, self)}
 	if s.lock, err = server.ListenAdmin(cfg.Admin.Socket); errors.Is(err, server.ErrAdminInUse) {
-		return nil, errDirectory.Because("the daemon of %s is running", cfg.DataDir)
+		return nil, errDirectory.Because("the daemon that uses %s is still running", cfg.DataDir)
 	} else if err != nil {
 		return nil, errDirectory.Wrap(err, "admin.socket %s could not be opened", cfg.Admin.Socket)
 	}
