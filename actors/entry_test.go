@@ -64,7 +64,7 @@ func TestPanicInARequestHandlerDoesNotRestartItsService(t *testing.T) {
 	})
 }
 
-func TestTogetherRestartsAllItsFunctionsWhenOneFails(t *testing.T) {
+func TestGroupedFunctionsAllRestartWhenOneFails(t *testing.T) {
 	var starts atomic.Int32
 	part := func(ctx context.Context) error {
 		if label, _ := pprof.Label(ctx, Label); label == EntryOf(ctx).rec.path {

@@ -140,7 +140,7 @@ func TestGuardIsRevokedWhileTheActorIsBlocked(t *testing.T) {
 }
 
 // A loop that ignores its context delays the start of the role's next instance, but its guard is still revoked.
-func TestLoopThatIgnoresCancellationDelaysTheNextRoleInstance(t *testing.T) {
+func TestNextRoleInstanceWaitsForAStuckLoop(t *testing.T) {
 	p := &probe{role: role}
 	p.loop = func(context.Context, cluster.RoleGuard) error { <-p.release; return nil }
 	bubble(t, nil, func(t *testing.T, h *host) {

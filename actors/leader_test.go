@@ -149,7 +149,7 @@ func TestLeaderBacksOffAfterARejectedProposal(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestLeaderWhoseProposalsKeepFailingIsReported(t *testing.T) {
+func TestLeaderReportsRepeatedProposalFailures(t *testing.T) {
 	var plans atomic.Bool
 	plan := func(v cluster.View) []fsm.Command {
 		if !plans.Load() {

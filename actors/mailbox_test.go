@@ -29,7 +29,7 @@ func (*invoker) EscalateFailure(any, any) {}
 
 // The engine registers a name before the mailbox behind it works. A message that is posted in between must neither
 // cause a panic nor be handled before Started.
-func TestMessageSentDuringSpawnIsDeliveredAfterTheStartedMessage(t *testing.T) {
+func TestActorReceivesStartedBeforeMessagesSentDuringSpawn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &System{cfg: Config{Now: time.Now}, log: slog.New(slog.DiscardHandler)}
 		m, actorSide := newMailbox(s, &record{}), &invoker{}

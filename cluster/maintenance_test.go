@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestDestructiveOperationIsPermittedOnlyInItsRequiredClusterState(t *testing.T) {
+func TestDestructiveOperationRequiresTheRightClusterState(t *testing.T) {
 	maintain := func(r *rig, s fsm.Maintenance) {
 		r.propose(fsm.SetMaintenance{ExpectedEpoch: r.engine.View().MaintenanceEpoch, State: s})
 	}

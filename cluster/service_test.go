@@ -133,7 +133,7 @@ func count(kinds []trace.Kind, k trace.Kind) (n int) {
 	return n
 }
 
-func TestIdleGuardIsRevokedWhenTheNodeLosesContactWithTheQuorum(t *testing.T) {
+func TestQuorumLossRevokesAnIdleGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
@@ -295,7 +295,7 @@ func TestServicePollsForRoleChangesWhenNotificationsAreLost(t *testing.T) {
 }
 
 // Releasing the role tells the leader immediately, so that it does not have to wait for a timeout.
-func TestRoleThatThisProcessCannotRunIsReleased(t *testing.T) {
+func TestProcessReleasesARoleThatItCannotRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, func(_ *engine, cfg *cluster.ServiceConfig) { cfg.Roles = []fsm.Role{scheduler} })
 		r.active(scheduler)

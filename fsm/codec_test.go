@@ -247,7 +247,7 @@ func TestParseEndpointAcceptsOnlyAValidHostAndPort(t *testing.T) {
 	}
 }
 
-func TestOverlongOrUnprintableTextInACommandIsRejected(t *testing.T) {
+func TestCommandsRejectOverlongOrUnprintableText(t *testing.T) {
 	for name, reason := range map[string]string{
 		"too long": strings.Repeat("r", MaxReason+1), "escape": "\x1b[31mred", "newline": "a\nb", "not UTF-8": "\xff", "bidi": "a\u202eb",
 	} {

@@ -39,7 +39,7 @@ func TestExclusiveOperationCanBeTakenOverAfterItsOwnerRestarts(t *testing.T) {
 }
 
 // Some cluster-wide locks (scopes) require a coordinator role. Only that role's owner may hold such a lock, and only until the role's epoch changes.
-func TestOnlyTheCoordinatorRolesOwnerMayRunItsExclusiveOperation(t *testing.T) {
+func TestExclusiveOperationRequiresItsCoordinatorRole(t *testing.T) {
 	for scope, role := range map[Scope]Role{
 		ReleaseChannelPromotion: ReleaseCoordinator, ClusterMigration: MigrationCoordinator, DeploymentGlobalSwitch: DeploymentCoordinator,
 	} {

@@ -39,7 +39,7 @@ func walkAll(visit func(path string, f reflect.StructField)) {
 	}
 }
 
-func TestEveryFieldOfTheStateAndCommandsHasALimitedSize(t *testing.T) {
+func TestAllStateAndCommandFieldsHaveASizeLimit(t *testing.T) {
 	// These are the only text fields, each with the limit that check enforces.
 	bounded := map[string]int{
 		"Name": MaxName, "ClusterName": MaxName, "Build": MaxBuild, "Code": MaxCode, "Reason": MaxReason,

@@ -103,7 +103,7 @@ func TestSnapshotWithAnUnknownHeaderVersionIsRejected(t *testing.T) {
 	}
 }
 
-func TestSnapshotOfAStateWithANewerSchemaIsRejected(t *testing.T) {
+func TestSnapshotDecoderRejectsANewerSchema(t *testing.T) {
 	s := fleet(t).s
 	require.Equal(t, SchemaVersion, s.body.Schema)
 	s.body.Schema = schemaFeature3 + 1

@@ -131,7 +131,7 @@ func TestColumnsRejectUpdatesFromAnyoneButTheirOwner(t *testing.T) {
 }
 
 // Any daemon may complete a job, without a fenced transaction. The state transitions that belong to the scheduler need one.
-func TestStateTransitionsAreRejectedFromTheWrongWriter(t *testing.T) {
+func TestDatabaseRejectsStateTransitionsByTheWrongWriter(t *testing.T) {
 	columns, moves := design(t)
 	db := filled(t)
 	super, app := session(t, db.Super), session(t, db.App)
@@ -174,7 +174,7 @@ func dropChecks(t *testing.T, super *pgx.Conn, table string) {
 }
 
 // In a transaction that has checked the role's epoch (a fenced transaction), the leader may make all these writes. The rows then record that epoch.
-func TestCurrentLeaderMayWriteAndItsRowsRecordItsEpoch(t *testing.T) {
+func TestFenceAdmitsTheCurrentLeaderAndRecordsItsEpoch(t *testing.T) {
 	db := filled(t)
 	columns, _ := design(t)
 	c := session(t, db.App)

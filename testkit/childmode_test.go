@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestInitFunctionsTakeOverAProcessOnlyThroughPackageChildmode(t *testing.T) {
+func TestInitFunctionsMustUseChildmodeToTakeOverAProcess(t *testing.T) {
 	root, entered := moduleRoot(t), 0
 	walkModule(t, root, func(path string) {
 		product := !within(path, "testkit") && !within(path, "cmd/forgeyard/examples") && !strings.Contains(path, "/testdata/")

@@ -107,7 +107,7 @@ func TestPackagesImportOnlyLowerLayers(t *testing.T) {
 	}
 }
 
-func TestWrongImportsAreRefused(t *testing.T) {
+func TestLayerCheckRejectsForbiddenImports(t *testing.T) {
 	for _, c := range []struct{ importer, imported, want string }{
 		{"roles/deploy/internal/api", "roles/release/model", "coordinators meet only in the daemon"},
 		{"roles/release", "roles/deploy", "coordinators meet only in the daemon"},

@@ -97,7 +97,7 @@ func reaches(uses map[string]map[string]bool, from, to string, seen map[string]b
 }
 
 // A package can be read file by file if at most a tenth of the references between its files are part of a cycle.
-func TestFewReferencesBetweenTheAgentsFilesAreCyclic(t *testing.T) {
+func TestAgentSourceFilesHaveFewCyclicReferences(t *testing.T) {
 	root, total := moduleRoot(t), 0
 	for part := range strings.FieldsSeq("agent attempt images inputs jobcache link outputs registry shipping transfer workspace") {
 		uses, all := fileReferences(t, filepath.Join(root, "roles/runner/internal", part)), 0

@@ -39,7 +39,7 @@ func (d declaredTest) compiledWith(t *testing.T, tags ...string) bool {
 
 // declaredTests reads the files directly, so that it shares no mistake with the tools that select tests.
 func declaredTests(t *testing.T) (tests []declaredTest) {
-	// This is another module. TestAnotherModuleFollowsALogAcrossAFailover runs its example.
+	// This is another module. TestExternalGoClientFollowsALogAcrossAFailover runs its example.
 	const consumer = "testkit/suites/api/consumer"
 	root, signature := moduleRoot(t), regexp.MustCompile(`^func ((?:Test|Fuzz|Example)\w*)\(`)
 	for _, path := range outputLines(t, "git", "ls-files", "--cached", "--others", "--exclude-standard", "*_test.go", ":!"+consumer) {

@@ -62,7 +62,7 @@ func TestCallReturnsTheHandlersReplyOrError(t *testing.T) {
 }
 
 // A method that non-members may call accepts only small bodies.
-func TestHandleUpToRefusesALargeBody(t *testing.T) {
+func TestHandlerRefusesABodyOverItsSizeLimit(t *testing.T) {
 	ca := authority(t)
 	a, b := node(t, ca), node(t, ca)
 	knows(a, b)

@@ -11,7 +11,7 @@ import (
 )
 
 // The caller must receive an error's code and kind even if its text is too long or is not valid UTF-8.
-func TestErrorWithOverlongOrInvalidTextCanStillBeDecoded(t *testing.T) {
+func TestErrorEncodingToleratesOverlongOrInvalidText(t *testing.T) {
 	c, err := newCodec()
 	require.NoError(t, err)
 	for name, text := range map[string]string{

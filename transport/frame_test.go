@@ -19,7 +19,7 @@ func families() []Family {
 	return []Family{familyHello, FamilyRaft, FamilyControl, FamilyDeploy, FamilyAgent}
 }
 
-func TestFramesUpToTheSizeLimitSurviveWritingAndReading(t *testing.T) {
+func TestFramesRoundTripUpToTheSizeLimit(t *testing.T) {
 	for _, fam := range families() {
 		for _, n := range []int{0, 1, growStep - 1, growStep, growStep + 1, fam.MaxFrame()} {
 			if n > fam.MaxFrame() {
@@ -74,7 +74,7 @@ var errStalled = errors.New("stalled")
 
 func (stalled) Read([]byte) (int, error) { return 0, errStalled }
 
-func TestLargeFrameLengthAllocatesLittleUntilThePayloadArrives(t *testing.T) {
+func TestFrameReaderDoesNotPreallocateALargePayload(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	const claims = 64

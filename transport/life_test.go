@@ -291,7 +291,7 @@ func TestUnresolvablePeerIsDialledAtItsLastAdvertisedAddress(t *testing.T) {
 }
 
 // If another caller establishes a connection between a caller's lookup and its dial, that connection is reused.
-func TestCallerReusesAConnectionMadeDuringItsAddressLookup(t *testing.T) {
+func TestCallReusesAConcurrentlyOpenedConnection(t *testing.T) {
 	ca := authority(t)
 	var hellos atomic.Int64
 	server := listen(t, options{

@@ -136,7 +136,7 @@ func TestFileTransferUsesTheExistingConnectionAtTheConnectionLimit(t *testing.T)
 	})
 }
 
-func TestDaemonThatDoesNotReportItsHealthCountsAsHealthy(t *testing.T) {
+func TestMissingDaemonHealthDefaultsToHealthy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTunnel(t, transport.Limits{})
 		sick := transport.Condition{Fitness: transport.Sick, Cause: "its disk is slow"}

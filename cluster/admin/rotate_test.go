@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestRetiringACertificateAuthorityPrunesAFullRevocationListOnlyIfForced(t *testing.T) {
+func TestRetiringACAPrunesAFullRevocationListOnlyIfForced(t *testing.T) {
 	full := slices.Repeat([]fsm.Revocation{{Expires: 50}}, fsm.MaxRevoked)
 	for name, c := range map[string]struct {
 		list      []fsm.Revocation

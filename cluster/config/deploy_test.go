@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOpenAgentsEnvironmentVariablesSetDeploySettings(t *testing.T) {
+func TestLoadReadsDeploySettingsFromOpenAgentsVariables(t *testing.T) {
 	l, err := Load(Options{File: write(t, `(deploy: (timeout: "9s", allow: ["hook."], hook_keys: {"push": Env("PUSH")}))`), Environ: []string{
 		"OPENAGENTS_FORGE_EXPECTED_FLEET_SIZE=3", "OPENAGENTS_FORGE_DEPLOY_TIMEOUT_MS=1000", "OPENAGENTS_FORGE_DEPLOY_TOKEN_TTL_MS=8000",
 		"OPENAGENTS_FORGE_BOOT_RETRY_MIN_MS=10", "OPENAGENTS_FORGE_BOOT_RETRY_MAX_MS=20", "FORGEYARD_DEPLOY_BOOT_RETRY_MAX=30ms",

@@ -113,7 +113,7 @@ func TestExclusiveOperationAcquiresAndReleasesItsLock(t *testing.T) {
 }
 
 // If an operation's process exits, its lock is not freed. The operation that takes over the lock must first inspect what the abandoned one did.
-func TestNewLockHolderMustInspectAnAbandonedOperationBeforeContinuing(t *testing.T) {
+func TestLockTakeoverRequiresInspectingTheAbandonedOperation(t *testing.T) {
 	n := newNode(t)
 	ops := New(n, nil)
 	scope := fsm.GlobalGcCoordination
@@ -181,7 +181,7 @@ func oneAtATime(t *testing.T, scope fsm.Scope) {
 }
 
 // Only one migration runs at a time. The owner of the MigrationCoordinator role holds its lock, and the role's next owner takes the lock over.
-func TestMigrationLockIsTakenOverByTheCoordinatorRolesNextOwner(t *testing.T) {
+func TestNewCoordinatorTakesOverTheMigrationLock(t *testing.T) {
 	n := newNode(t)
 	ops := New(n, nil)
 	service := cluster.NewService(cluster.ServiceConfig{Backend: n, Roles: fsm.Roles()})

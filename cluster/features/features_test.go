@@ -34,7 +34,7 @@ func TestMakefileAndManualNameTheCurrentReleaseNumbers(t *testing.T) {
 	require.Contains(t, string(manual), fmt.Sprintf("| %s | this build | %d |", Release(latest), latest))
 }
 
-func TestUnfinishedUpgradeIsReportedUntilTheNewFeatureVersionIsActivated(t *testing.T) {
+func TestUpgradeCountsAsUnfinishedUntilFeatureActivation(t *testing.T) {
 	latest := fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
 	v := fsm.View{Members: []fsm.Member{{Name: "a", Protocol: latest}, {Name: "b", Build: "old", Protocol: fsm.VersionRange{Min: 1, Max: 1}}}}
 	require.Contains(t, Of(v).Findings[0].Summary, "held back by b (build old)")

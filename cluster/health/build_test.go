@@ -255,7 +255,7 @@ func TestHighAvailabilityNeedsThreeVoters(t *testing.T) {
 	}
 }
 
-func TestMemberRowsReflectContactAndHealthReports(t *testing.T) {
+func TestMemberStatusShowsLagLastContactAndHealth(t *testing.T) {
 	t.Run("lag", func(t *testing.T) {
 		in := fleet(3, 2)
 		in.Facts.Applied += 7
@@ -309,7 +309,7 @@ func TestStatusStillListsUnreachableMembers(t *testing.T) {
 	}
 }
 
-func TestRoleRowsReflectTheOwnersReports(t *testing.T) {
+func TestRoleStatusShowsWhatItsOwnerReports(t *testing.T) {
 	row := func(change func(in *Input)) RoleRow {
 		in := fleet(3, 2)
 		change(&in)
@@ -348,7 +348,7 @@ func TestRoleRowsReflectTheOwnersReports(t *testing.T) {
 	}
 }
 
-func TestRoleThatNoNodeCanRunIsNotReportedAsAFailure(t *testing.T) {
+func TestUnassignableRoleIsNotReportedAsAFailure(t *testing.T) {
 	s := Build(fleet(3, 1))
 	require.Equal(t, RoleCounts{Active: 2, Runnable: 2}, s.Roles)
 	require.Equal(t, "no reachable node registers this role", s.RoleRows[3].Why)

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestDatabaseEpochAboveTheRaftEpochIsReportedAsAConflict(t *testing.T) {
+func TestStatusReportsAConflictIfTheDatabaseEpochIsAheadOfRaft(t *testing.T) {
 	v := fsm.View{Generation: 2, Roles: []fsm.RoleGrant{{Role: fsm.SchedulerLeader, Epoch: 17}}}
 	at := func(g fsm.Generation, e fsm.Epoch) Stamp { return Stamp{g, e} }
 	for name, c := range map[string]struct {

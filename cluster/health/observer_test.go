@@ -76,7 +76,7 @@ func observed(self uint64, change func(c *Config)) (*stage, *Observer) {
 	return st, New(cfg)
 }
 
-func TestLeaderReportsTheAgeOfEachHealthReportInsteadOfItsTimestamp(t *testing.T) {
+func TestLeaderSendsHealthReportAgesInsteadOfTimestamps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, o := observed(1, func(c *Config) {
 			c.Backoff = func() []placement.Delay {
@@ -135,7 +135,7 @@ func TestFollowerFetchesStatusFactsFromTheLeaderWithATimeout(t *testing.T) {
 	})
 }
 
-func TestRunProbesMembersAndRecordsLeaderChanges(t *testing.T) {
+func TestHealthLoopProbesMembersAndRecordsLeaderChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		down := map[fsm.NodeID]bool{}

@@ -119,7 +119,7 @@ func TestInvalidJoinsAreRefused(t *testing.T) {
 	})
 }
 
-func TestIDOfACurrentOrRemovedMemberCannotJoinAgain(t *testing.T) {
+func TestJoinRefusesTheIDOfACurrentOrRemovedMember(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(2)
 		leader, other := f.leader(), f.other()

@@ -79,7 +79,7 @@ func TestRepairLoopRestartsAfterAPanic(t *testing.T) {
 	})
 }
 
-func TestUnknownPeersMembershipIsCheckedAgainAfterAPanic(t *testing.T) {
+func TestAdmissionRetriesAMembershipCheckAfterAPanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, voter := cluster.NewClusterID(), cluster.NewNodeID()
 		control := &brokenControl{voters: voters{voter: true}}
@@ -96,12 +96,12 @@ func TestUnknownPeersMembershipIsCheckedAgainAfterAPanic(t *testing.T) {
 	})
 }
 
-func TestPanicWhileQueryingASeedNodeReachesTheCaller(t *testing.T) {
+func TestSeedQueryPropagatesAPanic(t *testing.T) {
 	j := &Joiner{Control: &brokenControl{}, Seeds: []string{"seed"}}
 	require.PanicsWithError(t, "panic: test panic", func() { _ = j.CheckNoCluster(t.Context()) })
 }
 
-func TestPanicWhileWatchingForANewLeaderReachesTheCaller(t *testing.T) {
+func TestLeaderCallPropagatesAPanicFromItsWatcher(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		call := NewLeaderCall[int, int](&brokenFollower{}, silentControl{}, "test", nil)
 		require.PanicsWithError(t, "panic: test panic", func() { _, _ = call.Do(t.Context(), 0) })

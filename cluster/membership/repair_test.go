@@ -47,7 +47,7 @@ func (e *halfPromoted) AddVoter(context.Context, fsm.NodeID) error {
 	return errors.New("the disk is full")
 }
 
-func TestFailureToCarryOutACommittedMembershipChangeIsReported(t *testing.T) {
+func TestFailureToApplyAMembershipChangeIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		engine, results := &halfPromoted{node: cluster.NewNodeID()}, &lastRepair{}
 		defer Start(Config{Engine: engine, Control: voters{}, Repairs: results}).Close()

@@ -50,7 +50,7 @@ func TestJoinSkipsASeedThatIsStillStarting(t *testing.T) {
 
 // A restarted leader listens again before its engine is open, and before its followers have noticed. Their proposals
 // and requests must wait or be retryable. No follower may be rejected as a non-member.
-func TestProposalsToARestartingLeaderAreRetriedUntilItIsReady(t *testing.T) {
+func TestProposalsRetryUntilARestartingLeaderIsReady(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(3)
 		leader, follower := f.leader(), f.other()

@@ -71,7 +71,7 @@ func TestBackoffDoublesAndResets(t *testing.T) {
 }
 
 // If the database has recorded a higher epoch for a role than Raft has committed, no leader may grant that role again to any node.
-func TestRoleIsNotAssignedWhileTheDatabaseHasAHigherEpochThanRaft(t *testing.T) {
+func TestRoleStaysUnassignedWhileTheDatabaseEpochIsAheadOfRaft(t *testing.T) {
 	s := newSim(t, 3)
 	s.elect(1)
 	s.settle()
@@ -156,7 +156,7 @@ func TestPlanDoesNotChangeItsInput(t *testing.T) {
 
 // A report of an earlier epoch, or of an earlier process, does not show that the
 // current grant is active.
-func TestReportFromAnOldEpochOrProcessDoesNotCountAsAnActiveRole(t *testing.T) {
+func TestStaleReportDoesNotMarkARoleActive(t *testing.T) {
 	for name, spoil := range map[string]func(r *cluster.NodeReport){
 		"epoch": func(r *cluster.NodeReport) {
 			for i := range r.Roles {

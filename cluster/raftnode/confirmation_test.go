@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestFollowersViewCountsAsCurrentOnlyAfterItCatchesUpWithTheLeadersReply(t *testing.T) {
+func TestFollowerConfirmsItsViewOnlyAfterCatchingUp(t *testing.T) {
 	start := time.Now()
 	at := func(s int) time.Time { return start.Add(time.Duration(s) * time.Second) }
 	var c confirmation

@@ -109,7 +109,7 @@ func TestChaosSlowDisksCauseNoNeedlessElection(t *testing.T) {
 
 // The node's file system fills up and later has space again. The node must continue without a restart, and keep
 // everything that was acknowledged before, during and after.
-func TestChaosFileSystemFullLosesNoAcknowledgedWrite(t *testing.T) {
+func TestChaosFullDiskLosesNoAcknowledgedWrite(t *testing.T) {
 	counts := recordSuite(t)
 	dir := t.TempDir()
 	raftDir := driverConfig(dir).Dir

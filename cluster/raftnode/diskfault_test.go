@@ -229,7 +229,7 @@ func TestLeaderWithAHungDiskRefusesToTransferLeadership(t *testing.T) {
 
 // A call that is made just as the disk begins to hang must return once the hang is over, even if the node was closed in
 // the meantime. The library itself never answers the requests that it had queued.
-func TestCallDuringADiskHangReturnsAfterClose(t *testing.T) {
+func TestCallReturnsIfTheNodeClosesDuringADiskHang(t *testing.T) {
 	for name, ask := range map[string]func(context.Context, *Node) error{
 		"hand over": func(ctx context.Context, n *Node) error { return n.StepDown(ctx, "it is asked") },
 		"prove it":  func(ctx context.Context, n *Node) error { _, err := n.LinearizableView(ctx); return err },

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestFollowerCanStartAnExclusiveOperationAndAnotherCanTakeItOver(t *testing.T) {
+func TestFollowersCanStartAndTakeOverExclusiveOperations(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		const scope = fsm.GlobalGcCoordination
 		leader := f.leader()

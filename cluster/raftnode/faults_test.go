@@ -150,7 +150,7 @@ func TestLeaderOnlyCommandsAreNeverForwarded(t *testing.T) {
 	})
 }
 
-func TestProposalOnAnIsolatedLeaderHasAnUnknownOutcome(t *testing.T) {
+func TestIsolatedLeaderReportsAProposalOutcomeAsUnknown(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		leader.connect(false)
@@ -292,7 +292,7 @@ func TestViewsBecomeStaleWhileTheLeadersStateMachineHangs(t *testing.T) {
 
 // When a node meets an entry that its build does not know, it must stop applying permanently, give up its roles and
 // transfer leadership. It must not skip the entry.
-func TestNodeStopsApplyingAtALogEntryThatItCannotDecode(t *testing.T) {
+func TestNodeStopsApplyingTheLogAtAnUndecodableEntry(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
 		m.start(bootstrap)

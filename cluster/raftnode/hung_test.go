@@ -74,7 +74,7 @@ func TestLeaderWithAHungStateMachineTransfersLeadership(t *testing.T) {
 	})
 }
 
-func TestLeaderWithAHungStateMachineAndNoSuccessorExits(t *testing.T) {
+func TestHungLeaderExitsIfItHasNoSuccessor(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		l := newLatch()
 		m := f.add()

@@ -60,7 +60,7 @@ func (h *hungMark) begin(t *testing.T, f *fleet, m *member) {
 	f.eventually(func() bool { return m.node.View().Index >= commit.Index })
 }
 
-func TestNodeExitsWhenWritingTheAppliedIndexToDiskHangs(t *testing.T) {
+func TestNodeExitsIfTheAppliedIndexWriteHangs(t *testing.T) {
 	const limit = 2 * time.Second
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
@@ -98,7 +98,7 @@ func TestNodeExitsWhenWritingTheAppliedIndexToDiskHangs(t *testing.T) {
 
 // A node that is closed while a write of its high-water mark hangs must close in time, stop
 // taking part in the cluster, and release its files when the disk recovers.
-func TestCloseReturnsEvenIfWritingTheAppliedIndexToDiskHangs(t *testing.T) {
+func TestCloseDoesNotHangOnAStuckAppliedIndexWrite(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
 		h := newHungMark()

@@ -98,7 +98,7 @@ func TestRaftDirectoryHoldsOnlyTheLogAndSnapshots(t *testing.T) {
 	})
 }
 
-func TestLeadersViewIsConfirmedOnlyWhileItReachesAMajority(t *testing.T) {
+func TestLeaderConfirmsItsViewOnlyWithAMajority(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		for _, m := range f.nodes {

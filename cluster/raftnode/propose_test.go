@@ -16,7 +16,7 @@ import (
 
 // After an attempt that may have been committed, or may still reach the log, only a permanent rejection by the state
 // machine makes the outcome certain.
-func TestRetriedProposalsOutcomeStaysUnknownUnlessPermanentlyRejected(t *testing.T) {
+func TestTemporaryRejectionOfARetryLeavesTheOutcomeUnknown(t *testing.T) {
 	verdict := func(c fsm.RejectCode) error { return cluster.FromRejection(&fsm.Rejection{Code: c}) }
 	transported := func(k cluster.Kind, code string) error { return &cluster.Error{Kind: k, Code: code} }
 	for _, c := range []struct {
@@ -64,7 +64,7 @@ func TestRetriedProposalsOutcomeStaysUnknownUnlessPermanentlyRejected(t *testing
 
 // An isolated leader appends a proposal, loses its leadership, and then fails while the proposal is being retried. The
 // outcome must be reported as unknown, because the entry is on its disk and may still be committed.
-func TestProposalHasAnUnknownOutcomeIfTheNodeFailsDuringARetry(t *testing.T) {
+func TestNodeFailureDuringARetryLeavesTheOutcomeUnknown(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		leader.connect(false)

@@ -212,7 +212,7 @@ func TestInstalledSnapshotCountsAsAppliedOnlyOnceRestored(t *testing.T) {
 
 // The index of the newest snapshot must be known even while its state cannot be read, because it determines how much of
 // the log is deleted.
-func TestNewestSnapshotsIndexIsKnownEvenIfItsStateFileIsUnreadable(t *testing.T) {
+func TestLatestSnapshotIndexSurvivesAnUnreadableStateFile(t *testing.T) {
 	bubble(t, 1, func(t *testing.T, f *fleet) {
 		m := f.leader()
 		for range 2 {

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/adaptive"
 )
 
-func TestRaisingTheLeaseTimeoutDelaysAPartitionedLeadersStepDown(t *testing.T) {
+func TestPartitionedLeaderStepsDownLaterWithALongerLease(t *testing.T) {
 	const lease = 2 * time.Second
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
@@ -29,7 +29,7 @@ func TestRaisingTheLeaseTimeoutDelaysAPartitionedLeadersStepDown(t *testing.T) {
 	})
 }
 
-func TestMembershipChangeBasedOnAnOutdatedConfigurationIsRejected(t *testing.T) {
+func TestMembershipChangeRejectsAStaleConfiguration(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, f *fleet) {
 		lib, newcomer := f.leader().node.lib, cluster.NewNodeID()
 		current := lib.machine.configuredAt()

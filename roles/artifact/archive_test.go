@@ -278,7 +278,7 @@ func TestCompressionBombsAreRefused(t *testing.T) {
 	require.NoDirExists(t, dest)
 }
 
-func TestTreesLargerThanTheDecompressionMemoryLimitCanBeUnpacked(t *testing.T) {
+func TestUnpackHandlesTreesLargerThanItsMemoryLimit(t *testing.T) {
 	root := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(root, "zeros"), make([]byte, tarball.MaxDecode+1<<20), 0o600))
 	var b bytes.Buffer
@@ -320,7 +320,7 @@ func TestUnpackWritesWhatWasPacked(t *testing.T) {
 }
 
 // A blob's digest is verified only at its last byte, so the bytes after the end of the archive must be read too.
-func TestDamageAfterTheEndOfAnArchiveFailsTheUnpack(t *testing.T) {
+func TestUnpackFailsOnTrailingCorruption(t *testing.T) {
 	failure := errors.New("the blob is damaged")
 	dest := filepath.Join(t.TempDir(), "dest")
 	_, err := Unpack(t.Context(), broken(archive(t, reg("a", "x")), failure), dest, tight)

@@ -308,7 +308,7 @@ func collectSchema(t *testing.T, p *plane) {
 }
 
 // A referenced blob must exist after any interleaving of the steps of a Put and a collection.
-func TestReferencedBlobSurvivesAnyInterleavingOfPutAndCollection(t *testing.T) {
+func TestGCKeepsAReferencedBlobInEveryRaceWithPut(t *testing.T) {
 	r := newFileRig(t)
 	s := r.Store.(*fileStore)
 	s.sync = func(*os.File) error { return nil } // Skip fsync, because this test simulates no crash.

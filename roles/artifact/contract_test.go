@@ -238,7 +238,7 @@ func TestDeletingABlobDoesNotInterruptItsOpenReaders(t *testing.T) {
 	})
 }
 
-func TestDamageIsFoundWhileReading(t *testing.T) {
+func TestReadDetectsACorruptBlob(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		b := content(3, 10_000)
 		d := put(t, r, b)
@@ -270,7 +270,7 @@ func TestStoreBelongsToOneCluster(t *testing.T) {
 	})
 }
 
-func TestOnlyOneOfSeveralRacingClustersBecomesTheOwnerOfAnEmptyStore(t *testing.T) {
+func TestOnlyOneClusterWinsTheRaceToClaimAStore(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		empty := &rig{url: r.url + "x"} // Use a different directory, which no cluster owns yet.
 		if s, ok := r.Store.(*s3Store); ok {

@@ -86,7 +86,7 @@ func (d beforeCheck) Batch(ctx context.Context, queue func(*pgx.Batch)) error {
 	})
 }
 
-func TestGarbageCollectionScansOldReleasesOnceAndKeepsTheBlobsOfNewReleases(t *testing.T) {
+func TestIncrementalGCKeepsTheBlobsOfNewReleases(t *testing.T) {
 	p, r := newPlane(t), newFileRig(t)
 	release := func(from, to int, age string) { // the content of a release's file is its number
 		_, err := p.super.Exec(t.Context(), `INSERT INTO forge.releases (project, version, ordinal, files, created_by, created_at) OVERRIDING SYSTEM VALUE

@@ -105,7 +105,7 @@ func TestShortFailuresAreRetried(t *testing.T) {
 	}
 }
 
-func TestRefusalsAreNotRetryable(t *testing.T) {
+func TestS3AccessErrorsAreNotRetryable(t *testing.T) {
 	r := newS3Rig(t)
 	for _, code := range []string{"AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "NoSuchBucket"} {
 		r.intercept(func(w http.ResponseWriter, _ *http.Request) bool { return answer(w, http.StatusForbidden, code) })
@@ -173,7 +173,7 @@ func TestInterruptedDownloadReturnsErrUnavailable(t *testing.T) {
 	require.NoError(t, body.Close())
 }
 
-func TestCallersDeadlineEndsACall(t *testing.T) {
+func TestStoreCallsRespectTheContextDeadline(t *testing.T) {
 	r := newS3Rig(t)
 	release := make(chan struct{})
 	r.intercept(func(http.ResponseWriter, *http.Request) bool { <-release; return false })
@@ -198,7 +198,7 @@ func TestAbandonedUploadsAreAborted(t *testing.T) {
 	require.Equal(t, 1, n)
 }
 
-func TestSecretsAreNotShown(t *testing.T) {
+func TestFormattingCredentialsHidesTheirSecrets(t *testing.T) {
 	c := Credentials{AccessKey: "access", SecretKey: secret, SessionToken: secret}
 	for _, format := range []string{"%v", "%+v", "%#v", "%s"} {
 		require.NotContains(t, fmt.Sprintf(format, c), secret)

@@ -121,7 +121,7 @@ func TestMultipartUploadSendsItsPartsConcurrently(t *testing.T) {
 	holds(t, r, b)
 }
 
-func TestWriteNoteSucceedsOnABucketThatLimitsWritesPerSecond(t *testing.T) {
+func TestWriteNoteToleratesBucketRateLimits(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	notes := newVendorRig(t, oneWriteASecond()).s3()
@@ -133,7 +133,7 @@ func TestWriteNoteSucceedsOnABucketThatLimitsWritesPerSecond(t *testing.T) {
 	require.Equal(t, "second", string(got))
 }
 
-func TestBucketWithoutConditionalWritesStillBelongsToOneCluster(t *testing.T) {
+func TestStoreRefusesASecondClusterEvenWithoutConditionalWrites(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	r := newVendorRig(t, withoutConditions)

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-func TestMutationIsRetriedAfterAProxyErrorOnlyWithAnIdempotencyKey(t *testing.T) {
+func TestRetryingAWriteAfterAProxyErrorNeedsAnIdempotencyKey(t *testing.T) {
 	for _, status := range []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout} {
 		var sent atomic.Int32
 		proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -66,7 +66,7 @@ func TestSickDaemonServesOnlyWhenNoOtherDoes(t *testing.T) {
 	}
 }
 
-func TestClientOfASickDaemonDoesNotRetryTheOtherDaemonsAtEveryCall(t *testing.T) {
+func TestClientSticksWithASickDaemonIfTheOthersHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clientOf(answerAs("sick"), hung)
 		began := time.Now()

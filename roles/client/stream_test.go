@@ -98,7 +98,7 @@ func TestStreamSkipsAHungDaemon(t *testing.T) {
 	})
 }
 
-func TestAnErrorOfTheReaderEndsTheStream(t *testing.T) {
+func TestFollowStopsWhenItsCallbackFails(t *testing.T) {
 	own := errors.New("the disk is full")
 	whole := func(*http.Request) (*http.Response, error) {
 		return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
@@ -130,7 +130,7 @@ func TestHungDaemonDoesNotUseUpTheWholeTimeout(t *testing.T) {
 }
 
 // The endpoint that answered last is tried first, so a hung daemon slows only a command's first call.
-func TestTheEndpointThatAnsweredIsAskedFirst(t *testing.T) {
+func TestClientPrefersTheLastWorkingEndpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		whole := func(*http.Request) (*http.Response, error) {
 			return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
@@ -191,7 +191,7 @@ func TestDownloadSucceedsDespiteSeveralInterruptions(t *testing.T) {
 
 // Past events arrive without pauses, so the client abandons a daemon that hangs while sending them, before the command
 // times out.
-func TestPastEventsFailOverFromASilentDaemon(t *testing.T) {
+func TestClientFailsOverWhenEventReplayHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		whole := func(*http.Request) (*http.Response, error) {
 			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader("event: end\ndata: {}\n\n"))}, nil

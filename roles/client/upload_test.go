@@ -17,7 +17,7 @@ import (
 
 // A daemon gets more time to store a large source than a small one, so the source is sent only once. A daemon that
 // hangs is skipped, and one that accepts no bytes is skipped sooner.
-func TestLargeUploadHasTimeToBeStored(t *testing.T) {
+func TestUploadTimeoutGrowsWithTheUploadSize(t *testing.T) {
 	const size = 64 << 20
 	most := uploadPause + access.StoreTime(size)
 	source := Upload{Path: "/v1/sources", Size: size, Open: func() (io.ReadCloser, error) {

@@ -171,7 +171,7 @@ func TestSignedHookStartsOneRun(t *testing.T) {
 	require.Len(t, strings.Fields(s.cli("run list -o name").succeeded()), 2)
 }
 
-func TestRunPassedToAModuleHasEveryField(t *testing.T) {
+func TestPolicyModuleReceivesEveryRunField(t *testing.T) {
 	want := runner.RunSpec{Name: "r", Queue: "q", Source: "s", Concurrency: &runner.Concurrency{Group: "g", Cancel: true}, Jobs: []runner.JobSpec{{
 		Name: "j", Steps: []runner.Step{{Name: "s", Argv: []string{"a"}, Run: "b"}}, Env: map[string]string{"A": "b"}, Labels: []string{"l"}, Needs: []string{"n"},
 		Outputs: []runner.Output{{Name: "o", Path: "p", When: "always", Image: true}}, Secrets: []string{"S"}, Priority: 1, Timeout: runner.Duration(time.Minute), AttemptLimit: 2, Retries: 1,

@@ -251,7 +251,7 @@ func TestPostgreSQLRejectsInvalidChangesToReceiptsAndDeploymentRequests(t *testi
 	require.Error(t, s.exec(s.db.App, fenced+move(deploy.Live, deploy.Failed)))
 }
 
-func TestCommandsReportThatNoDaemonIsConfiguredForTheCoordinatorRole(t *testing.T) {
+func TestCommandsReportAMissingCoordinatorRole(t *testing.T) {
 	s := newStandalone(t, "roles: [SchedulerLeader],")
 	const advice = "add DeploymentCoordinator to roles"
 	file := s.write("a.tar", string(deploytest.Artifact("1")))

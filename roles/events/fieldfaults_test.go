@@ -64,7 +64,7 @@ func (d *deafSessions) Session(ctx context.Context) (*pgx.Conn, error) {
 
 // The listening session is half open, so it gets neither notifications nor an error. The notifier must notice that its
 // own probe is missing, reconnect, and wake all subscribers, which may have missed something.
-func TestFieldFaultNotifierReconnectsAfterAHalfOpenConnection(t *testing.T) {
+func TestNotifierReconnectsAfterAHalfOpenConnection(t *testing.T) {
 	t.Run("half-open session", func(t *testing.T) {
 		p := newPlane(t)
 		bus, db := events.NewBus(), &deafSessions{dsn: p.db.Direct}

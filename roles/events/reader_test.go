@@ -163,7 +163,7 @@ func TestPrunedEventsAreReportedAsAGap(t *testing.T) {
 
 // The outbox is pruned beyond its head, which an open transaction holds back. A reader that resumed at the head would
 // get the same gap repeatedly, and one that resumed at the floor would miss that transaction's events.
-func TestEventsPrunedDuringAnOpenTransactionAreReportedAsOneGap(t *testing.T) {
+func TestPruningDuringAnOpenTransactionYieldsOneGap(t *testing.T) {
 	p := newPlane(t)
 	start, err := events.Head(t.Context(), p.store)
 	require.NoError(t, err)
@@ -187,7 +187,7 @@ func TestEventsPrunedDuringAnOpenTransactionAreReportedAsOneGap(t *testing.T) {
 }
 
 // Events that are pruned between any two statements of a read are either returned or reported as a gap.
-func TestEventsPrunedDuringAReadAreReturnedOrReportedAsAGap(t *testing.T) {
+func TestConcurrentPruningNeverSilentlyDropsEvents(t *testing.T) {
 	p := newPlane(t)
 	for at := range 3 {
 		start, err := events.Head(t.Context(), p.store)

@@ -51,7 +51,7 @@ func TestEventStreamsAreRefusedAfterARestoreIntoAnotherServer(t *testing.T) {
 }
 
 // An open stream is closed when its daemon detects a restored outbox, so that its client reconnects.
-func TestOpenEventStreamClosesWhenADatabaseRestoreIsDetected(t *testing.T) {
+func TestDatabaseRestoreClosesEventStreams(t *testing.T) {
 	p := newPlane(t)
 	d := p.daemon()
 	c := &client{plane: p, path: "/v1/events"}

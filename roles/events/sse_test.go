@@ -84,7 +84,7 @@ func cutPrefix(s, prefix string) (string, bool) {
 	return s[len(prefix):], true
 }
 
-func TestRunStreamSendsPastAndNewEventsOfOnlyThatRun(t *testing.T) {
+func TestEventStreamReplaysAndFollowsASingleRun(t *testing.T) {
 	p := newPlane(t)
 	d := p.daemon()
 	p.write(runID(1), 1)
@@ -160,7 +160,7 @@ func TestClientGetsAResyncEventIfItsEventsWerePruned(t *testing.T) {
 
 // The hub may still be reading for its last client, who has left, when the next client connects.
 // The result of that stale read must not make the reset ring buffer look complete.
-func TestClientThatConnectsDuringAStaleHubReadMissesNoEvent(t *testing.T) {
+func TestNewClientMissesNoEventDuringAStaleHubRead(t *testing.T) {
 	p := newPlane(t)
 	reading, read := make(chan struct{}), make(chan struct{})
 	var readings atomic.Int32 // the hub's reads

@@ -138,7 +138,7 @@ func TestRestoreChoosesTheRequestedOrNewestSnapshotOfItsOwnFleet(t *testing.T) {
 	}
 }
 
-func TestRestoreThatLeavesFilesOutIsRefused(t *testing.T) {
+func TestRestoreFailsIfFilesAreMissing(t *testing.T) {
 	dir := t.TempDir()
 	blob := filepath.Join(dir, "store/kept/sha256/ab", strings.Repeat("c", 62))
 	s := Snapshot{client: restic.Client{Dir: dir, Access: restic.Access{Log: os.Stderr}, Run: func(context.Context, restic.Call) error {
@@ -195,14 +195,14 @@ func TestRepositoryAddressCannotRunCommands(t *testing.T) {
 	require.Error(t, Repository{"s3:https://s3.example.org/b", map[string]string{"RESTIC_PASSWORD": "x", "RESTIC_PASSWORD_COMMAND": "id"}}.Check())
 }
 
-func TestPrunedReleasesAreNotTakenForDataLoss(t *testing.T) {
+func TestPrunedReleasesDoNotCountAsDataLoss(t *testing.T) {
 	r := results{Baseline: &measures{DumpBytes: 500 << 20, ReleaseBytes: 400 << 20}}
 	require.Empty(t, r.loss(measures{DumpBytes: 100 << 20, pruned: true}))
 	require.NotEmpty(t, r.loss(measures{DumpBytes: 100 << 20}), "the fleet has not deleted them")
 	require.NotEmpty(t, r.loss(measures{DumpBytes: 40 << 20, pruned: true}), "other rows have gone too")
 }
 
-func TestBackupAcceptResolvesAForkAmongSnapshotsOfAnOlderRelease(t *testing.T) {
+func TestAcceptFlagResolvesAForkInLegacyBackupHistory(t *testing.T) {
 	repo := &scripted{snapshots: []restic.Snapshot{snapshotAt(1, 9), snapshotAt(2, 5)}}
 	r := results{Snapshots: []model.FleetSnapshot{{ID: snapshotAt(2, 5).ID}}}
 	for _, accept := range []bool{false, true} {
@@ -227,7 +227,7 @@ func TestRestoreLoadsOnlyTheDatabaseOwnersObjects(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestObjectsOfAMigrationUnderAnotherLoginAreRestored(t *testing.T) {
+func TestRestoreIncludesTablesMigratedByAnotherDatabaseUser(t *testing.T) {
 	const (
 		own = "6; 2615 1 SCHEMA - forge first\n7; 1259 2 TABLE coordination schema_version_homes second\n" +
 			"8; 1259 3 TABLE forge homes second\n9; 0 3 TABLE DATA forge homes second\n"
@@ -239,7 +239,7 @@ func TestObjectsOfAMigrationUnderAnotherLoginAreRestored(t *testing.T) {
 	require.Equal(t, []string{own, grant}, []string{string(objects), string(grants)})
 }
 
-func TestNewestSnapshotTakenByARestoredCopyOfTheFleetIsFound(t *testing.T) {
+func TestSuccessorLookupFindsTheRestoredFleetsNewestSnapshot(t *testing.T) {
 	at := func(id, fleet string, generation uint64, minute int64) restic.Snapshot {
 		return restic.Snapshot{ID: id, Time: time.Unix(minute*60, 0), Origin: restic.Origin{Fleet: fleet, Generation: generation, Number: uint64(minute)}}
 	}

@@ -49,7 +49,7 @@ func startProcesses(t testing.TB, opts processes.Options) (*processes.Fleet, fun
 	}
 }
 
-func TestRealDaemonsPublishARunsOutputsDespiteProcessPauses(t *testing.T) {
+func TestDaemonsPublishOutputsDespiteProcessPauses(t *testing.T) {
 	s3 := s3test.New(t)
 	f, run := startProcesses(t, processes.Options{Env: []string{
 		"AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", fmt.Sprintf(`FORGEYARD_RELEASE_PUBLISHERS=[S3(name: "bucket", url: %q)]`, s3.URL),

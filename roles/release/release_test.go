@@ -226,7 +226,7 @@ func TestDeadWebhookDoesNotBlockItsChannel(t *testing.T) {
 	s.awaitHooks("2 3 4")
 }
 
-func TestChannelPointerUnknownToTheDatabaseIsNotSilentlyOverwritten(t *testing.T) {
+func TestUnknownChannelPointerIsNotSilentlyOverwritten(t *testing.T) {
 	s := newStandalone(t, "")
 	s.create("1")
 	s.ok("channel set app/stable --publish downloads")
@@ -315,7 +315,7 @@ func TestDatabaseRejectsInvalidChangesToReleasesAndPromotions(t *testing.T) {
 	}
 }
 
-func TestCommandsReportThatNoDaemonIsConfiguredForTheCoordinatorRole(t *testing.T) {
+func TestCommandsReportAMissingCoordinatorRole(t *testing.T) {
 	s := newStandalone(t, "roles: [SchedulerLeader],")
 	for _, line := range []string{"create app 1 --file " + s.write("app", "x"), "channel set app/stable", "promote app 1 --to stable"} {
 		s.refused(line, "FY-REL-011", "add ReleaseCoordinator to roles")

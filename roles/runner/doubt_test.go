@@ -58,7 +58,7 @@ func (n noticing) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-func TestAgentLeavesAnUnresponsiveDaemonWhenAnotherDaemonConfirmsItsFailure(t *testing.T) {
+func TestAgentFailsOverOnceASecondDaemonConfirmsTheFailure(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	ca, err := pki.NewAuthority("", pki.AuthorityOptions{})

@@ -44,7 +44,7 @@ func TestOutputUploadIsRefusedAfterTheLeaseCompletes(t *testing.T) {
 
 // A daemon that stops before the attempt has begun aborts the response. An empty response would mean that the log is
 // complete.
-func TestDaemonShutdownAbortsARequestForALogThatHasNotBegun(t *testing.T) {
+func TestDaemonShutdownAbortsAWaitingLogRequest(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	run, _, err := runner.Submit(t.Context(), p.store, runner.RunSpec{Name: "run", Jobs: []runner.JobSpec{{Name: "job", Argv: []string{"true"}}}}, "")

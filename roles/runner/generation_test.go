@@ -13,7 +13,7 @@ import (
 
 // A lease that was accepted before a disaster recovery is not started afterwards, even if its Start was in flight. It
 // starts once the new generation offers it again.
-func TestLeaseFromBeforeADisasterRecoveryIsNotStarted(t *testing.T) {
+func TestAgentRefusesALeaseFromBeforeDisasterRecovery(t *testing.T) {
 	t.Parallel()
 	ex := newGate()
 	l, _, _ := script(t, t.TempDir(), ex, runner.Welcome{})

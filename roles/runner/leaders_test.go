@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestDaemonReportsItsFormerLeaderAsFailedOnlyForAShortTime(t *testing.T) {
+func TestDaemonReportsALostLeaderOnlyBriefly(t *testing.T) {
 	var l leaders
 	var none fsm.NodeID
 	a, b, now := cluster.NewNodeID(), cluster.NewNodeID(), time.Now()

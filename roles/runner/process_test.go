@@ -257,7 +257,7 @@ func TestJobProcessesDieWithTheirAgent(t *testing.T) {
 }
 
 // A task must not outlive its lease, even while its agent is suspended.
-func TestJobProcessesDieAtTheLeaseDeadlineWhileTheAgentIsSuspended(t *testing.T) {
+func TestLeaseExpiryKillsAJobEvenIfItsAgentIsSuspended(t *testing.T) {
 	t.Parallel()
 	agent, dir := agentProcess(t, escapes)
 	all := pids(t, dir, 2)

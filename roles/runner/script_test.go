@@ -143,7 +143,7 @@ func order(lease string, generation, epoch int) *runner.Offer {
 }
 
 // The agent compares the generation and then the epoch with the highest that it has seen, accepts equal values, and remembers them across a restart.
-func TestAgentRefusesOffersBelowTheHighestEpochSeenEvenAfterARestart(t *testing.T) {
+func TestAgentRefusesStaleEpochsEvenAfterARestart(t *testing.T) {
 	dir := t.TempDir()
 	ex := newGate()
 	l, _, stop := script(t, dir, ex, runner.Welcome{})
@@ -210,7 +210,7 @@ func TestAgentKillsAJobBeforeItsLeaseExpires(t *testing.T) {
 }
 
 // The agent kills a job whose lease the daemon does not confirm, in a heartbeat's reply or after a reconnect.
-func TestAgentKillsAJobWhoseLeaseTheDaemonDoesNotConfirm(t *testing.T) {
+func TestAgentKillsAJobWithAnUnconfirmedLease(t *testing.T) {
 	t.Parallel()
 	ex := newGate()
 	l, s, _ := script(t, t.TempDir(), ex, runner.Welcome{TTL: quick.LeaseTTL, Every: 20 * time.Millisecond})
@@ -235,7 +235,7 @@ func TestAgentKillsAJobWhoseLeaseTheDaemonDoesNotConfirm(t *testing.T) {
 }
 
 // A completion is repeated on the same link, and on a new one.
-func TestCompletionIsRepeatedUntilAnswered(t *testing.T) {
+func TestAgentResendsACompletionUntilTheDaemonReplies(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	ex := newGate()

@@ -53,7 +53,7 @@ func TestCompletionMessageIncludesASmallLog(t *testing.T) {
 	require.False(t, complete(begun, true), "a log that has a chunk goes on in chunks")
 }
 
-func TestReadersOfAnEmptyLogAreNotifiedWhenTheJobCompletes(t *testing.T) {
+func TestJobCompletionWakesReadersOfAnEmptyLog(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	s := d.speak("a", "d1")

@@ -21,7 +21,7 @@ func (p *plane) flood(run, queue string, n int, labels string) {
 }
 
 // Queues and label sets beyond the listed ones are counted together, and every job is included in the sums.
-func TestQueueStatisticsSumTheQueuesThatAreTooManyToList(t *testing.T) {
+func TestQueueStatisticsAggregateQueuesBeyondTheListLimit(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()
 	p.agent("a", 4, "l7", "x")

@@ -223,7 +223,7 @@ func (u unfenced) Fenced(ctx context.Context, _ cluster.RoleGuard, fill func(*pg
 
 // Eight schedulers whose epochs are not checked lease from the same queue at once. No job may get two active leases, which the unique index alone
 // guarantees.
-func TestConcurrentSchedulersCannotLeaseAJobTwiceEvenWithoutEpochChecks(t *testing.T) {
+func TestSchedulersNeverLeaseAJobTwiceEvenWithoutFencing(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.removeFence()
 	const jobs = 400

@@ -55,7 +55,7 @@ func TestRecoverCountsJobsLeasesDispatchesAndAgents(t *testing.T) {
 }
 
 // A new scheduler adds exactly the time since the last tick to every active lease. It does so once, and never adds a negative amount.
-func TestLeasesAreExtendedByExactlyTheTimeWithoutAScheduler(t *testing.T) {
+func TestSchedulerExtendsLeasesByExactlyItsDowntime(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()
 	p.agent("a", 3)

@@ -24,7 +24,7 @@ func TestUnescapedPasswordIsRefusedAndNotShown(t *testing.T) {
 	}
 }
 
-func TestAtSignInAConnectionStringIsAcceptedWhereItIsUnambiguous(t *testing.T) {
+func TestConnectionStringMayContainAnUnambiguousAtSign(t *testing.T) {
 	for _, dsn := range []string{
 		"postgres://admin:Winter%40Harbour7@db/postgres", "postgres://admin%40server:secret@db/postgres", "postgres://admin:secret@db/me@example.org",
 		"postgres://db/postgres?user=admin@server&password=a@b/c", "postgres:///postgres?host=/run/user@1000", "host=db password=Winter@Harbour7",

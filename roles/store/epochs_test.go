@@ -68,7 +68,7 @@ func TestHighestStoredEpochsAreFound(t *testing.T) {
 	require.Equal(t, Stamp{Generation: 3, Epoch: 1}, stored()[fsm.SchedulerLeader].Highest(), "the generation is compared first")
 }
 
-func TestHighestEpochsSkipsFinishedRows(t *testing.T) {
+func TestHighestEpochQuerySkipsFinishedRows(t *testing.T) {
 	db := pgtest.New(t)
 	super := session(t, db.Super)
 	_, err := super.Exec(t.Context(), "SET session_replication_role = replica;"+ended, pgx.QueryExecModeSimpleProtocol)

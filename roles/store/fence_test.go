@@ -16,7 +16,7 @@ import (
 )
 
 // The fence is at generation 2, epoch 7 and owner a. A writer that does not match it is refused, and writes nothing.
-func TestFenceAcceptsAWriteOnlyWithExactlyTheCurrentGenerationAndEpoch(t *testing.T) {
+func TestFencedWriteRequiresTheCurrentGenerationAndEpoch(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	holder := at(7, "a")
@@ -197,7 +197,7 @@ func locked(t *testing.T, db *pgtest.Database) pgx.Tx {
 }
 
 // A batch that times out on a lock while its statements are being prepared was never sent, so the guard stays valid.
-func TestBatchThatTimesOutWhileBeingPreparedIsNotApplied(t *testing.T) {
+func TestBatchIsNotAppliedIfPrepareTimesOut(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	g := newHolder(t).fenced(t, s, 1)

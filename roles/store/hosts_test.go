@@ -47,7 +47,7 @@ func TestConnectTimeoutGrowsAfterAFailedAttempt(t *testing.T) {
 }
 
 // The writable host takes longer to start a session than the first attempt waits.
-func TestSlowPrimaryIsReachedAmongSeveralHosts(t *testing.T) {
+func TestMultiHostConnectWaitsForASlowPrimary(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	db := newDatabase(t)

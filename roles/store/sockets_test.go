@@ -41,7 +41,7 @@ func (m *machine) dial(ctx context.Context, network, addr string) (net.Conn, err
 	return machineConn{conn, m}, err
 }
 
-func TestSilentServerFailsFastAndSessionsMoveToTheNewPrimary(t *testing.T) {
+func TestStoreFailsOverQuicklyFromAnUnresponsivePrimary(t *testing.T) {
 	sample.Long(t)
 	var named atomic.Pointer[machine]
 	named.Store(&machine{})

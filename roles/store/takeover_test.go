@@ -71,7 +71,7 @@ func TestRaiseFenceStopsActiveStaleWriters(t *testing.T) {
 
 // A write of the old owner that is waiting for the fence's lock while a new owner takes over must be refused. That works because the fence row is read only
 // after the lock is granted.
-func TestOldOwnersWriteIsRefusedAfterWaitingForANewOwnersTakeover(t *testing.T) {
+func TestFenceRejectsAStaleWriteQueuedBehindATakeover(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	require.NoError(t, s.raise(t.Context(), at(5, "old")))

@@ -51,7 +51,7 @@ func TestWarmingASessionPreparesItsStatements(t *testing.T) {
 
 // A migration can hold its locks indefinitely. A new session that cannot prepare its statements because of those locks must still be usable, with its
 // settings unchanged.
-func TestWarmingIsNotBlockedByLockedTables(t *testing.T) {
+func TestTableLocksDoNotBlockSessionWarmUp(t *testing.T) {
 	t.Parallel()
 	db := newDatabase(t)
 	migration := session(t, db.Super)

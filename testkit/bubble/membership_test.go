@@ -115,7 +115,7 @@ func TestTwoLostVotersCanBeRemoved(t *testing.T) {
 	})
 }
 
-func TestConcurrentMembershipChangeWithAnOutdatedPlanIsRefused(t *testing.T) {
+func TestMembershipChangeFailsIfItsPlanIsOutdated(t *testing.T) {
 	sample.Long(t)
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
 		// Both changes are safe, alone and together. The second is refused only because the plan that its operator saw is outdated.
@@ -180,7 +180,7 @@ func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 	})
 }
 
-func TestRestartedNodeIsNotReadyBeforeItKnowsOfItsDrain(t *testing.T) {
+func TestDrainedNodeNeverReportsReadyAfterARestart(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		drained := f.except(f.Leader())[0]
@@ -225,7 +225,7 @@ func TestObserverServesTheAPIWithoutALog(t *testing.T) {
 }
 
 // A learner is offline while the only voter that it knows is replaced.
-func TestClusterTrustCommandLetsALearnerFollowALeaderThatItHasNeverSeen(t *testing.T) {
+func TestTrustCommandLetsALearnerFollowAnUnknownLeader(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 1, 1, func(t *testing.T, f *Fleet) {
 		founder, sleeper := f.Nodes[0], f.start(false)

@@ -48,7 +48,7 @@ func (c *chats) transcript() (text string) {
 	return text
 }
 
-func TestFailingNotificationReceiversAreReportedAndStopTheMonitoringHeartbeat(t *testing.T) {
+func TestMonitoringHeartbeatStopsWhileNotificationsFail(t *testing.T) {
 	sample.Long(t)
 	db, c := pgtest.New(t), &chats{}
 	t.Setenv("MONITOR", "http://monitor.test")

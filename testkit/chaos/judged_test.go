@@ -44,7 +44,7 @@ func TestEveryChaosTestEndsByCheckingTheFleetsInvariants(t *testing.T) {
 }
 
 // Work after the final check is found in any function, and work before it is not reported.
-func TestUseOfAFleetAfterItsFinalInvariantCheckIsDetected(t *testing.T) {
+func TestLinterDetectsFleetUseAfterTheFinalInvariantCheck(t *testing.T) {
 	const before = `package p
 func judged(t *testing.T, w *scenario.World) { w.Judge(t, nil, nil) }
 func work(w *scenario.World) { w.Submit(nil, 0, spec) }

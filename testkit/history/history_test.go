@@ -154,7 +154,7 @@ func (r recorded) live() {
 }
 
 // Each change that record.sql watches adds a row to the history, and no other change does.
-func TestHistoryTriggersRecordOnlyTheWatchedDatabaseChanges(t *testing.T) {
+func TestDatabaseTriggersRecordOnlyWatchedChanges(t *testing.T) {
 	r := install(t)
 	r.live()
 	report := r.check()
@@ -246,7 +246,7 @@ func TestHTTPStatusMapsToAnOutcome(t *testing.T) {
 	}
 }
 
-func TestInstallingHistoryTriggersHoldsNoTableLockWhileWaitingForAnother(t *testing.T) {
+func TestTriggerInstallHoldsNoTableLockWhileItWaits(t *testing.T) {
 	const tables = "coordination.fence, forge.leases, forge.jobs, forge.dispatch, forge.runs, coordination.audit"
 	for table := range strings.SplitSeq(tables, ", ") {
 		dsn := pgtest.New(t).Super

@@ -121,7 +121,7 @@ func TestRetriedRequestIsRecordedAsOneOperation(t *testing.T) {
 }
 
 // The recorded history of real takeovers and leases is linearizable, until an invalid row is planted.
-func TestRealHistoryIsLinearizableUntilTampered(t *testing.T) {
+func TestCheckerAcceptsARealHistoryAndRejectsATamperedOne(t *testing.T) {
 	ctx, db := t.Context(), pgtest.New(t)
 	s, err := store.Open(ctx, store.Config{Owner: db.Owner, App: db.App, Direct: db.Direct, Cluster: cluster.NewClusterID()})
 	require.NoError(t, err)

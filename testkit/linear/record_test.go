@@ -23,7 +23,7 @@ func (p process) Self() cluster.Identity { return p.self }
 
 // A new incarnation may end its predecessor's grants at any time, because the engine announces it without a recorded
 // call.
-func TestRecorderAllowsARestartToRevokeTheRolesOfTheOldProcess(t *testing.T) {
+func TestRecorderAcceptsRoleRevocationByARestart(t *testing.T) {
 	var rec linear.Recorder
 	node, first, second := fsm.NodeID{15: 1}, fsm.IncarnationID{15: 1}, fsm.IncarnationID{15: 2}
 	for _, inc := range []fsm.IncarnationID{first, first, second} {

@@ -32,7 +32,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.FenceInsideStatement, "the snapshot is older than the lock: a write that waited for a takeover sees the fence before it",
-			Test{"roles/store", "^TestOldOwnersWriteIsRefusedAfterWaitingForANewOwnersTakeover$"},
+			Test{"roles/store", "^TestFenceRejectsAStaleWriteQueuedBehindATakeover$"},
 		},
 		{
 			mutant.AckBeforeCommit, "a batch whose commit fails is acknowledged",
@@ -68,11 +68,11 @@ func Catalog() []Case {
 		},
 		{
 			mutant.LoopNotJoined, "loops of two epochs of a role run at a time",
-			Test{"actors", "^TestLoopThatIgnoresCancellationDelaysTheNextRoleInstance$"},
+			Test{"actors", "^TestNextRoleInstanceWaitsForAStuckLoop$"},
 		},
 		{
 			mutant.AgentIgnoresEpochs, "an agent starts what an overtaken scheduler ordered",
-			Test{"roles/runner", "^TestAgentRefusesOffersBelowTheHighestEpochSeenEvenAfterARestart$"},
+			Test{"roles/runner", "^TestAgentRefusesStaleEpochsEvenAfterARestart$"},
 		},
 		{
 			mutant.SecretRightOfThePlan, "a job gets a secret whose right was taken away",
@@ -120,7 +120,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.CommittedTokenExpires, "a node serves the old modules while the deployment may have gone live",
-			Test{"roles/deploy/internal/participant", "^TestNodeTakesTheOutcomeOfAnExpiredDeploymentFromTheDatabase$"},
+			Test{"roles/deploy/internal/participant", "^TestNodeResolvesAnExpiredDeploymentFromTheDatabase$"},
 		},
 		{
 			mutant.CursorBySeq, "an event of a transaction that commits late is never read",

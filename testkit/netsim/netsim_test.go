@@ -129,7 +129,7 @@ func TestSeedDeterminesWhichPacketsAreLost(t *testing.T) {
 	require.InDelta(t, 140, len(first), 30)
 }
 
-func TestRateLimitsEachDirectionSeparately(t *testing.T) {
+func TestRateLimitAppliesToEachDirectionSeparately(t *testing.T) {
 	pair(t, 1, func(t *testing.T, n *netsim.Network, a, b net.PacketConn) {
 		n.Rate(10_000)
 		began := time.Now()

@@ -57,7 +57,7 @@ func TestInjectedNetworkFaultsAreCounted(t *testing.T) {
 	})
 }
 
-func TestPacketsDroppedByAPartitionAreCountedByDirection(t *testing.T) {
+func TestPartitionCountsDroppedPacketsPerDirection(t *testing.T) {
 	pair(t, 5, func(t *testing.T, n *netsim.Network, a, b net.PacketConn) {
 		n.CutOneWay(addrA, addrB)
 		send(t, a, b, "lost")

@@ -84,7 +84,7 @@ func TestServerStartsAndStops(t *testing.T) {
 }
 
 // A session that outlives its killed server still holds the data directory, so the next start waits until it has exited.
-func TestRestartOfAKilledPostgresWaitsForItsOldSessionsToExit(t *testing.T) {
+func TestPostgresRestartWaitsForOrphanedSessionsToExit(t *testing.T) {
 	dir := shortDir(t)
 	ctx := t.Context()
 	s, err := postgres.Start(ctx, postgres.Options{Dir: dir})
@@ -142,7 +142,7 @@ func TestMissingBinariesGiveInstallAdvice(t *testing.T) {
 	require.ErrorContains(t, err, "apt-get install postgresql")
 }
 
-func TestServerEndsWithItsKilledParent(t *testing.T) {
+func TestServerExitsWhenItsParentIsKilled(t *testing.T) {
 	dir := shortDir(t)
 	child := exec.Command(os.Args[0])
 	child.Env = append(os.Environ(), childEnv+"="+dir)

@@ -30,7 +30,7 @@ func repository(t *testing.T) []string {
 }
 
 // The commit in SinceEnv is included, even if it is the root commit.
-func TestRangeOfCountedCommitsIncludesItsFirstCommit(t *testing.T) {
+func TestCommitRangeIncludesItsStart(t *testing.T) {
 	all := repository(t)
 	for i := range all {
 		t.Setenv(SinceEnv, all[i])
@@ -41,7 +41,7 @@ func TestRangeOfCountedCommitsIncludesItsFirstCommit(t *testing.T) {
 }
 
 // Ignoring a mistyped commit would make every run count.
-func TestInvalidFirstCommitOfTheCountedRangeIsAnError(t *testing.T) {
+func TestCommitRangeRejectsAnInvalidStart(t *testing.T) {
 	all := repository(t)
 	recorded := recorded(t)
 	for _, since := range []string{"nosuch", all[0][:8] + "x", "HEAD~3", "HEAD..HEAD", "--all", "-1", " "} {

@@ -17,7 +17,7 @@ import (
 )
 
 // A run reports the target count of each fault that it adds, and also the other targets of its suite.
-func TestRunReportsTheTargetCountsOfItsFaults(t *testing.T) {
+func TestSuiteRecordsActualAndTargetFaultCounts(t *testing.T) {
 	all := recorded(t)
 	r := &run{TB: t}
 	s := Begin(r, "agents")
@@ -29,7 +29,7 @@ func TestRunReportsTheTargetCountsOfItsFaults(t *testing.T) {
 }
 
 // A target count for a fault that no suite injects could never be reached. Each name must be a string literal in the module, or two of them joined.
-func TestEveryTargetCountRefersToAFaultThatASuiteInjects(t *testing.T) {
+func TestTargetCountsExistOnlyForInjectedFaults(t *testing.T) {
 	literals := map[string]bool{}
 	require.NoError(t, filepath.WalkDir("../..", func(path string, e fs.DirEntry, err error) error {
 		if err == nil && e.IsDir() && path == filepath.Join("..", "..", "testkit", "record") {

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/linear"
 )
 
-func TestEffectsOfFaultsAreCountedFromDaemonLogs(t *testing.T) {
+func TestSimulatorCountsFaultEffectsInDaemonLogs(t *testing.T) {
 	tally := NewTally()
 	log := slog.New(teeHandler{slog.NewTextHandler(io.Discard, nil), &listener{tally: tally}}).With("on", "node-a").WithGroup("engine")
 	led := func() int { return tally.Counts()[LedEarly] }

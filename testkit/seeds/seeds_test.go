@@ -46,7 +46,7 @@ func TestFixedSeedsProduceTheirFaultsAndEffects(t *testing.T) {
 }
 
 // A daemon that is stopped while its log hangs is restarted, even if the hang ends at the same instant.
-func TestDaemonStoppedWhileItsLogHangsIsRestarted(t *testing.T) {
+func TestSimulatorRestartsAStoppedDaemonDespiteAHungLog(t *testing.T) {
 	sample.Costly(t)
 	Run(t, Schedule{Seed: 1, Length: 20 * time.Second, Steps: []Step{
 		{At: time.Second, Kind: HungLog, Who: 1, Lasts: 15 * time.Second},

@@ -19,7 +19,7 @@ func TestDelayDoublesUpToItsLimit(t *testing.T) {
 	require.Equal(t, time.Duration(math.MaxInt64), Delay(100, time.Second, math.MaxInt64))
 }
 
-func TestPauseSleepsLongerUntilItIsReset(t *testing.T) {
+func TestBackoffDelayGrowsUntilReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()

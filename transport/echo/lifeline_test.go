@@ -38,7 +38,7 @@ func hold(ctx context.Context, t *testing.T, l net.Listener) <-chan error {
 	return ended
 }
 
-func TestClosedConnectionMeansADeadPeerOnlyIfThePeerHadIdentifiedItself(t *testing.T) {
+func TestEOFMarksAPeerDeadOnlyAfterAValidGreeting(t *testing.T) {
 	whole := greeting + string(holder[:])
 	for said, dead := range map[string]bool{
 		whole: true, "": false, greeting: false, whole + "more": false, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n": false,
@@ -56,7 +56,7 @@ func TestClosedConnectionMeansADeadPeerOnlyIfThePeerHadIdentifiedItself(t *testi
 	}
 }
 
-func TestLiveProcessResetsLivenessConnectionsInsteadOfClosingThem(t *testing.T) {
+func TestLivenessServerResetsConnectionsInsteadOfClosingThem(t *testing.T) {
 	l := serveLifelines(t)
 	oldest := hold(t.Context(), t, l)
 	var others []<-chan error

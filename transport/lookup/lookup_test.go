@@ -74,7 +74,7 @@ func TestCachedDNSAnswerIsUsedWhenALookupIsSlowOrFails(t *testing.T) {
 	})
 }
 
-func TestCallerWithAShortDeadlineSucceedsWhenItRetries(t *testing.T) {
+func TestRetryUsesTheResultOfATimedOutLookup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := &nameServer{delay: 5 * time.Second, addresses: []string{"192.0.2.1"}}
 		c := Cache{Resolve: server.resolve}

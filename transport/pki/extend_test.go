@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestExtendingACertificateAuthoritysValidityKeepsItsCertificatesValid(t *testing.T) {
+func TestExtendingTheCAKeepsIssuedCertificatesValid(t *testing.T) {
 	dir := t.TempDir()
 	old, err := NewAuthority(dir, AuthorityOptions{Validity: Validity{NotAfter: time.Now().Add(day)}})
 	require.NoError(t, err)

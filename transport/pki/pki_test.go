@@ -71,7 +71,7 @@ func TestCertificateAuthorityCanBeSavedAndLoaded(t *testing.T) {
 	require.ErrorIs(t, err, pki.ErrFiles, "certificate and key of two authorities")
 }
 
-func TestFilesArePrivate(t *testing.T) {
+func TestOnlyTheOwnerCanReadKeyAndCertificateFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "ca")
 	a := authority(t, dir)
 	_, _, err := issue(t, a, pki.Subject{Kind: pki.KindAgent, ID: "agent-1"}).Write(dir, "agent-1")

@@ -101,7 +101,7 @@ func TestRaftResponsesSurviveEncodingAndDecoding(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestDecodeRefusesWhatRaftWouldPanicOn(t *testing.T) {
+func TestDecodeRejectsMessagesThatWouldCrashRaft(t *testing.T) {
 	bad := func(change func(*raft.AppendEntriesRequest)) []byte {
 		q := &raft.AppendEntriesRequest{RPCHeader: header(), Term: 1, Entries: []*raft.Log{{Index: 1}}}
 		change(q)

@@ -20,7 +20,7 @@ func inUTF16(text string, order binary.AppendByteOrder) (out []byte) {
 	return out
 }
 
-func TestTextIsTheSameWhateverTheFilesEncodingOrLineEndings(t *testing.T) {
+func TestTextInputNormalizesEncodingAndLineEndings(t *testing.T) {
 	for name, file := range map[string][]byte{
 		"clean":              []byte("aé😀\nb\n"),
 		"BOM":                []byte("\ufeffaé😀\nb\n"),

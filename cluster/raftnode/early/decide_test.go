@@ -100,7 +100,7 @@ func TestEarlyElectionNeedsEveryCondition(t *testing.T) {
 	}
 }
 
-func TestEarlyElectionStartsInBorderlineCasesThatStillMeetItsConditions(t *testing.T) {
+func TestEarlyElectionStartsInBorderlineCases(t *testing.T) {
 	for name, change := range map[string]func(*scene){
 		"the same case was spoken of":     func(c *scene) { c.rest = Rested{Testified: c.now.Add(-time.Second), Case: c.s.about()} },
 		"a campaign ten seconds ago":      func(c *scene) { c.rest = Rested{Campaigned: c.now.Add(-Rest), Testified: c.now.Add(-Rest)} },

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestClosedLeaderConnectionSpeedsUpAnElectionButIsNotEnoughAlone(t *testing.T) {
+func TestClosedLeaderConnectionSpeedsUpButCannotCauseAnElection(t *testing.T) {
 	const ms = time.Millisecond
 	for name, change := range map[string]func(*scene){
 		"closed and refused":          func(*scene) {},

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestErrorForMissingFilesSaysHowToCreateThem(t *testing.T) {
+func TestMissingFilesErrorSaysHowToCreateThem(t *testing.T) {
 	dir := t.TempDir()
 	cmd := Command("test")
 	cmd.SilenceErrors, cmd.SilenceUsage = true, true

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-func TestWrongCommandLinesSayWhatIsExpected(t *testing.T) {
+func TestUsageErrorsSayWhatIsExpected(t *testing.T) {
 	dir := t.TempDir()
 	for args, want := range map[string]string{
 		"actors x y":                             "error: forgeyard actors takes no arguments, 2 given\n  now: leave them out; its flags: forgeyard actors --help\n",

@@ -105,7 +105,7 @@ func TestConnectNormalizesAddressesAndRefusesBadOnes(t *testing.T) {
 	}
 }
 
-func TestDeveloperPermissionsStayInTheProject(t *testing.T) {
+func TestDeveloperPermissionsCoverOnlyOneProject(t *testing.T) {
 	texts, err := developerPermissions("shop")
 	require.NoError(t, err)
 	var granted []access.Permission

@@ -125,7 +125,7 @@ func TestBadArgumentsAreUsageErrors(t *testing.T) {
 	}
 }
 
-func TestErrorTextsAreComplete(t *testing.T) {
+func TestErrorOutputIncludesAdviceOutcomeAndCode(t *testing.T) {
 	f := fleet{"GET /v1/cluster/status": degraded(), "POST /v1/cluster/promote": &cluster.Error{
 		Kind: cluster.MembershipConflict, Code: "FY-MEMBER-002", Message: "node-d is 812 entries behind", Hint: "wait", OutcomeUnknown: true}}
 	s := invoke(t, []string{f.serve(t)}, nil, "cluster", "promote", "node-d")

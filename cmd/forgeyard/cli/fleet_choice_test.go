@@ -27,7 +27,7 @@ func writeFleet(t *testing.T, dir, host string) []string {
 	return []string{"FORGEYARD_ENDPOINTS=https://" + host + ":7480", "FORGEYARD_CA=" + dir + "/admin/ca.crt"}
 }
 
-func TestFleetCommandsRefuseAFolderThatContradictsTheShellVariables(t *testing.T) {
+func TestFleetCommandsFailIfDirAndEnvVarsNameDifferentFleets(t *testing.T) {
 	home := t.TempDir()
 	t.Chdir(home)
 	t.Setenv("PATH", home) // Without ssh and sh, a command that is not refused still reaches no machine.

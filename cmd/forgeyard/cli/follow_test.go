@@ -98,7 +98,7 @@ func TestWaitStopsOnAPermanentError(t *testing.T) {
 	require.Contains(t, s.err.String(), "FY-API-002")
 }
 
-func TestCtrlCLeavesTheRunRunning(t *testing.T) {
+func TestInterruptingSubmitWaitDoesNotCancelTheRun(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	url := fleet{"POST /v1/runs": run(runner.RunRunning), "GET /v1/runs/01JDVW0000000000000000RUN1": func(w http.ResponseWriter, _ *http.Request) {
 		access.WriteJSON(w, http.StatusOK, run(runner.RunRunning))

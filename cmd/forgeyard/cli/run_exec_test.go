@@ -74,7 +74,7 @@ func TestExecExitsWithTheRemoteCommandsExitCode(t *testing.T) {
 	}
 }
 
-func TestExecShowsTheLastOutputWhereLogsCannotBeRead(t *testing.T) {
+func TestExecPrintsTheOutputTailIfLogsAreUnavailable(t *testing.T) {
 	end := one(runner.JobSucceeded, runner.Succeeded, 0)
 	end.Jobs[0].Leases[0].OutputTail = "the tail\n"
 	f := execution(end)

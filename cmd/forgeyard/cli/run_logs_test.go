@@ -56,7 +56,7 @@ func TestLogsCanBePrintedAsJSONOrYAML(t *testing.T) {
 	require.Equal(t, "log/"+failedRun+"/vet\nlog/"+failedRun+"/test\n", s.out.String())
 }
 
-func TestLogsOfAnUnstartedJobSuggestRunWhy(t *testing.T) {
+func TestRunLogsSuggestsTheWhyCommandForAnUnstartedJob(t *testing.T) {
 	s := invoke(t, []string{plane().serve(t)}, nil, "run", "logs", waitingRun, "test")
 	require.Zero(t, s.code)
 	require.Empty(t, s.out.String())

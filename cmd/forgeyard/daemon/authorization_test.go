@@ -137,7 +137,7 @@ func (v visitors) ask(t *testing.T, kind string, r access.Route) string {
 	return fmt.Sprint(resp.StatusCode)
 }
 
-func TestPublicHostnameGrantsOnlyTheTokensPermissions(t *testing.T) {
+func TestPublicHostnameAuthorizesOnlyByToken(t *testing.T) {
 	s, direct := mounted(t)
 	_, open := mountedWith(t, func(a *server.Access) { a.Identity, a.Tokens = nil, nil })
 	open.base = strings.Replace(open.base, "https", "http", 1)

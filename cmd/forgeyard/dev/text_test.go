@@ -23,7 +23,7 @@ func running() Status {
 	return s
 }
 
-func TestTextsFitTheTerminal(t *testing.T) {
+func TestDevOutputFitsTheTerminalWidth(t *testing.T) {
 	var status strings.Builder
 	require.NoError(t, printStatus(&status, running(), "table"))
 	lines := strings.Split(status.String(), "\n")

@@ -240,7 +240,7 @@ func TestLoopbackCallersNeedATokenIfTokensAreConfigured(t *testing.T) {
 	require.Equal(t, "\"socket\"\n", body)
 }
 
-func TestLoopbackListenerWithoutAuthenticationTrustsLocalCallers(t *testing.T) {
+func TestLoopbackListenerTrustsCallersIfAuthenticationIsOff(t *testing.T) {
 	ok := func(w http.ResponseWriter, r *http.Request) {
 		access.WriteJSON(w, 200, access.CallerOf(r.Context()).String())
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 )
 
-func TestChangeThatNoStandbyConfirmedIsAnsweredWith503(t *testing.T) {
+func TestWriteReturns503IfNoStandbyConfirmsIt(t *testing.T) {
 	unconfirmed := &access.Fault{Status: http.StatusServiceUnavailable, Code: "FY-DB-008", Message: "no standby has it"}
 	answer := func(status int) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) { access.WriteJSON(w, status, "the handler's answer") }

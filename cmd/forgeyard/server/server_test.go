@@ -185,7 +185,7 @@ func TestForeignHostAndOriginHeadersAreRefused(t *testing.T) {
 	require.Equal(t, 200, resp.StatusCode, "a browser cannot reach the socket")
 }
 
-func TestUnprotectedListenerOffLoopbackIsRefused(t *testing.T) {
+func TestServerRefusesAnUnprotectedNonLoopbackListener(t *testing.T) {
 	l, err := net.Listen("tcp", "0.0.0.0:0")
 	require.NoError(t, err)
 	_, err = New(Config{Listen: l})

@@ -10,12 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestArrivalsCountsConnectionsWithDeferredAccept(t *testing.T) {
+func TestConnectionCountIncludesDeferredAccepts(t *testing.T) {
 	const snmp = "Tcp: ActiveOpens PassiveOpens\nTcp: 100 1\n"
 	require.EqualValues(t, 7, arrivals(snmp, "TcpExt: ListenDrops TCPTimeouts TCPDeferAcceptDrop\nTcpExt: 2 100 4\n"))
 }
 
-func TestRunningListsContainersOtherThanTheGivenOnes(t *testing.T) {
+func TestListOfRunningContainersOmitsExcludedOnes(t *testing.T) {
 	script := filepath.Join(t.TempDir(), "docker")
 	const answers = "case $* in --version) echo 'Docker version 27.1.1' ;; info*) echo {} ;; ps*) echo web migration ;; esac"
 	require.NoError(t, os.WriteFile(script, []byte(answers), 0o600))

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLoopPausesOfWholeSecondsAreAlignedToTheClock(t *testing.T) {
+func TestLoopAlignsWholeSecondIntervalsToTheClock(t *testing.T) {
 	const ms = time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(300 * ms)

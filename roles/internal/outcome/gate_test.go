@@ -176,14 +176,14 @@ func TestGateOpensOnlyAfterTheWatchHasPassed(t *testing.T) {
 	}
 }
 
-func TestPromotionPassesWithoutAGateAndWaitsIfTheGatingEnvironmentIsDeleted(t *testing.T) {
+func TestGateIsOpenIfUnsetButWaitsForADeletedEnvironment(t *testing.T) {
 	require.Equal(t, Verdict{State: Open}, (*Gate)(nil).Decide())
 	v := (&Gate{After: "shop/staging", Version: "2"}).Decide()
 	require.Equal(t, Waiting, v.State)
 	require.Contains(t, v.Why, "the environment shop/staging, which has been deleted")
 }
 
-func TestPromotionThatWaitsForAnAbsentHostIsOverdueAfterTenMinutes(t *testing.T) {
+func TestPromotionIsOverdueAfterWaitingTenMinutesForAHost(t *testing.T) {
 	for since, overdue := range map[time.Duration]bool{9 * time.Minute: false, 10 * time.Minute: true} {
 		g := passed()
 		g.Facts.Hosts[1].Present, g.Facts.Hosts[1].Watching, g.Facts.Now = false, true, decidedAt.Add(since)

@@ -119,7 +119,7 @@ func TestClientRemovesOnlyItsOwnResticLocks(t *testing.T) {
 	})
 }
 
-func TestUrgentBackupWaitsForNoLockAndEndsWithoutProgress(t *testing.T) {
+func TestUrgentBackupGivesUpIfLockedOrStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := scripted(t, answer{"", locked, exit(1)})
 		_, err := c.Backup(t.Context(), Contents{Urgent: true})

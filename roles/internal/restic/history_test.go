@@ -176,7 +176,7 @@ func TestRestoreChoosesSafelyAmongRandomlyForkedBackupHistories(t *testing.T) {
 	require.NotContains(t, slices.Collect(maps.Values(seen)), 0)
 }
 
-func TestYearOfBackupsPruningAndRestoresNeedsNoOperatorAction(t *testing.T) {
+func TestBackupsRunUnattendedForAYear(t *testing.T) {
 	for seed := range uint64(3) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		w, c := newWorld(t, map[string]int{})
@@ -199,7 +199,7 @@ func TestYearOfBackupsPruningAndRestoresNeedsNoOperatorAction(t *testing.T) {
 	}
 }
 
-func TestBackupByARestoredTestFleetKeepsProductionsNewestSnapshot(t *testing.T) {
+func TestClonedFleetDoesNotPruneTheNewestProductionSnapshot(t *testing.T) {
 	w, production := newWorld(t, map[string]int{})
 	w.backUp(production, 100, Keep{Last: 1})
 	rehearsal := w.restore(*production, 2, nil)

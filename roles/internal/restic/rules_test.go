@@ -28,7 +28,7 @@ func at(id, fleet string, number uint64, hours time.Duration) Snapshot {
 	return s
 }
 
-func TestRestoreWithoutASnapshotIDChoosesTheLatestOrRefuses(t *testing.T) {
+func TestRestoreDefaultsToTheLatestSnapshotOnlyIfUnambiguous(t *testing.T) {
 	a, b, foreign := at("a", "ours", 1, 0), at("b", "ours", 2, -5), at("x", "theirs", 1, 1)
 	copied := at("c", "ours", 1, -9)
 	copied.Origin.Generation++

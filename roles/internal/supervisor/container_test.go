@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestFileLocksShowWhetherSupervisorAndContainerProcessRun(t *testing.T) {
+func TestFileLocksTrackSupervisorAndContainerLiveness(t *testing.T) {
 	for name, c := range map[string]struct {
 		lock                   int
 		supervised, hasProcess bool

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCopyReplacesWhatAnInterruptedCopyHasLeft(t *testing.T) {
+func TestCopyOverwritesAnEarlierPartialCopy(t *testing.T) {
 	from := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(from, "private"), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(from, "private/tool"), []byte("whole"), 0o700))

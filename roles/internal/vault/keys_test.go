@@ -54,7 +54,7 @@ func TestParseKeysReturnsValidKeysAndReportsDamagedLines(t *testing.T) {
 	require.Equal(t, "["+ids[0]+"]", fmt.Sprint(mustParse(t, first)), "a key prints only its id")
 }
 
-func TestCiphertextDecryptsOnlyAsTheSecretThatItWasStoredFor(t *testing.T) {
+func TestCiphertextIsBoundToItsSecretsIdentity(t *testing.T) {
 	keys := mustParse(t, NewKey()+"\n"+NewKey())
 	for name, c := range map[string]struct {
 		change func(*version)

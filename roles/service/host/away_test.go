@@ -47,7 +47,7 @@ func TestEnvironmentsSwapTheirPorts(t *testing.T) {
 	})
 }
 
-func TestHostMovedToANewFleetDropsItsOldServicesAndAcceptsNewOrders(t *testing.T) {
+func TestHostDropsItsOldServicesWhenItJoinsANewFleet(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		s.host.Stop()
 		fleet := newDaemon(t, s.net.Listen("10.0.0.2:7444"), born)

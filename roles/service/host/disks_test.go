@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestVolumeOnItsOwnDiskIsMeasured(t *testing.T) {
+func TestHostMeasuresAVolumeOnASeparateDisk(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	volume := m.path("volumes", "db")
@@ -46,7 +46,7 @@ func TestVolumeOnItsOwnDiskIsMeasured(t *testing.T) {
 	require.Equal(t, []string{shop}, disks[1].Environments)
 }
 
-func TestAdviceAboutAFullDiskFreesItsSpace(t *testing.T) {
+func TestSuggestedFixForAFullDiskFreesSpace(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	if err := syscall.Mount("tmpfs", m.dir, "tmpfs", 0, "size=64m,mode=755"); err != nil {

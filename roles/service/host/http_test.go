@@ -106,7 +106,7 @@ func TestBrokenNewVersionsLeaveTheOldVersionServing(t *testing.T) {
 	require.ElementsMatch(t, []string{"1", "1+"}, slices.Collect(maps.Keys(stop())))
 }
 
-func TestHighErrorRateSwitchesHostBackToThePreviousVersion(t *testing.T) {
+func TestHostRollsBackOnAHighErrorRate(t *testing.T) {
 	t.Parallel()
 	m := startMachine(t)
 	m.deploy(m.web("1"), 0)
@@ -129,7 +129,7 @@ func TestHighErrorRateSwitchesHostBackToThePreviousVersion(t *testing.T) {
 	require.Equal(t, "1", m.get("/"))
 }
 
-func TestLongPollsWebSocketsAndAbortedRequestsCauseNoRollback(t *testing.T) {
+func TestHostDoesNotRollBackForLongLivedOrAbortedRequests(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	m := startMachine(t)
@@ -194,7 +194,7 @@ func TestProxyForwardsRequestsAndNeverRetriesAPost(t *testing.T) {
 	require.Equal(t, 1, strings.Count(m.output(100), "crashing on request"))
 }
 
-func TestRebootedHostServesWithoutDaemonsAndIgnoresOrdersOfAnOldEpoch(t *testing.T) {
+func TestRebootedHostServesOfflineAndIgnoresStaleOrders(t *testing.T) {
 	t.Parallel()
 	m := startMachine(t)
 	m.deploy(m.web("1"), 0)

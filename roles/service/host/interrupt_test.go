@@ -48,7 +48,7 @@ func TestOldServerKeepsRunningIfTheNewVersionsPortIsTaken(t *testing.T) {
 	})
 }
 
-func TestFailedRollbackIsTriedOnce(t *testing.T) {
+func TestHostDoesNotRetryAFailedRollback(t *testing.T) {
 	for _, fault := range []string{"exit-at-start", "never-healthy"} {
 		t.Run(fault, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -82,7 +82,7 @@ func TestRollbackFromACrashingServerIsRetried(t *testing.T) {
 	})
 }
 
-func TestFirstStartOnNewVolumesGetsExtraTimeToBecomeHealthy(t *testing.T) {
+func TestServiceGetsExtraStartupTimeOnNewVolumes(t *testing.T) {
 	m := startMachine(t)
 	database := func(version, script string) wire.Instance {
 		return m.instance(version, m.listen(), model.Service{

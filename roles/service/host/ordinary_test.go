@@ -53,7 +53,7 @@ func TestOrdinaryTarArchivesUnpackButNeverWriteThroughSymlinks(t *testing.T) {
 	require.Empty(t, written)
 }
 
-func TestServiceWritesToWritableFoldersAndItsChildOutlivesTheStopSignal(t *testing.T) {
+func TestHostHonoursTheWritableAndSignalSettings(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	if os.Geteuid() == 0 {

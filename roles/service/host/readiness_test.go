@@ -66,7 +66,7 @@ func TestPortsOpenWhenTheirServicesAnswer(t *testing.T) {
 	})
 }
 
-func TestAServiceThatCannotStartDelaysItsHostOnlyForAMinute(t *testing.T) {
+func TestBootingHostWaitsOnlyAMinuteForABrokenService(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		s.host.SetSecret(shop, "TOKEN", "right")
 		s.deploy(s.instance("2", ":8080", model.Service{Run: []string{"serve", "reject=TOKEN"}, Secrets: []string{"TOKEN"}}, nil), 0)
@@ -80,7 +80,7 @@ func TestAServiceThatCannotStartDelaysItsHostOnlyForAMinute(t *testing.T) {
 	})
 }
 
-func TestHostThatMissedARolloutOpensThePortOnlyOnceTheServiceAnswers(t *testing.T) {
+func TestLaggingHostOpensItsPortOnlyOnceTheServiceResponds(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		other := s.about(blog)
 		other.decide(other.rollout(other.instance("b", ":8081", model.Service{Run: []string{"serve", "take=10s"}}, nil)), 0)

@@ -86,7 +86,7 @@ func TestHostRevertsAnUncommittedRolloutWhenOrdersStopArriving(t *testing.T) {
 	})
 }
 
-func TestCrashAfterDeploymentSwitchesHostBackToThePreviousVersion(t *testing.T) {
+func TestHostRollsBackIfTheServiceCrashesAfterDeployment(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		s.deploy(s.web("2", "die-after=5s"), 30*time.Second)
 		require.True(t, s.report().Watching)
@@ -169,7 +169,7 @@ func TestOldVersionServesUntilTheHostCanStartTheNewOne(t *testing.T) {
 	})
 }
 
-func TestHostKeepsAVersionThatTheDatabaseLostUntilANewerOrder(t *testing.T) {
+func TestHostKeepsItsNewerVersionAfterADatabaseRestore(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		first, v2 := s.live, s.web("2")
 		s.deploy(v2, 0)
@@ -230,7 +230,7 @@ func TestCrashingServiceBacksOff(t *testing.T) {
 	})
 }
 
-func TestFailureOrTimeoutOfTheBeforeCommandFailsTheRollout(t *testing.T) {
+func TestRolloutFailsIfItsBeforeHookFailsOrTimesOut(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		for i, c := range [][2]string{
 			{"false", "before: exit status 1"}, {"true take=1h", "before: it did not end within 30s; the limit is timeout in service.yaml"},

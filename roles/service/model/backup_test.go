@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestInvalidBackupRepositoryURLIsRejectedWithoutShowingItsPassword(t *testing.T) {
+func TestBackupURLValidationErrorHidesThePassword(t *testing.T) {
 	for address, want := range map[string]string{
 		"s3:https://s3.example.org:9000/backups/db":   "<nil>",
 		"s3://s3.example.org/backups":                 "<nil>",

@@ -26,7 +26,7 @@ func TestBackgroundSettingDecidesWhetherWorkersRun(t *testing.T) {
 	}
 }
 
-func TestInvalidCopyOfAndBackgroundSettingsAreRefused(t *testing.T) {
+func TestValidateChecksTheCopyOfAndBackgroundFields(t *testing.T) {
 	for want, s := range map[string]Settings{
 		"a copy of itself":           {Listen: ":80", CopyOf: "shop/staging"},
 		"like shop/production":       {Listen: ":80", CopyOf: "db/production"},

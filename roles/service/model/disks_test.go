@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDiskIsDescribedAsFullOrNearlyFullByItsFreeSpaceAndInodes(t *testing.T) {
+func TestDiskFullnessDependsOnFreeSpaceAndInodes(t *testing.T) {
 	const mib, gib = 1 << 20, 1 << 30
 	for want, d := range map[string]Disk{
 		"has 5.0 GiB of 40 GiB free":                              {Free: 5 * gib, Size: 40 * gib},
@@ -24,7 +24,7 @@ func TestDiskIsDescribedAsFullOrNearlyFullByItsFreeSpaceAndInodes(t *testing.T) 
 	}
 }
 
-func TestFullestDiskConsidersOnlyTheDisksThatAnEnvironmentUses(t *testing.T) {
+func TestEnvironmentDiskUsageIgnoresUnrelatedDisks(t *testing.T) {
 	h := Host{Disks: []Disk{
 		{Path: "/keeper", Free: 5 << 30, Size: 1 << 40},
 		{Path: "/small", Free: 90 << 20, Size: 100 << 20, Environments: []string{"shop/production"}},

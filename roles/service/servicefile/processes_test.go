@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
-func TestProcessesTasksAndImagesAreChecked(t *testing.T) {
+func TestParserValidatesProcessesTasksAndImages(t *testing.T) {
 	files, settings := []model.File{{Name: "image/index.json"}}, model.Settings{Name: "shop/production", Listen: ":80"}
 	for text, want := range map[string]string{
 		"image: image\nprocesses: {web: , health: probe, count: {run: [tally], count: 2}}": "",

@@ -24,7 +24,7 @@ func revision(service, environment string) (model.Revision, error) {
 }
 
 // The ids were computed by Forgeyard 0.3.0. Together, the cases set every field that 0.3.0 knew.
-func TestRevisionsKeepTheirIDs(t *testing.T) {
+func TestRevisionIDsAreStableAcrossForgeyardVersions(t *testing.T) {
 	for _, c := range []struct{ service, environment, id string }{
 		{"run: [./shop]", "", "17f091975781fe1fc6ac66cf2f4790b29f24d894ad711df59858443e13ea6051"},
 		{"run: ./shop serve\nhealth: /up", "listen: 8080", "afb4c833091d93d444ea68629e0210081365a37292f579cd821932ca3aab15d5"},
@@ -58,7 +58,7 @@ func TestNewerSettingsRequireAKeeperCapability(t *testing.T) {
 	require.Equal(t, []wire.Capability{wire.CanDeactivate}, wire.Needs(r))
 }
 
-func TestInvalidValuesOfNewerSettingsAreReportedWithTheirLine(t *testing.T) {
+func TestParserReportsTheLineOfAnInvalidSetting(t *testing.T) {
 	for line, says := range map[string]string{
 		"writable: [/tmp]": "not a folder inside", "writable: [../x]": "not a folder inside", "writable: .": "not a folder inside", "writable: [tmp, tmp/pids/]": "overlap",
 		"writable: shop": "is a file", "signal: TERM": "neither all nor main", "switch: restart": "neither beside nor stop-first",

@@ -25,7 +25,7 @@ func TestEnvironmentFileAcceptsCRLFAndUnquotedValues(t *testing.T) {
 	}, got)
 }
 
-func TestBadEnvironmentNamesFileLineAndCause(t *testing.T) {
+func TestEnvironmentFileErrorsNameTheFileLineAndCause(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                             `^p.yaml: the file is empty`,
 		"name: production\nhosts: [a]": `^p.yaml:1:\d+: name: .*PROJECT/NAME`,

@@ -10,7 +10,7 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-func TestOnFailureJobIsSkippedIfTheJobsThatItNeedsAreFilteredOut(t *testing.T) {
+func TestFilteringOutAJobAlsoSkipsItsOnFailureJobs(t *testing.T) {
 	onMain := Filter{Branches: Patterns{"main"}}
 	f := File{
 		Run: runs.RunSpec{Jobs: []runs.JobSpec{

@@ -11,7 +11,7 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-func TestOtherCISystemsPatternsWorkOrAreRefused(t *testing.T) {
+func TestGlobPatternsFromOtherCISystemsWorkOrAreRefused(t *testing.T) {
 	for _, c := range []struct{ pattern, in, out string }{
 		{"**.py", "shop/cart/total.py", "total.pyc"}, {"**.py", "a.py", "a/py"}, {"**.py", "a/b.py", ""}, {"src/**.js", "src/a/b/c.js", "lib/a.js"},
 		{"docs**", "docs/a/b", "a/docs"}, {"**/*.go", "a.go", "a.c"}, {"svc-*/", "svc-a/b/c", "lib/svc-a"}, {"**test**", "a/b/my_test/c", "a/b"},
@@ -33,7 +33,7 @@ func TestOtherCISystemsPatternsWorkOrAreRefused(t *testing.T) {
 	}
 }
 
-func TestPartlyIneffectiveFilterOnlyCausesAWarning(t *testing.T) {
+func TestIneffectiveFilterPatternIsOnlyAWarning(t *testing.T) {
 	for ref, on := range map[Ref]PushTrigger{
 		BranchRef("main"):      {Branches: Patterns{"main"}, Tags: Patterns{"v[0-9]+.[0-9]+"}},
 		BranchRef("next"):      {Branches: Patterns{"{next, main}"}},

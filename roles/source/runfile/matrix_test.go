@@ -44,7 +44,7 @@ release: {project: app, files: test/o}`)
 	require.Contains(t, f.Notes[0], "all leave an output at r.xml")
 }
 
-func TestYAMLValuesAreReadAsTheirAuthorMeantThem(t *testing.T) {
+func TestParserPreservesShellSyntaxInYAMLValues(t *testing.T) {
 	job := read(t, `
 jobs:
   - name: é
@@ -65,7 +65,7 @@ jobs:
 	require.Equal(t, []string{"~/.npm"}, job.Cache)
 }
 
-func TestYAMLMistakesAreNamed(t *testing.T) {
+func TestParserExplainsYAMLMistakes(t *testing.T) {
 	const job = "jobs:\n  - name: a\n    steps:\n      - make\n"
 	for text, want := range map[string]string{
 		job + `      - echo "Result: fine"`:                           `f.yaml:5:9: steps: YAML reads a step that contains ": "`,

@@ -60,7 +60,7 @@ func TestZeroTimeoutIsExplained(t *testing.T) {
 	require.Equal(t, []string{"job a: a timeout of 0 means the default of 1h, not unlimited; the longest is 24h"}, f.Notes)
 }
 
-func TestMistakesNameFileLineAndCause(t *testing.T) {
+func TestParseErrorsNameTheFileLineAndCause(t *testing.T) {
 	const job = "jobs:\n  - name: a\n    run: make\n"
 	for text, want := range map[string]string{
 		job + "    timeout: 300":                               `f:4:14: timeout: a duration needs a unit: write "300s"`,

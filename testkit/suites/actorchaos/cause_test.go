@@ -62,7 +62,7 @@ func endings() []ending {
 // Whatever ends an epoch, its guard is inactive before its context is cancelled, and invalid before any part of its
 // role instance stops. Nothing is written after that, and the role works again under a higher epoch, by at most one
 // command.
-func TestRevocationOrderHoldsForEveryCause(t *testing.T) {
+func TestRoleRevocationStepsAlwaysRunInOrder(t *testing.T) {
 	seed := chaosSeed(t)
 	for _, e := range endings() {
 		t.Run(e.name, func(t *testing.T) {
@@ -98,7 +98,7 @@ func (n *node) endBy(e ending, role fsm.Role) {
 }
 
 // A daemon that shuts down revokes its roles in the same order.
-func TestRevocationOrderHoldsAtShutdown(t *testing.T) {
+func TestShutdownRunsRoleRevocationStepsInOrder(t *testing.T) {
 	inBubble(t, chaosSeed(t), actors.Budget{}, func(t *testing.T, n *node) {
 		for _, w := range n.roles {
 			w.beDeaf()

@@ -130,7 +130,7 @@ jobs:
       test "$FORGEYARD_REF" = refs/heads/main || echo damaged >c/file
 `
 
-func TestPullRequestCannotChangeWhatDefaultBranchReads(t *testing.T) {
+func TestPullRequestCannotPoisonTheDefaultBranchCache(t *testing.T) {
 	t.Parallel()
 	const owner, shop = giteatest.Owner, giteatest.Owner + "/shop"
 	gitea := giteatest.Start(t)

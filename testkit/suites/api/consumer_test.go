@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-func TestAnotherModuleFollowsALogAcrossAFailover(t *testing.T) {
+func TestExternalGoClientFollowsALogAcrossAFailover(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	dir, err := os.MkdirTemp("", "fyapi") // Use a short name, because the paths of Unix sockets below it have a length limit.

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestScheduleGoesOnAfterTheClockWasAhead(t *testing.T) {
+func TestBuildScheduleSurvivesABackwardClockCorrection(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		setClockAhead := func(by time.Duration) {
@@ -38,7 +38,7 @@ func TestScheduleGoesOnAfterTheClockWasAhead(t *testing.T) {
 	})
 }
 
-func TestNotificationIsRetriedAfterTheClockWasAhead(t *testing.T) {
+func TestNotificationRetrySurvivesABackwardClockCorrection(t *testing.T) {
 	sample.Costly(t)
 	inStagedWorld(t, 1, func(t *testing.T, s *staged) {
 		s.receivers.answerWith(func(*http.Request) (*http.Response, error) { return response(http.StatusInternalServerError, nil), nil })

@@ -80,7 +80,7 @@ func TestPathFilterComparesWithTheLastSuccessfulBuild(t *testing.T) {
 	})
 }
 
-func TestNoOlderCommitIsPromotedOverANewer(t *testing.T) {
+func TestPromotionNeverReplacesANewerCommitWithAnOlderOne(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)

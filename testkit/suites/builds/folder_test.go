@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-func TestPushToALocalGitFolderStartsABuildWithoutWaitingForAPoll(t *testing.T) {
+func TestLocalPushStartsABuildWithoutPolling(t *testing.T) {
 	dir := t.TempDir()
 	forge := fmt.Sprintf(`Git(name: "folder", url: %q, poll: "1h")`, dir)
 	data, err := os.MkdirTemp("", "builds") // Do not use t.TempDir, which PostgreSQL's user cannot enter.

@@ -91,7 +91,7 @@ func TestForgeOutageIsReportedAndBuildsResumeAfterIt(t *testing.T) {
 	})
 }
 
-func TestCommitStatusIsResentAfterADelayedOlderOneOverwritesIt(t *testing.T) {
+func TestCommitStatusIsResentIfAStaleOneOverwritesIt(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestBuildCannotUseARepositoryRightRevokedAfterItWasPlanned(t *testing.T) {
+func TestRevokingARightAppliesToAlreadyPlannedBuilds(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		waits := w.push(trunk, pushes.Files{buildFile: greedy}) // This build waits, because no agent has secrets.
@@ -44,7 +44,7 @@ func TestBuildCannotUseARepositoryRightRevokedAfterItWasPlanned(t *testing.T) {
 	})
 }
 
-func TestAnotherRepositoryOfTheSameNameGetsNoRights(t *testing.T) {
+func TestRecreatedRepositoryInheritsNoRights(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)

@@ -20,9 +20,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-func TestEachJobGetsItsCommitsFilesOver200Commits(t *testing.T) { seededTrees(t, 200) }
+func TestJobsGetTheRightSourceFilesAcross200Commits(t *testing.T) { seededTrees(t, 200) }
 
-func TestCachedMakeBuildsTheRightCommitOver50Pushes(t *testing.T) { makeWithACache(t, 50) }
+func TestIncrementalMakeStaysCorrectOver50Pushes(t *testing.T) { makeWithACache(t, 50) }
 
 func TestAgentOfAnOlderReleaseGetsTheWholeSource(t *testing.T) {
 	t.Parallel()

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestSingleJobCanBeRerunAndANewerBuildCancelsOlderOnesInItsConcurrencyGroup(t *testing.T) {
+func TestBuildsSupportJobRerunsAndConcurrencyGroups(t *testing.T) {
 	sample.Long(t)
 	const file = `
 concurrency: {group: ci-$FORGEYARD_REF, cancel: true}

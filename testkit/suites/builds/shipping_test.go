@@ -59,7 +59,7 @@ func (w *world) point(ref, commit string, state model.State) model.Build {
 	return w.reaches(commit, state)
 }
 
-func TestCachedMakeBuildNeverReusesStaleFilesOfAnotherCommit(t *testing.T) {
+func TestBuildCacheNeverGivesMakeStaleFiles(t *testing.T) {
 	sample.Costly(t)
 	makeWithACache(t, 12)
 }
@@ -190,7 +190,7 @@ func TestTagsAreBuiltAndReleasedOnce(t *testing.T) {
 	})
 }
 
-func TestUnprivilegedRefCannotBlockOrCancelOtherRefsBuilds(t *testing.T) {
+func TestUnprivilegedRefCannotBlockOrCancelBuildsOfOtherRefs(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)

@@ -25,7 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestBuildWorkerThatKeepsPanickingBacksOffAndIsReported(t *testing.T) {
+func TestPanickingBuildWorkerBacksOffAndIsReported(t *testing.T) {
 	sample.Costly(t)
 	var poisoned atomic.Bool
 	o := options{outside: func(out *daemon.Outside) {

@@ -124,7 +124,7 @@ func (w *world) bringForward() {
 }
 
 // A submission whose outcome is unknown can arrive after its build has been superseded.
-func TestRunSubmittedAfterItsBuildWasSupersededIsCancelled(t *testing.T) {
+func TestLateRunOfASupersededBuildIsCancelled(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		trap := &trap{step: "packed", resume: make(chan struct{})}

@@ -168,7 +168,7 @@ func seasoned(t *testing.T) *site {
 	return s
 }
 
-func TestDaemonWithAnInvalidSetupRefusesToStartAndChangesNoFile(t *testing.T) {
+func TestMisconfiguredDaemonExitsWithoutChangingFiles(t *testing.T) {
 	veteran := seasoned(t)
 	for _, c := range badStarts {
 		t.Run(c.name, func(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// TestDevFleetStartsAfterAKilledOne kills a fleet's parent first, so that the fleet under test has to start despite the leftovers of a killed one.
-func TestDevFleetStartsAfterAKilledOne(t *testing.T) {
+// TestDevFleetRestartsAfterBeingKilled kills a fleet's parent first, so that the fleet under test has to start despite the leftovers of a killed one.
+func TestDevFleetRestartsAfterBeingKilled(t *testing.T) {
 	exe, temp, logs := product(t), scratch(t), scratch(t)
 	victim := startDev(t, exe, temp, filepath.Join(logs, "first"))
 	require.GreaterOrEqual(t, len(processes(t, victim.dir)), 6, "three daemons, two agents, PostgreSQL")

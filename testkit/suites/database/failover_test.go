@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-func TestLosslessFailoverContinuesAndOldPrimaryIsRefused(t *testing.T) {
+func TestDaemonsAcceptALosslessFailoverAndRefuseTheOldPrimary(t *testing.T) {
 	s := start(t, fleet.Options{Dir: newDir(t)})
 	stop := s.load()
 	s.awaitLease()
@@ -132,7 +132,7 @@ func TestOneCommandRecoversFromLostCommitsOrAReplacedDatabase(t *testing.T) {
 	}, patience, 200*time.Millisecond)
 }
 
-func TestFleetSetToContinueOnLossResumesWorkAfterPostgresLosesCommits(t *testing.T) {
+func TestFleetResumesAfterALossyFailoverIfConfiguredToContinue(t *testing.T) {
 	s := start(t, fleet.Options{Dir: newDir(t), Nodes: 1, Env: []string{"FORGEYARD_POSTGRES_ON_LOSS=Continue"}})
 	s.load()
 	_, err := s.FailoverPostgres(t.Context(), true)

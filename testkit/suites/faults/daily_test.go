@@ -106,7 +106,7 @@ jobs:
   b: {needs: a, run: "echo %[1]s- >> $SHARED/order"}`, name, concurrency)
 }
 
-func TestMatrixRerunsAndConcurrencyGroupsSurviveAFailover(t *testing.T) {
+func TestFailoverPreservesMatrixRerunsAndConcurrencyGroups(t *testing.T) {
 	t.Parallel()
 	w := scenario.Start(t, fleet.Options{})
 	m := team{operatorOf(t, w.Fleet), t.TempDir()}

@@ -46,7 +46,7 @@ func runGo(t *testing.T, dir string, args ...string) {
 // guideFile matches a file's name at the end of a paragraph, and the block with its content.
 var guideFile = regexp.MustCompile("(?s)`([\\w.]+)`:\n\n```(?:go|sql)\n(.*?)```")
 
-func TestProgramOfTheEmbeddingGuideWorks(t *testing.T) {
+func TestEmbeddingGuideExampleWorks(t *testing.T) {
 	t.Parallel()
 	guide, err := os.ReadFile("../../../docs/embedding.md")
 	require.NoError(t, err)

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 )
 
-func TestDaemonsOfTheFirstReleasePassOnNewJobFields(t *testing.T) {
+func TestOldDaemonsForwardUnknownJobFields(t *testing.T) {
 	t.Parallel()
 	o := startReleased(t, released.BinaryOf(t, released.First), fleet.Options{})
 	releasedBuildsDropNoJobField(t, o)

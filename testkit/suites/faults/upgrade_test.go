@@ -177,7 +177,7 @@ func TestUpgradeCanSkipARelease(t *testing.T) {
 	o.requireEveryJobRanOnce()
 }
 
-func TestFirstReleaseUpgradesAfterAllDaemonsWereStopped(t *testing.T) {
+func TestOfflineUpgradeWorksFromTheFirstForgeyardVersion(t *testing.T) {
 	t.Parallel()
 	o := startReleased(t, released.BinaryOf(t, released.First), fleet.Options{Agents: 1, Env: []string{fleet.CheapJobs}})
 	oldCLI, nodes := o.oldCLI(), o.leaderLast()

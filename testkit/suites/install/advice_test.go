@@ -59,7 +59,7 @@ func (s backupSite) fails(script string) string {
 	return out
 }
 
-func TestCARotationAdviceProtectsAnOfflineHostWithData(t *testing.T) {
+func TestCARotationWarnsAboutAnOfflineHostWithVolumes(t *testing.T) {
 	s := newShop(t, "10.0.0.31")
 	s.run("mv fleet 'our fleet'") // The advice must name and quote the folder.
 	const admin, authority = ". 'our fleet/env'; ", " --dir 'our fleet/pki'"

@@ -177,7 +177,7 @@ func restoreUnderKills(s backupSite, command string) string {
 	return s.run(command)
 }
 
-func TestFleetInMaintenanceIsRestoredWithItsSurvivingBucket(t *testing.T) {
+func TestFleetRestoreReusesASurvivingBucket(t *testing.T) {
 	t.Parallel()
 	s := newBackupSite(t, debianRestic(t))
 	s.run("mkdir .aws; { echo [default]; sed -n 's/^AWS[^=]*/\\L&/p' backup.env; } >.aws/credentials")

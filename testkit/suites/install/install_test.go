@@ -101,7 +101,7 @@ func TestStandaloneGrowsIntoAFleet(t *testing.T) {
 	s.refuses("forgeyard standalone", "now belongs to a cluster")
 }
 
-func TestDBARunsThePrintedSQL(t *testing.T) {
+func TestPrintedSetupSQLPreparesAnExternalDatabase(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	const init = "forgeyard init --host ci-1.example.org,fd00::12 --agent ci-1.example.org --database 'ci db' --postgres postgres://db.example.org"
@@ -117,7 +117,7 @@ func TestDBARunsThePrintedSQL(t *testing.T) {
 	s.run("for f in fleet/hosts/*/daemon/forgeyard.ron; do forgeyard config check --syntax-only $f; done")
 }
 
-func TestLogsAreLiveBehindNginx(t *testing.T) {
+func TestLogStreamingWorksBehindNginx(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.env = append(s.env, "FORGEYARD_HTTP_LISTEN="+s.subnet+"1:7480", "FORGEYARD_AGENTS_LISTEN="+s.subnet+"1:7444", "FORGEYARD_ENDPOINTS=http://"+s.subnet+"2:7480")

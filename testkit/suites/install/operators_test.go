@@ -83,7 +83,7 @@ func restoreReleased(t *testing.T, previous string) backupSite {
 	return s
 }
 
-func TestSnapshotOfTheLastReleaseIsRestored(t *testing.T) {
+func TestRestoreAcceptsASnapshotFromThePreviousForgeyardVersion(t *testing.T) {
 	t.Parallel()
 	s := restoreReleased(t, released.Binary(t))
 	newest := s.backUp("")
@@ -92,7 +92,7 @@ func TestSnapshotOfTheLastReleaseIsRestored(t *testing.T) {
 }
 
 // That Forgeyard release does not record where a backup's history has branched, so a person must confirm the restored history once.
-func TestSnapshotOfTheSeventhReleaseIsRestored(t *testing.T) {
+func TestRestoredLegacySnapshotNeedsItsHistoryConfirmed(t *testing.T) {
 	t.Parallel()
 	s := restoreReleased(t, released.BinaryOf(t, released.Seventh))
 	require.Contains(t, s.run("forgeyard fleet backup"), "another copy")
@@ -102,7 +102,7 @@ func TestSnapshotOfTheSeventhReleaseIsRestored(t *testing.T) {
 	require.Contains(t, s.run(drill), accepted)
 }
 
-func TestFleetInAProvidersDatabaseIsRestored(t *testing.T) {
+func TestFleetRestoreWorksWithManagedPostgres(t *testing.T) {
 	t.Parallel()
 	s := newBackupSite(t, debianRestic(t))
 	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_app LOGIN PASSWORD 'app'")

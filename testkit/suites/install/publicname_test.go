@@ -43,7 +43,7 @@ forgeyard token create colleague --developer shop --out colleague.token`)
 	return s
 }
 
-func TestConsolesPublicHostnameReachesDaemonsOverTLS(t *testing.T) {
+func TestPublicConsoleDomainProxiesToDaemonsOverTLS(t *testing.T) {
 	t.Parallel()
 	s := newPublicSite(t)
 	require.Contains(t, s.run(asColleague+"env list"+throughName), "shop/production")

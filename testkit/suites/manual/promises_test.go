@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestMakeTestIncludesTheTestForEachGuaranteeInTheReadme(t *testing.T) {
+func TestDefaultTestSuiteCoversEveryReadmeGuarantee(t *testing.T) {
 	page := prose(t, filepath.Join(root, "docs/contributing.md"))
 	rows := regexp.MustCompile("(?m)^\\| .+ \\| `(Test\\w+)` \\| `(\\S+)` \\|$").FindAllStringSubmatch(page, -1)
 	require.NotEmpty(t, rows)

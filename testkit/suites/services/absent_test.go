@@ -35,7 +35,7 @@ func TestFrozenProcessIsReportedAndRestarted(t *testing.T) {
 	})
 }
 
-func TestReturnedHostStartsTheOldVersionOnlyIfTheNewOneFails(t *testing.T) {
+func TestOutdatedHostBootsTheOldVersionOnlyIfTheNewOneFails(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
@@ -56,7 +56,7 @@ func TestReturnedHostStartsTheOldVersionOnlyIfTheNewOneFails(t *testing.T) {
 	})
 }
 
-func TestHostThatIsLeftOutOfTheWatchCatchesUp(t *testing.T) {
+func TestHostCatchesUpAfterTheRolloutWatchSkipsIt(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()

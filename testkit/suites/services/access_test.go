@@ -111,7 +111,7 @@ func TestAccessRuleIsIndependentOfRolloutsAndDaemons(t *testing.T) {
 	})
 }
 
-func TestWatchDuringMaintenanceDoesNotAllowAPromotion(t *testing.T) {
+func TestGateIgnoresWatchTimeSpentInMaintenance(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()

@@ -51,7 +51,7 @@ func (w *world) recoverDatabase(restore func()) {
 	w.ActiveAbove(role, view.Epoch, w.Nodes...)
 }
 
-func TestStaleRolloutInARestoredDatabaseDoesNotDowngradeHosts(t *testing.T) {
+func TestDatabaseRestoreDoesNotLetAStaleRolloutDowngradeHosts(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()

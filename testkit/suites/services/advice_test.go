@@ -105,7 +105,7 @@ func TestMajorUpgradeOfThePostgresRecipeLosesNoRow(t *testing.T) {
 	})
 }
 
-func TestAdviceOfAFailedShipWorks(t *testing.T) {
+func TestFailedShipSuggestsAWorkingFix(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

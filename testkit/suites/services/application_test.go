@@ -233,7 +233,7 @@ func (m *team) checkExec() {
 	require.True(m.t, m.holds(`SELECT count(*) > 0 FROM forge.commands WHERE exit_code = 9 AND log = E'ready\n'`))
 }
 
-func TestExecTasksAndLogFollowingWorkWithoutAContainerImage(t *testing.T) {
+func TestExecAndTasksAndLogsWorkWithoutContainers(t *testing.T) {
 	t.Parallel()
 	m := newTeam(t, fleet.Options{}, "")
 	m.rollout("deploy", m.release("", "health: {steady: 100ms}\ntasks: {greet: echo hello from the task, stuck: sleep 600}"), "--wait")

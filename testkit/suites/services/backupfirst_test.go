@@ -180,7 +180,7 @@ func TestEnvironmentCanBackUpItsOwnVolumesBeforeAMigration(t *testing.T) {
 	})
 }
 
-func TestBackupFirstNeedsAPermissionOnTheDatabase(t *testing.T) {
+func TestPreRolloutBackupRequiresPermissionOnTheDatabase(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		file := t.TempDir() + "/production.yaml"

@@ -88,7 +88,7 @@ func TestCanaryWithAHighErrorRateRevertsTheRollout(t *testing.T) {
 	})
 }
 
-func TestRollbackRestartStopAndDeleteTakeEffectOnAllHosts(t *testing.T) {
+func TestEnvironmentLifecycleCommandsReachAllHosts(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		require.Contains(t, w.refusal(envPath+"/rollback", model.RolloutRequest{}), "no earlier revision")
@@ -146,7 +146,7 @@ func TestWorkerAndFileServicesGoLiveOrRevert(t *testing.T) {
 	})
 }
 
-func TestNewerOfTwoConcurrentDeploymentsSupersedesTheOther(t *testing.T) {
+func TestNewerDeploymentSupersedesAConcurrentOne(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.deploy()
@@ -175,7 +175,7 @@ func TestNewerOfTwoConcurrentDeploymentsSupersedesTheOther(t *testing.T) {
 	})
 }
 
-func TestFollowDeploysEachPromotionOnce(t *testing.T) {
+func TestEnvironmentDeploysEachChannelPromotionOnce(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.via.Call(http.MethodPost, "/v1/channels/shop/stable", release.ChannelRequest{}, nil)

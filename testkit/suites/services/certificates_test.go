@@ -44,7 +44,7 @@ func (w *world) certificateOf(name string) (serial string) {
 	return serial
 }
 
-func TestDomainKeepsItsCertificateOnlyWithinOneProject(t *testing.T) {
+func TestMovedDomainKeepsItsCertificateOnlyInTheSameProject(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const name = "shop.localhost"
 		w.writeSecretKey()
@@ -100,7 +100,7 @@ func haveCertificate(text string, hosts ...*hosttest.Host) bool {
 	})
 }
 
-func TestRestoreBringsBackNoOldCertificate(t *testing.T) {
+func TestRestoreDoesNotReinstateAnOldCertificate(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

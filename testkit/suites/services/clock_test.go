@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestTasksKeepRunningAfterAClockThatRanAheadIsCorrected(t *testing.T) {
+func TestTaskSchedulesSurviveABackwardClockCorrection(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		ran := func() int { return w.count(`SELECT count(*) FROM forge.commands WHERE state = 'succeeded'`) }

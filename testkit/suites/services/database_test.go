@@ -117,7 +117,7 @@ func followDatabaseGuide(t *testing.T, rt *runtimes.Runtime) guideDatabase {
 	return guideDatabase{m, image, service, lines[len(lines)-1]}
 }
 
-func TestAdvisedRestoreBringsBackADroppedColumn(t *testing.T) {
+func TestSuggestedRestoreCommandRecoversADroppedColumn(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		m := followDatabaseGuide(t, rt).team
 		url := "postgres://postgres:only-for-the-shop@" + m.addresses[0] + "/postgres"

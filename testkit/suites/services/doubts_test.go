@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestShrunkBackupDeletesNothingUntilAPersonAccepts(t *testing.T) {
+func TestBackupSizeDropBlocksPruningUntilAnOperatorAcceptsIt(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
@@ -49,7 +49,7 @@ func TestShrunkBackupDeletesNothingUntilAPersonAccepts(t *testing.T) {
 	})
 }
 
-func TestRestoredFleetWarnsOfASnapshotThatShrankAfterTheFleetsBackup(t *testing.T) {
+func TestBackupSizeWarningSurvivesAFleetRestore(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
@@ -76,7 +76,7 @@ func TestRestoredFleetWarnsOfASnapshotThatShrankAfterTheFleetsBackup(t *testing.
 	})
 }
 
-func TestMoveIsRevertedIfTheServerWasKilled(t *testing.T) {
+func TestMoveRevertsIfTheServiceDoesNotStopCleanly(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(strings.Replace(dumping, "[serve]", "[serve, ignore-sigterm]", 1))
@@ -87,7 +87,7 @@ func TestMoveIsRevertedIfTheServerWasKilled(t *testing.T) {
 	})
 }
 
-func TestStagingVariableThatPointsAtProductionsPortIsRefused(t *testing.T) {
+func TestStagingVariableCannotPointAtAProductionPort(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

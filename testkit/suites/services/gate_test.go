@@ -44,7 +44,7 @@ func (w *world) promotionEnds(p release.Promotion, state release.State) release.
 	return p
 }
 
-func TestPromotionGateWaitsForAHostThatIsPartitionedDuringItsWatchPeriod(t *testing.T) {
+func TestPromotionGateWaitsForAPartitionedHost(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()
 		w.promotionEnds(w.pushToGate(good), release.Published)
@@ -84,7 +84,7 @@ func TestGateBlocksAPromotionThatAnOlderDaemonHasApproved(t *testing.T) {
 	})
 }
 
-func TestCrashSoonAfterAFirstDeploymentBlocksAGatedPromotion(t *testing.T) {
+func TestGateBlocksPromotionIfAFirstDeploymentCrashes(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()

@@ -32,7 +32,7 @@ func (w *world) takeSnapshot() string {
 	return w.environment().Data.Backup.Last.ID
 }
 
-func TestReturnOfAReplacedServerBlocksNoBackupAndDeletesNoSnapshot(t *testing.T) {
+func TestBackupsStayIntactWhenAReplacedServerComesBack(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
@@ -73,7 +73,7 @@ func TestReturnOfAReplacedServerBlocksNoBackupAndDeletesNoSnapshot(t *testing.T)
 	})
 }
 
-func TestHostWithANewerVersionThanTheRestoredDatabaseIsStillBackedUp(t *testing.T) {
+func TestBackupWorksOnAHostThatIsAheadOfARestoredDatabase(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
@@ -93,7 +93,7 @@ func TestHostWithANewerVersionThanTheRestoredDatabaseIsStillBackedUp(t *testing.
 	})
 }
 
-func TestShrunkBackupIsTrustedAgainWhenItsSizeRecovers(t *testing.T) {
+func TestBackupSizeWarningClearsWhenTheDataGrowsBack(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)

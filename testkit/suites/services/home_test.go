@@ -58,7 +58,7 @@ func TestChangingHostLabelsDoesNotMoveADatabase(t *testing.T) {
 	})
 }
 
-func TestRestoredFleetDatabaseStartsNoOutdatedVolumes(t *testing.T) {
+func TestFleetDatabaseRestoreStartsNoServiceOnStaleVolumes(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
@@ -82,7 +82,7 @@ func TestRestoredFleetDatabaseStartsNoOutdatedVolumes(t *testing.T) {
 	})
 }
 
-func TestHostThatLostItsDiskDoesNotStartTheServiceOnEmptyVolumes(t *testing.T) {
+func TestServiceDoesNotStartOnEmptyVolumesAfterDiskLoss(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		home := w.Hosts[0]
@@ -117,7 +117,7 @@ func TestHostThatLostItsDiskDoesNotStartTheServiceOnEmptyVolumes(t *testing.T) {
 	})
 }
 
-func TestOldHomeHostStaysStoppedWhenADatabaseRestoreForgetsAMove(t *testing.T) {
+func TestDatabaseRestoreDoesNotReactivateAFormerHomeHost(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		from, to := w.Hosts[0], w.Hosts[1]
@@ -146,7 +146,7 @@ func TestOldHomeHostStaysStoppedWhenADatabaseRestoreForgetsAMove(t *testing.T) {
 	})
 }
 
-func TestCommandsWorkOnVolumesOfAnEnvironmentWithoutAHomeHost(t *testing.T) {
+func TestCommandsCanUseVolumesWithoutAHomeHost(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		oldest, newer := w.Hosts[1], w.Hosts[0]

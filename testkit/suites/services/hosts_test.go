@@ -28,7 +28,7 @@ func TestRebootedHostServesWhileAllDaemonsAreDown(t *testing.T) {
 	})
 }
 
-func TestReturningAndNewHostsCatchUpAndUnlabelledHostsStop(t *testing.T) {
+func TestHostsCatchUpOnJoiningAndStopWhenUnlabelled(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, away := w.deploy(), w.Hosts[2]
 		require.Contains(t, w.refusal("/v1/hosts/web3/remove", struct{}{}), "FY-SVC-006")
@@ -60,7 +60,7 @@ func TestReturningAndNewHostsCatchUpAndUnlabelledHostsStop(t *testing.T) {
 	})
 }
 
-func TestHostThatStopsRespondingDuringShipIsLeftOutOfTheRollout(t *testing.T) {
+func TestShipSkipsAHostThatStopsResponding(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
@@ -91,7 +91,7 @@ func TestHostThatStopsRespondingDuringShipIsLeftOutOfTheRollout(t *testing.T) {
 }
 
 // The test writes the stale order into the database. It stands for an order that a daemon read before a failover and sent long after.
-func TestOrderOfAnOldEpochIsRefused(t *testing.T) {
+func TestHostRefusesAnOrderWithAStaleEpoch(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version := w.deploy()

@@ -22,7 +22,7 @@ func (w *world) decide(action model.Action, version string) model.Rollout {
 	return w.ends(w.request(action, model.RolloutRequest{Version: version}), model.Live)
 }
 
-func TestPromotionGateComparesReleaseFilesAndIgnoresStops(t *testing.T) {
+func TestStoppingOrReusingAVersionNameDoesNotBypassTheGate(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(unwatched)

@@ -39,7 +39,7 @@ func (m *team) page(path string) string {
 	return text
 }
 
-func TestImagesBehaveAsUnderDocker(t *testing.T) {
+func TestContainerServicesFollowDockerSemantics(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		var opts fleet.Options
 		if os.Geteuid() == 0 {

@@ -206,7 +206,7 @@ func TestUndecodableRowFailsOnlyItsEnvironment(t *testing.T) {
 	})
 }
 
-func TestHostReportsThatPostgresRejectsBlockOnlyTheirOwnEnvironment(t *testing.T) {
+func TestFailureToSaveAHostReportBlocksOnlyOneEnvironment(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const refused = "shop/refused"

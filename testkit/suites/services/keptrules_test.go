@@ -19,7 +19,7 @@ func (w *world) keep(rules int) {
 	require.Len(w.t, w.environment().KeptRules, rules*len(w.Hosts))
 }
 
-func TestHostsKeepNewerRulesThroughARestore(t *testing.T) {
+func TestHostsKeepNewerAccessRulesAfterADatabaseRestore(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
@@ -56,7 +56,7 @@ func TestHostsKeepNewerRulesThroughARestore(t *testing.T) {
 	})
 }
 
-func TestRestoreBringsNoOldPasswordBack(t *testing.T) {
+func TestRestoreDoesNotReinstateAnOldSitePassword(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

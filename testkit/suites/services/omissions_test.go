@@ -160,7 +160,7 @@ func TestOmittedFlagsAndEmptyValuesDoNotEraseSettings(t *testing.T) {
 	})
 }
 
-func TestEnvHomeReturnsOnceTheNewHomeServes(t *testing.T) {
+func TestEnvHomeCommandWaitsUntilTheNewHostServes(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(tcpWithVolumes)

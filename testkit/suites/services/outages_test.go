@@ -60,7 +60,7 @@ func TestDoctorFailsForOutagesAndFullDisks(t *testing.T) {
 	})
 }
 
-func TestOutageNotificationsAdviseARestoreThatWorks(t *testing.T) {
+func TestOutageNotificationSuggestsAWorkingRestoreCommand(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)

@@ -88,7 +88,7 @@ func TestEachHostStartsItsLocalDependencyBeforeTheApplication(t *testing.T) {
 	})
 }
 
-func TestApplicationStartsAfterAMinuteWithoutItsLocalDependency(t *testing.T) {
+func TestApplicationWaitsOnlyAMinuteForALocalDependency(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		operator, broken := &pipeline{w: w}, w.Hosts[2]

@@ -23,7 +23,7 @@ const pipedDump = `backup:
   volumes: [dumps]
 health: {steady: 200ms}`
 
-func TestFailedDumpInAShellPipeFailsTheBackupAndKeepsOldSnapshots(t *testing.T) {
+func TestBackupFailsIfItsDumpFailsInsideAShellPipeline(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		messages := make(chan string, 100)
 		chat := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

@@ -94,7 +94,7 @@ func TestProcessesOfAServiceDeployAndRollBackTogether(t *testing.T) {
 	})
 }
 
-func TestImagesProcessesAndCommandsAreRefusedForAnOldKeeper(t *testing.T) {
+func TestOldKeeperCannotBeGivenUnsupportedServiceFeatures(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
@@ -227,7 +227,7 @@ func TestScheduledTaskNeverOverlapsDespiteRolloutsRebootsAndFailovers(t *testing
 	})
 }
 
-func TestTasksThatWereDueWhileTheDaemonWasDownAreRecordedAsMissed(t *testing.T) {
+func TestDaemonRecordsMissedTasksAfterDowntime(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.try(good+"\ntasks: {bill: {run: [false], cron: '* * * * *'}}", model.Live)

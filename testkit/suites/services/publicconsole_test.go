@@ -81,7 +81,7 @@ func (b tab) look(page string) {
 	}
 }
 
-func TestChromiumFollowsAChatLinkAndEndsAMaintenance(t *testing.T) {
+func TestBrowserUserCanEndMaintenanceFromAChatLink(t *testing.T) {
 	links := make(chan string, 16)
 	chat := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // A read error is ignored, because a truncated body then simply contains no link.

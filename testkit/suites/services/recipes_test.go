@@ -184,7 +184,7 @@ func TestStagingRecipesCopyProductionWithoutChangingIt(t *testing.T) {
 }
 
 // The application keeps its database in a volume, as with SQLite. The runtime only provides a network of the test's own.
-func TestStagingCopyOfAVolumeIsMigratedAndRunsOnProductionsHost(t *testing.T) {
+func TestStagingRunsOnAMigratedCopyOfAProductionVolume(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, _ *runtimes.Runtime) {
 		putBinaryInPath(t)
 		m := backupTeam{team: newTeam(t, fleet.Options{Nodes: 1, Hosts: 2, Secrets: true, HTTPPort: 8080, HTTPSPort: 8443}, "")}

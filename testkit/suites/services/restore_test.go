@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestLostHostComesBackFromItsBackup(t *testing.T) {
+func TestBackupRestoresALostHostsDataOnAnotherHost(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, spare, application := w.Hosts[0], w.Hosts[1], w.Hosts[2]
 		w.set(func(s *model.Settings) { s.Listen = "private:5432" })
@@ -69,7 +69,7 @@ func TestLostHostComesBackFromItsBackup(t *testing.T) {
 }
 
 // The backup of Forgeyard's own database can be taken at any moment, so the restored database may list unfinished work that the lost host has finished since.
-func TestServiceDataIsRestoredAfterLosingBothItsHostAndTheFleetDatabase(t *testing.T) {
+func TestRestoreWorksAfterLosingBothAHostAndTheFleetDatabase(t *testing.T) {
 	sample.Costly(t)
 	slowDump := strings.Replace(dumping, "dump: [true,", "dump: [true, take=20s,", 1)
 	for name, backUpFleet := range map[string]func(*world) (restore func()){
@@ -269,7 +269,7 @@ func TestMoveLosesNoWriteWhateverFails(t *testing.T) {
 	}
 }
 
-func TestRestoreEndsWithAllOldOrAllNewDataWhateverFails(t *testing.T) {
+func TestRestoreIsAtomicUnderFaults(t *testing.T) {
 	sample.Costly(t)
 	t.Parallel()
 	for _, sameHost := range []bool{true, false} {
@@ -309,7 +309,7 @@ func TestRestoreEndsWithAllOldOrAllNewDataWhateverFails(t *testing.T) {
 	}
 }
 
-func TestRestoredApplicationStartsOnlyAfterTheRestoreOfItsDatabase(t *testing.T) {
+func TestRestoredApplicationWaitsForItsDatabaseRestore(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(strings.Replace(dumping, "take=2s", "take=20s", 1))
 		w.withBackup()

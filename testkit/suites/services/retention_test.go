@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestRetentionOfReleasesSparesWhatIsNeeded(t *testing.T) {
+func TestRetentionKeepsReleasesThatAreStillNeeded(t *testing.T) {
 	sample.Long(t)
 	inWorldWith(t, 1, func(cfg *config.Config) { cfg.Retention.Releases = 24 * time.Hour }, func(t *testing.T, w *world) {
 		replaced, rollback, live := w.deploy(), w.deploy(), w.deploy()

@@ -45,7 +45,7 @@ func TestRevokedHomeHostStopsItsServiceAndKeepsItsVolumes(t *testing.T) {
 	})
 }
 
-func TestRevokedHostKeepsServingWithoutVolumes(t *testing.T) {
+func TestRevokedHostKeepsRunningStatelessServices(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version := w.deploy()

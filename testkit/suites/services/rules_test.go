@@ -80,7 +80,7 @@ func TestRollbackIsNotBlockedByOtherRolloutsOrHungHosts(t *testing.T) {
 	})
 }
 
-func TestBeforeCommandNeverRunsTwiceAtOnce(t *testing.T) {
+func TestBeforeHookNeverRunsConcurrentlyWithItself(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		defer w.watchBefores()()
@@ -120,7 +120,7 @@ func TestBeforeCommandNeverRunsTwiceAtOnce(t *testing.T) {
 	})
 }
 
-func TestFollowConvergesOnTheChannelsVersion(t *testing.T) {
+func TestEnvironmentConvergesOnItsChannelsVersion(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(func(s *model.Settings) { s.Follow = "shop/stabel" })
@@ -173,7 +173,7 @@ func TestFollowConvergesOnTheChannelsVersion(t *testing.T) {
 	})
 }
 
-func TestPlanAndLogsAreServedAndOldRolloutsArePruned(t *testing.T) {
+func TestDaemonServesPlansAndLogsAndPrunesOldRollouts(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		crashed := w.try(crashes, model.Reverted)

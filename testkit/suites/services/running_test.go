@@ -80,7 +80,7 @@ func TestFailuresAfterTheWatchAreAnnouncedOnce(t *testing.T) {
 	})
 }
 
-func TestHostLostBeforeItsFirstSwitchIsReportedAbsent(t *testing.T) {
+func TestLosingAHostDuringItsFirstRolloutSendsANotification(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		r, resume := w.holdAt("", w.release(good))
@@ -92,7 +92,7 @@ func TestHostLostBeforeItsFirstSwitchIsReportedAbsent(t *testing.T) {
 	})
 }
 
-func TestEveryDaemonShowsTheSameLastHour(t *testing.T) {
+func TestAllDaemonsShowTheSameStatisticsForTheLastHour(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.set(func(s *model.Settings) { s.Rollout.Watch = new(model.Duration(0)) })

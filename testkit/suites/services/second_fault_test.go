@@ -51,7 +51,7 @@ func TestRollbackSkipsASecretValueThatFailedARestart(t *testing.T) {
 	})
 }
 
-func TestRollbackSkipsASecretValueWhoseRestartIsStillReverting(t *testing.T) {
+func TestRollbackSkipsASecretValueThatIsBeingReverted(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
@@ -97,7 +97,7 @@ func TestRollbackWorksOnAKeeperThatIsTooOldForStoredSecrets(t *testing.T) {
 	})
 }
 
-func TestTaskOnAPartitionedHostIsNotStartedTwiceAfterADatabaseRestore(t *testing.T) {
+func TestDatabaseRestoreDoesNotRerunAPartitionedHostsTask(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		defer w.watchTasks()()

@@ -140,7 +140,7 @@ SELECT count(*) FROM pg_tables WHERE schemaname = 'forge' AND query_to_xml(forma
 	})
 }
 
-func TestSecretsThatABackupNeedsAreListedAsInUse(t *testing.T) {
+func TestBackupSecretsCountAsInUse(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)

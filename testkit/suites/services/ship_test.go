@@ -249,7 +249,7 @@ func (w *world) at(s step, fault func()) (p *pipeline, struck func() bool) {
 	}}, func() bool { return seen == s.nth }
 }
 
-func TestShipThatIsKilledAndRepeatedMakesOneRollout(t *testing.T) {
+func TestRetryingAKilledShipCreatesNoSecondRollout(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		for i, s := range shipSteps {

@@ -41,7 +41,7 @@ func directlyAndByChannel(t *testing.T, test func(t *testing.T, w *world, ci *pi
 	}
 }
 
-func TestShipRefusesARebuiltCommitThatWasRolledBack(t *testing.T) {
+func TestShipRefusesARebuildOfARolledBackCommit(t *testing.T) {
 	directlyAndByChannel(t, func(t *testing.T, w *world, ci *pipeline) {
 		admin := &pipeline{w: w, admin: true}
 		ci.inGitLab(1, commitA).exits(0, passed, w.shipping(good, "--version", "first")...)
@@ -69,7 +69,7 @@ func TestShipRefusesARebuiltCommitThatWasRolledBack(t *testing.T) {
 	})
 }
 
-func TestShipRefusesACIRunThatANewerOneHasOvertaken(t *testing.T) {
+func TestShipRefusesASupersededCIRun(t *testing.T) {
 	directlyAndByChannel(t, func(t *testing.T, w *world, ci *pipeline) {
 		ci.inGitLab(10, commitB).exits(0, passed, w.shipping(good)...)
 		ci.inGitLab(9, commitA).exits(1, "is older than pipeline 10", w.shipping(good)...)

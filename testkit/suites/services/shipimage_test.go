@@ -155,7 +155,7 @@ func TestShipAcceptsAnImageFromEverySupportedSource(t *testing.T) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
-func TestShipUploadsOnlyMetadataIfAllImageLayersAreAlreadyStored(t *testing.T) {
+func TestShipUploadsOnlyMetadataIfAllLayersExist(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		s := newShipShop(t, rt, fleet.Options{}, "")
 		s.build("shop", "page")

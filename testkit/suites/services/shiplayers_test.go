@@ -92,7 +92,7 @@ func (w *world) shippedImage(version string) release.Image {
 	return *r.Image
 }
 
-func TestShipGivesAnImageOneVersionInEveryFormat(t *testing.T) {
+func TestShipDerivesTheSameVersionFromEveryImageFormat(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		ci, job := &pipeline{w: w}, w.shipping(good, "--no-deploy", "-o", "name", "--image")
 		image := savedImage{architectures: []string{"arm64", "amd64"}, layers: []string{"base", "top", "base"}}

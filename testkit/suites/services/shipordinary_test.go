@@ -76,7 +76,7 @@ func TestOrdinaryImageShipsSafely(t *testing.T) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
-func TestShipPullsWithTheCallersLogin(t *testing.T) {
+func TestShipPullsImagesWithTheUsersRegistryLogin(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const image, password = runtimes.PrivateRegistry + "/shop:1", "correct-horse-battery"
 		const ship = "forgeyard ship " + production + " --commit none --image " + image

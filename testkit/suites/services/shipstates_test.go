@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestShipAndVariableChangesNeedTheAbsentFlagWhileAHostIsDown(t *testing.T) {
+func TestShipAndEnvVarRequireTheAbsentFlagWhileAHostIsDown(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
@@ -40,7 +40,7 @@ func TestShipAndVariableChangesNeedTheAbsentFlagWhileAHostIsDown(t *testing.T) {
 	})
 }
 
-func TestShipAndVariableChangesAreRefusedAfterARestoreUntilARedeploy(t *testing.T) {
+func TestRestoreBlocksShipAndVariableChangesUntilARedeploy(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		admin := w.piping("")

@@ -45,7 +45,7 @@ func (w *world) fetch(kind pki.Kind, name, environment string, digest fmt.String
 	return answer, err
 }
 
-func TestOnlyHostsMayDownloadAndOnlyTheirOwnReleases(t *testing.T) {
+func TestReleaseDownloadsAreLimitedToHostsThatUseThem(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		own, err := w.api().Release(t.Context(), "shop", "2.0.0", good)
 		require.NoError(t, err)
@@ -68,7 +68,7 @@ func TestOnlyHostsMayDownloadAndOnlyTheirOwnReleases(t *testing.T) {
 }
 
 // The host behaves like a keeper of the first Forgeyard release: it reports no capability, and reports every environment that it has ever had.
-func TestOldHostsReportsAreStoredOnlyForItsOwnEnvironments(t *testing.T) {
+func TestDaemonIgnoresAnOldKeepersReportsOnOtherEnvironments(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()

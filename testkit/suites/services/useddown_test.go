@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestFailedRolloutNamesTheUsedEnvironmentThatIsDown(t *testing.T) {
+func TestFailedRolloutNamesItsUnavailableDependency(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const used, crashes = "shop/db", "run: [serve, exit-at-start]" + probed

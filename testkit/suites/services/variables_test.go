@@ -151,7 +151,7 @@ func TestSettingAVariableDeploysNoOtherPendingChange(t *testing.T) {
 	})
 }
 
-func TestVariableChangesAreNotLostToConcurrentChangesOrAbsentHosts(t *testing.T) {
+func TestVariableChangesSurviveRacesAndAbsentHosts(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.try(choosy, model.Live)
@@ -235,7 +235,7 @@ func TestOnlyNamedSecretsReachTheService(t *testing.T) {
 	})
 }
 
-func TestVariablesCanPrecedeAnEnvironmentAndAreDeletedWithIt(t *testing.T) {
+func TestVariablesCanBeSetBeforeTheirEnvironmentExists(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		admin := w.piping("")
@@ -251,7 +251,7 @@ func TestVariablesCanPrecedeAnEnvironmentAndAreDeletedWithIt(t *testing.T) {
 	})
 }
 
-func TestDeployPermissionAloneChangesNoVariable(t *testing.T) {
+func TestDeployPermissionDoesNotAllowChangingVariables(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const deploys = "env.read,env.deploy:shop"
 		operator := w.withToken("operator", "--permission", deploys+",release.create:blog,env.manage:shop/staging,env.exec:shop/staging")

@@ -19,7 +19,7 @@ import (
 )
 
 // Each daemon's machine is also a host. The first machine runs the database. The application runs on the second machine, and on a host that has no daemon.
-func TestWhatIfPredictsTheLossOfEachMachine(t *testing.T) {
+func TestWhatIfPredictsTheEffectOfLosingEachMachine(t *testing.T) {
 	sample.Costly(t)
 	const application = "shop/web"
 	inWorld(t, 3, func(t *testing.T, w *world) {

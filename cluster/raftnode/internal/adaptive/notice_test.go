@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLeaderDelaysLongerTimeoutsUntilFollowersHaveLearnedOfThem(t *testing.T) {
+func TestLeaderNotifiesFollowersBeforeRaisingItsTimeouts(t *testing.T) {
 	var leader Notice
 	start := time.Unix(1e9, 0)
 	patient := func(lapses int, now, confirmed time.Duration) bool {

@@ -84,7 +84,7 @@ func TestQuickLeadershipTransfersDoNotCountAsFailedElections(t *testing.T) {
 	require.Zero(t, o.FailedElections())
 }
 
-func TestQuorumLossIsCountedOnlyIfItIsBriefAndTheNodeOwnsARole(t *testing.T) {
+func TestNodeCountsOnlyBriefQuorumLossesWhileItOwnsARole(t *testing.T) {
 	for name, c := range map[string]struct {
 		ownsRole bool
 		silence  time.Duration

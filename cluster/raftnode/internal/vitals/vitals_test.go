@@ -68,7 +68,7 @@ func TestDiagnoseFindsTheSlowDaemon(t *testing.T) {
 	}
 }
 
-func TestNeitherOfTwoDaemonsIsBlamedIfTheyAreSlowInDifferentWays(t *testing.T) {
+func TestDiagnoseBlamesNoDaemonIfEachIsSlowInADifferentWay(t *testing.T) {
 	fast, slow := Range{Best: time.Millisecond, Worst: time.Millisecond}, Range{Best: time.Second, Worst: time.Second}
 	require.Zero(t, Diagnose([]Daemon{
 		{Node: fsm.NodeID{1}, CanWork: true, Vitals: Vitals{Disk: slow, Postgres: fast}},
@@ -76,7 +76,7 @@ func TestNeitherOfTwoDaemonsIsBlamedIfTheyAreSlowInDifferentWays(t *testing.T) {
 	}))
 }
 
-func TestWorstLatencyIsUsedForADaemonThatReportsNoMedianLatency(t *testing.T) {
+func TestMissingMedianLatencyDefaultsToTheWorstLatency(t *testing.T) {
 	slow := Vitals{Postgres: Range{Best: 200 * time.Millisecond, Median: 200 * time.Millisecond, Worst: 200 * time.Millisecond}}
 	busy := Vitals{Postgres: Range{Best: time.Millisecond, Median: 2 * time.Millisecond, Worst: 100 * time.Millisecond}}
 	diagnose := func(f fsm.FeatureVersion) Diagnosis {

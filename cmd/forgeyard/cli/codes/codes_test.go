@@ -44,7 +44,7 @@ func sourceCodes(t *testing.T) map[string]string {
 	return found
 }
 
-func TestCatalogueListsExactlyTheErrorCodesOfTheSource(t *testing.T) {
+func TestCatalogueMatchesTheErrorCodesInTheSource(t *testing.T) {
 	used := sourceCodes(t)
 	require.Greater(t, len(used), 50, "the scan finds the source")
 	all, err := All()

@@ -42,7 +42,7 @@ func TestRolloutPageShowsWarningsAndAFailureAfterGoingLive(t *testing.T) {
 	require.Contains(t, html.String(), "Failed its watch</strong> web1: exit status 7")
 }
 
-func TestPageOfASuccessfulRunSelectsAJobThatWasNotSkipped(t *testing.T) {
+func TestRunPageDefaultsToAJobThatActuallyRan(t *testing.T) {
 	jobs := []*runner.Job{{Name: "notify", State: runner.JobSkipped}, {Name: "build", State: runner.JobSucceeded}}
 	slices.SortStableFunc(jobs, byAttention)
 	var page runPage

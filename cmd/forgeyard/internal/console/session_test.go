@@ -32,7 +32,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestConsoleSessionNeedsValidCredentialsAndEndsWhenTheyDo(t *testing.T) {
+func TestConsoleSessionLastsOnlyWhileItsCredentialsAreValid(t *testing.T) {
 	c := servertest.New(t)
 	node, _ := c.Node.NodeID()
 	backend, err := local.Open(local.Config{

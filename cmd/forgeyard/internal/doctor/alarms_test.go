@@ -50,7 +50,7 @@ func TestOneCauseRaisesOneAlarm(t *testing.T) {
 	}
 }
 
-func TestAlarmClearsOnlyIfDoctorCouldCheckTheAffectedComponent(t *testing.T) {
+func TestAlarmStaysActiveWhileDoctorCannotRecheckIt(t *testing.T) {
 	w := healthy()
 	w.Nodes, w.Silent["c"] = w.Nodes[:2], "timeout"
 	w.Nodes[0].Connected = map[string]time.Time{"host/renewed": w.Now.AddDate(5, 0, 0)}
@@ -111,7 +111,7 @@ func TestRetentionIsSuggestedWhenTheStoreGrows(t *testing.T) {
 	require.Contains(t, storeSpace(in)[0].Fix, retentionAdvice)
 }
 
-func TestDiskSpaceAlarmClearsOnlyWhenFreeSpaceIsWellAboveTheThreshold(t *testing.T) {
+func TestDiskSpaceAlarmClearsWithHysteresis(t *testing.T) {
 	for tenthsOfLimit, want := range map[uint64]bool{9: false, 11: false, 16: true} {
 		w := healthy()
 		for i := range w.Nodes {
@@ -123,7 +123,7 @@ func TestDiskSpaceAlarmClearsOnlyWhenFreeSpaceIsWellAboveTheThreshold(t *testing
 	}
 }
 
-func TestAdviceForALostDaemonDependsOnHowTheFleetWasInstalled(t *testing.T) {
+func TestDoctorTailorsLostDaemonAdviceToTheInstallMethod(t *testing.T) {
 	w := healthy()
 	w.health.Facts.Peers[1].ContactMS = 9000
 	w.health.View.Members[1].Endpoint = "[fd00::12]:7443"

@@ -24,7 +24,7 @@ func installed() Input {
 	return w.input()
 }
 
-func TestImpactOfLosingAMachineIncludesPostgresAndTheStore(t *testing.T) {
+func TestMachineLossAnalysisCoversPostgresAndTheStore(t *testing.T) {
 	all := []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}
 	for name, c := range map[string]struct {
 		at    Locations
@@ -65,7 +65,7 @@ func TestImpactOfLosingAMachineIncludesPostgresAndTheStore(t *testing.T) {
 	}
 }
 
-func TestDoctorReportsASinglePointOfFailureIfAllAgentsShareAMachine(t *testing.T) {
+func TestDoctorWarnsIfAllAgentsShareAMachine(t *testing.T) {
 	in := installed()
 	in.Locations.Standbys.Count = 1
 	in.Nodes[0].Connected = map[string]time.Time{"agent/a": in.Now, "agent/a-trusted": in.Now, "host/b": in.Now}
@@ -74,7 +74,7 @@ func TestDoctorReportsASinglePointOfFailureIfAllAgentsShareAMachine(t *testing.T
 	require.Empty(t, singlePoints(in))
 }
 
-func TestFileServerOfTheArtifactStoreIsFoundInTheMountTable(t *testing.T) {
+func TestDoctorFindsTheStoresFileServerInTheMountTable(t *testing.T) {
 	const mounts = `/dev/vda1 / ext4 rw 0 0
 systemd-1 /srv/store autofs rw 0 0
 10.0.0.1:/export /srv/store nfs4 rw 0 0

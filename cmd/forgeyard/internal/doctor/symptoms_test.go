@@ -152,7 +152,7 @@ func TestDoctorReportsJobsThatNoAgentCanRun(t *testing.T) {
 	})
 }
 
-func TestSchedulerRejectedByAgentsIsReported(t *testing.T) {
+func TestDoctorReportsThatAgentsRejectTheScheduler(t *testing.T) {
 	watch(t, func(t *testing.T, w *watched) {
 		succeeded := func(n string) {
 			w.Await(n+" jobs succeed", func() bool { return w.value("SELECT count(*) FROM forge.jobs WHERE state = 'succeeded'") == n })
@@ -235,7 +235,7 @@ func TestMembershipAndMaintenanceChangesEachEmitOneEvent(t *testing.T) {
 	})
 }
 
-func TestLostQuorumIsLoggedAndMakesStoppingADaemonUnsafe(t *testing.T) {
+func TestDaemonLogsQuorumLossAndReportsFurtherStopsAsUnsafe(t *testing.T) {
 	watch(t, func(t *testing.T, w *watched) {
 		const lost, back = `the quorum is lost, or this node is cut off from it" on=node-b`, `the quorum is back" on=node-b`
 		require.Zero(t, w.logged(lost))

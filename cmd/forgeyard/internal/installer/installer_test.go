@@ -242,7 +242,7 @@ func TestOutdatedCopyOfTheFleetFolderIsRefused(t *testing.T) {
 	})
 }
 
-func TestFleetFolderFromBeforeARestoreIsRefused(t *testing.T) {
+func TestRestoreInvalidatesOlderFleetFolders(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.backUp(dir)
 		w.lose()

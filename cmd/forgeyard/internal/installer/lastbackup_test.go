@@ -112,7 +112,7 @@ func TestRepeatingAnInterruptedFinalBackupLosesNoWrite(t *testing.T) {
 	})
 }
 
-func TestCancellingAServerMoveStartsOnlyTheEnvironmentsThatRanBeforeEvenIfInterrupted(t *testing.T) {
+func TestCancelledServerMoveRestartsOnlyWhatWasRunning(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		_, err := w.RequestRollout(t.Context(), "earlier", "blog/live", service.Stop, service.RolloutRequest{})
 		require.NoError(t, err)
@@ -131,7 +131,7 @@ func TestCancellingAServerMoveStartsOnlyTheEnvironmentsThatRanBeforeEvenIfInterr
 	})
 }
 
-func TestFailingBackupAbortsAServerMoveBeforeAnyWebsiteIsStopped(t *testing.T) {
+func TestServerMoveAbortsBeforeStoppingSitesIfABackupFails(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		departure, err := w.move(dir).Plan(t.Context())
 		require.NoError(t, err)
@@ -152,7 +152,7 @@ func TestServerMoveWarnsOfCredentialsThatNoBackupContains(t *testing.T) {
 	})
 }
 
-func TestSecondFleetFolderCannotRestartTheOldDaemonsDuringAServerMove(t *testing.T) {
+func TestApplyRefusesAStaleFleetFolderDuringAServerMove(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		other := copyOf(t, dir)
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
@@ -212,7 +212,7 @@ func TestRepeatingAnInterruptedRestoreOverwritesNoNewerData(t *testing.T) {
 	}
 }
 
-func TestFailedDatabaseRestoreKeepsOnlyDependentEnvironmentsInMaintenance(t *testing.T) {
+func TestFailedDatabaseRestoreBlocksOnlyDependentEnvironments(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
 		w.replaceServers(w.savedApps, w.savedCluster)
@@ -238,7 +238,7 @@ func TestFailedDatabaseRestoreKeepsOnlyDependentEnvironmentsInMaintenance(t *tes
 	})
 }
 
-func TestFleetRemoveHereRefusesAServerThatHasNotBeenReplaced(t *testing.T) {
+func TestLocalUninstallRequiresACompletedRestoreElsewhere(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		w.machines[machine.Here] = w.machines["a"]
 		refusal := func() error { _, err := w.move(dir).PlanRetirement(t.Context()); return err }
@@ -284,7 +284,7 @@ func TestServerMoveRefusesToRestoreOntoMachinesWithOldData(t *testing.T) {
 	})
 }
 
-func TestSecondRestoreStartsTheEnvironmentsThatAFailedRestoreLeftStopped(t *testing.T) {
+func TestRetryingAFailedRestoreStartsTheStoppedEnvironments(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
 		w.replaceServers(w.savedApps, w.savedCluster)
@@ -312,7 +312,7 @@ func TestCancellingAServerMoveNeedsOnlyAMajorityOfTheDaemons(t *testing.T) {
 	})
 }
 
-func TestEnvironmentWithAnAbsentHostIsServedButNotHealthy(t *testing.T) {
+func TestAbsentHostLeavesAnEnvironmentServingButUnhealthy(t *testing.T) {
 	serving, absent := service.HostStatus{Present: true, Current: true, Healthy: true}, service.HostStatus{Current: true, Healthy: true}
 	e := service.Environment{Live: &service.Rollout{}, Hosts: []service.HostStatus{serving, absent}}
 	require.True(t, isServed(e))

@@ -182,7 +182,7 @@ func TestRebootTimeoutIncludesTheLoadBalancerDelay(t *testing.T) {
 	})
 }
 
-func TestRebootStopsAtAMachineThatDoesNotReturn(t *testing.T) {
+func TestRollingRebootStopsIfAMachineStaysDown(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.machines["c"].staysDown = true
 		for range 2 {
@@ -214,7 +214,7 @@ func TestLocalMachineIsRebootedLastWithoutWaitingForIt(t *testing.T) {
 	})
 }
 
-func TestRebootThatWouldCauseAnOutageIsRefusedOrNeedsConfirmation(t *testing.T) {
+func TestDisruptiveRebootIsRefusedOrNeedsConfirmation(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		ctx := t.Context()
 		reboot := func() error { _, err := w.rebootAll(ctx, dir); return err }
@@ -248,7 +248,7 @@ func TestRebootThatWouldCauseAnOutageIsRefusedOrNeedsConfirmation(t *testing.T) 
 	})
 }
 
-func TestCommandsLeaveOutAMachineThatIsOff(t *testing.T) {
+func TestFleetCommandsSkipAnOfflineMachine(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		ctx, h := t.Context(), w.machines["h"]
 		var leftOut []string
@@ -278,7 +278,7 @@ func TestCommandsLeaveOutAMachineThatIsOff(t *testing.T) {
 	})
 }
 
-func TestPromptDoesNotReportAHostAsIdleWhileDaemonsAreDown(t *testing.T) {
+func TestPromptWarnsThatAHostMayBeServingIfDaemonsAreDown(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.lose()
 		require.Equal(t, []string{"h (192.0.2.104) may be serving sites; the daemons cannot say which"}, w.open(dir).Describe(t.Context(), []string{"h"}))

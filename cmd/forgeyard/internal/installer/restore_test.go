@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestRestoreUsesAGenerationAboveThatOfSurvivingMachines(t *testing.T) {
+func TestRestorePicksAHigherGenerationThanAnySurvivingMachine(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.backUp(dir)
 		w.lose()

@@ -85,7 +85,7 @@ func TestGeneratedCIJobRunsOnTheServersCPUArchitecture(t *testing.T) {
 	assert.Equal(t, []string{"saas-linux-small-arm64"}, jobsOf(t, gitlab)["ship"].Tags)
 }
 
-func TestCIJobOnTheWrongCPUArchitectureSuggestsTheRightRunner(t *testing.T) {
+func TestCIJobSuggestsARunnerOnAnArchitectureMismatch(t *testing.T) {
 	daemon := httptest.NewServer(http.NotFoundHandler())
 	defer daemon.Close()
 	for _, system := range []CISystem{GitHub, GitLab} {
@@ -101,7 +101,7 @@ func TestCIJobOnTheWrongCPUArchitectureSuggestsTheRightRunner(t *testing.T) {
 	}
 }
 
-func TestCIJobThatUsesTheConsolesHostnameNeedsOnlyAToken(t *testing.T) {
+func TestCIJobNeedsOnlyATokenViaTheConsoleHostname(t *testing.T) {
 	for _, system := range []CISystem{GitHub, GitLab} {
 		c := plainJob(system)
 		c.Console = "console.example.org"

@@ -64,7 +64,7 @@ func TestPostgresRecipePutsAUserSuppliedPasswordIntoTheURL(t *testing.T) {
 	}
 }
 
-func TestPostgresRecipeScriptRefusesAnInvalidPasswordBeforeChangingAnything(t *testing.T) {
+func TestPostgresRecipeScriptValidatesThePasswordFirst(t *testing.T) {
 	for _, file := range []string{"", "\r\n", "two\nlines\n", "grüße\n", "s\x00e\x00c\x00"} {
 		f := newScriptFolder(t, plainPostgres())
 		f.put("secrets/password", file)

@@ -138,7 +138,7 @@ func TestStagingRecipeRefusesBadInput(t *testing.T) {
 	}
 }
 
-func TestStagingRefillScriptChangesNothingIfItsFilesReferToProduction(t *testing.T) {
+func TestStagingRefillRefusesFilesThatReferToProduction(t *testing.T) {
 	// This fake forgeyard simulates a fleet with the three original environments, and records every command that would change something.
 	const fleet = `forgeyard() { case "$1 $2" in
 	"env list") printf 'environment/%s/production\n' shop db redis ;;
@@ -169,7 +169,7 @@ func TestStagingRefillScriptChangesNothingIfItsFilesReferToProduction(t *testing
 	}
 }
 
-func TestRedisIsAddedToEveryYAMLFormOfTheUsesField(t *testing.T) {
+func TestRedisRecipeEditsTheUsesFieldInAnyYAMLStyle(t *testing.T) {
 	const fleet = `forgeyard() { [ "$1 $2" != "env settings" ] || echo 'name: shop/production'; [ "$3" != - ] || cat >/dev/null; }; bash install.sh`
 	const head = "name: shop/production\nhosts: [web]\n"
 	redis := plainRedis()
@@ -202,7 +202,7 @@ func TestRedisIsAddedToEveryYAMLFormOfTheUsesField(t *testing.T) {
 	}
 }
 
-func TestAppRecipeEnablesABackupBeforeRolloutsOnlyIfTheDatabaseHasABackup(t *testing.T) {
+func TestAppRecipeAddsPreRolloutBackupsOnlyForBackedUpDatabases(t *testing.T) {
 	enterProject(t)
 	for database, want := range map[string]int{"db/production": 1, "redis/production": 0, "db/elsewhere": 0} {
 		a, dir := plainApp(), t.TempDir()

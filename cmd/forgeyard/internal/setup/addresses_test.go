@@ -43,7 +43,7 @@ func TestSingleHostGetsALocalAddressUntilItIsRemoved(t *testing.T) {
 	require.Empty(t, f.privateAddresses)
 }
 
-func TestNewHostsWithoutAPrivateAddressGetALocalOne(t *testing.T) {
+func TestPrivateAddressOfANewHostDefaultsToALocalOne(t *testing.T) {
 	dir := t.TempDir()
 	const text = "daemons: [a]\ndeploy_hosts: [installed.example, chosen.example]\nprivate_addresses: {chosen.example: 10.1.0.1}\n"
 	require.NoError(t, os.WriteFile(descriptionFile(dir), []byte(text), 0o600))
@@ -55,7 +55,7 @@ func TestNewHostsWithoutAPrivateAddressGetALocalOne(t *testing.T) {
 	require.Equal(t, map[string]string{"chosen.example": "10.1.0.1", "one.example": localAddress, "two.example": localAddress}, f.privateAddresses)
 }
 
-func TestHostsHTTPAddressIsDerivedFromTheKeepersFlags(t *testing.T) {
+func TestKeeperFlagsDetermineTheHTTPAddress(t *testing.T) {
 	for want, flags := range map[string][]string{
 		"127.0.0.1 80":   nil,
 		"10.0.0.31 8080": {"--log-size", "1GiB", "--users", "--http-port", "8080", "--container-args", "--memory 2g", "--bind=10.0.0.31"},

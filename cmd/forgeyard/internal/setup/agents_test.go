@@ -29,7 +29,7 @@ func TestAgentMachineReceivesOnlyItsOwnSecrets(t *testing.T) {
 	}
 }
 
-func TestErrorForUnreadableFleetYAMLNamesTheCause(t *testing.T) {
+func TestFleetYAMLReadErrorNamesTheCause(t *testing.T) {
 	f := Fleet{Dir: t.TempDir()}
 	read := func(text string) error {
 		require.NoError(t, os.WriteFile(descriptionFile(f.Dir), []byte(text), 0o600))

@@ -61,7 +61,7 @@ func TestCertificateIsDueForRenewalAfterHalfOfItsLifetime(t *testing.T) {
 	}
 }
 
-func TestRenewalRecordsOldAndNewCertificatesSoThatAllCanBeRevoked(t *testing.T) {
+func TestRenewalKeepsOldAndNewCertificatesRevocable(t *testing.T) {
 	f := writeFolder(t, "daemons: [a]\nagents: [b]", true)
 	unrecorded, err := pki.Renew(pkiDir(f.Dir), f.Certificates().File("b", Agent), pki.Validity{}) // Renew without a record, as earlier releases did.
 	require.NoError(t, err)

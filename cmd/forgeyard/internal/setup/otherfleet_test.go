@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestInitRefusesAServerOfAnotherNameOrFleet(t *testing.T) {
+func TestInitRefusesAServerInstalledUnderAnotherNameOrFleet(t *testing.T) {
 	f, empty := writeFolder(t, "daemons: [server]\n", true), t.TempDir()
 	installed := f.HostFiles().Owner("server")
 	for _, c := range []struct{ dir, name, owner, refusal string }{

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestSecondClusterUsingTheStoreIsDetectedOnAFullDisk(t *testing.T) {
+func TestStoreDetectsASecondClusterEvenOnAFullDisk(t *testing.T) {
 	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=1m"); err != nil {
 		sample.Unavailable(t, "cannot mount a tmpfs: "+err.Error())

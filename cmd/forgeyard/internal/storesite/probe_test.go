@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestBucketIsProbedAgainSoonOnlyAfterAFailure(t *testing.T) {
+func TestBucketProbeRepeatsEarlyOnlyAfterAFailure(t *testing.T) {
 	now, failure := time.Now(), errors.New("refused")
 	for name, c := range map[string]struct {
 		last    Condition
@@ -68,7 +68,7 @@ func (n *flakyNotes) RemoveNote(ctx context.Context, name string) error {
 	return n.WriteNote(ctx, name, nil)
 }
 
-func TestFollowerReportsThatItUsesTheBucketDespiteOneFailedRead(t *testing.T) {
+func TestFollowerConfirmsBucketUseDespiteAFailedRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		notes := &flakyNotes{notes: map[string][]byte{}}
 		follower := &Keeper{

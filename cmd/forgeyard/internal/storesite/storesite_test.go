@@ -98,7 +98,7 @@ func (s *site) recoverDatabase(publishers pointers.Publishers, patience time.Dur
 	return next, RecoverDatabase(s.t.Context(), survey, s.DB, db.Generation, next, c)
 }
 
-func TestSecondCopyOfAClusterCannotRecoverOrDeleteFromTheStore(t *testing.T) {
+func TestClonedClusterCannotTakeOverAnArtifactStoreInUse(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	for kind, url := range map[string]string{"file": "file://" + t.TempDir(), "s3": s3test.New(t).URL} {
@@ -188,7 +188,7 @@ func TestOnlyTheStoresOwnerCollectsGarbage(t *testing.T) {
 }
 
 // A store that the previous release wrote has no ownership note, and that release's daemons do not answer questions.
-func TestRecoveredClusterCannotDeleteFromAStoreThatAnOlderForgeyardWrote(t *testing.T) {
+func TestRecoveredClusterCannotDeleteFromALegacyStore(t *testing.T) {
 	t.Parallel()
 	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "cluster"), []byte(id.String()+"\n"), 0o600))

@@ -70,7 +70,7 @@ func TestGuessesInProgressCountTowardsTheRateLimit(t *testing.T) {
 	}
 }
 
-func TestTableOfWrongGuessesIsBounded(t *testing.T) {
+func TestFailedAttemptTrackingIsBounded(t *testing.T) {
 	v := &visitors{now: time.Now()}
 	for i := range maxVisitors + 10 {
 		v.now = v.now.Add(time.Millisecond)

@@ -143,7 +143,7 @@ func TestAllowlistNamesEveryRefusedModule(t *testing.T) {
 	require.Error(t, Allowlist{}.Check([]string{"hook.push"}))
 }
 
-func TestChangedListsAddedModifiedAndRemovedModules(t *testing.T) {
+func TestBundleDiffListsAddedModifiedAndRemovedModules(t *testing.T) {
 	base := Manifest{Modules: []Module{{Name: "a.same"}, {Name: "a.code", SHA256: "1"}, {Name: "a.limit"}, {Name: "a.gone"}}}
 	next := Manifest{Modules: []Module{{Name: "a.same"}, {Name: "a.code", SHA256: "2"}, {Name: "a.limit", Memory: 1}, {Name: "a.new"}}}
 	require.Equal(t, []string{"a.code", "a.gone", "a.limit", "a.new"}, Changed(base, next))

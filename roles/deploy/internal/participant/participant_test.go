@@ -182,7 +182,7 @@ func TestNodePreparesAtMostFourDeploymentsAndAppliesOnlyOne(t *testing.T) {
 	require.ErrorContains(t, r.call(Apply, requests[1]), "another deployment was applied")
 }
 
-func TestLatePrepareCallIsRefusedAfterItsDeploymentWasRolledBack(t *testing.T) {
+func TestNodeRefusesALatePrepareAfterARollback(t *testing.T) {
 	r := newRig(t)
 	request := r.request("late")
 	require.NoError(t, r.call(Stage, request))
@@ -191,7 +191,7 @@ func TestLatePrepareCallIsRefusedAfterItsDeploymentWasRolledBack(t *testing.T) {
 	require.True(t, r.Report().Ready)
 }
 
-func TestNodeTakesTheOutcomeOfAnExpiredDeploymentFromTheDatabase(t *testing.T) {
+func TestNodeResolvesAnExpiredDeploymentFromTheDatabase(t *testing.T) {
 	committed := []Method{Apply, Verify, Commit}
 	for name, c := range map[string]struct {
 		calls            []Method

@@ -22,7 +22,7 @@ func one(code []byte, deadline time.Duration) []loader.Module {
 	return []loader.Module{{Name: "hook.x", Code: code, Memory: 1 << 20, Deadline: deadline}}
 }
 
-func TestModuleSharedByTwoLoadedBundlesStillWorksAfterOneIsClosed(t *testing.T) {
+func TestClosingABundleKeepsSharedModulesUsable(t *testing.T) {
 	host, code := wasmhost.New(wasmhost.Config{}), deploytest.Answering(`{"a":1}`)
 	first, err := host.Load(t.Context(), one(code, time.Minute))
 	require.NoError(t, err)

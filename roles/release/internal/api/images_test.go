@@ -52,7 +52,7 @@ func TestUploadedLayerIsVerifiedWithoutADownload(t *testing.T) {
 	}
 }
 
-func TestOnlyTheServicesImageArchiveIsUnpackedIntoAnOCILayout(t *testing.T) {
+func TestOnlyTheServiceImageIsUnpackedAsAnOCILayout(t *testing.T) {
 	store, err := artifact.Open(t.Context(), "file://"+t.TempDir(), cluster.NewClusterID(), artifact.Options{})
 	require.NoError(t, err)
 	defer store.Close()

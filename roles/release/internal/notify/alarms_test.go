@@ -86,7 +86,7 @@ func TestOutageIsReportedOnlyWhenItPersistsAndWhenItEnds(t *testing.T) {
 	}
 }
 
-func TestFindingsWithTheSameCodeAreCombinedIntoOneShortMessage(t *testing.T) {
+func TestNotificationMergesFindingsWithTheSameCode(t *testing.T) {
 	var found []health.Finding
 	for i := range 500 {
 		found = append(found, health.Finding{Code: "FY-X", Severity: health.SeverityWarning, Subject: fmt.Sprint(i), Summary: "@everyone expires", Fix: "renew"})
@@ -102,7 +102,7 @@ func TestFindingsWithTheSameCodeAreCombinedIntoOneShortMessage(t *testing.T) {
 	require.Less(t, len(text), 2000)
 }
 
-func TestReceiverWithFiltersGetsFleetAlertsOnlyIfItSubscribesToThem(t *testing.T) {
+func TestFilteredReceiverMustOptInToFleetAlerts(t *testing.T) {
 	for _, c := range []struct {
 		receiver       config.Receiver
 		fleet, project bool
@@ -120,7 +120,7 @@ func TestReceiverWithFiltersGetsFleetAlertsOnlyIfItSubscribesToThem(t *testing.T
 	}
 }
 
-func TestPersistentNewCauseOfAnOutageIsReported(t *testing.T) {
+func TestOutageAlarmReportsANewCauseOnlyIfItPersists(t *testing.T) {
 	var o outage
 	got := ""
 	for i, code := range strings.Split("PPPPQPQQQQ", "") {

@@ -147,7 +147,7 @@ func TestBucketThatIgnoresConditionalWritesIsRefused(t *testing.T) {
 	}
 }
 
-func TestBucketWithoutConditionalWritesIsRefusedWithTheReason(t *testing.T) {
+func TestPublisherExplainsThatABucketLacksConditionalWrites(t *testing.T) {
 	server := s3test.New(t)
 	require.NoError(t, newBucket(t, server.URL).CheckConditions(t.Context()))
 	server.Intercept(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) { w.WriteHeader(http.StatusNotImplemented) })
@@ -172,7 +172,7 @@ func TestRateLimitedBucketProbeIsRetried(t *testing.T) {
 	require.NoError(t, putText(t.Context(), newBucket(t, server.URL), "x"))
 }
 
-func TestBucketThatRejectsEveryIfMatchWriteIsRefused(t *testing.T) {
+func TestPublisherRefusesABucketWithBrokenIfMatch(t *testing.T) {
 	server := s3test.New(t)
 	server.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if r.Header.Get("If-Match") != "" {
@@ -224,7 +224,7 @@ func TestWebhookPublisherSendsSignedRequests(t *testing.T) {
 	require.NotContains(t, err.Error(), "hidden")
 }
 
-func TestWebhookPauseFollowsTheStatusAndRetryAfterHeader(t *testing.T) {
+func TestWebhookBackoffDependsOnStatusAndRetryAfter(t *testing.T) {
 	for _, c := range []struct {
 		status int
 		after  string
@@ -237,7 +237,7 @@ func TestWebhookPauseFollowsTheStatusAndRetryAfterHeader(t *testing.T) {
 	}
 }
 
-func TestChannelFilesWrittenInTheSameSecondGetDifferentModificationTimes(t *testing.T) {
+func TestEachChannelFileWriteGetsADistinctModTime(t *testing.T) {
 	dir := t.TempDir()
 	d, server, modified := NewDirectory(dir), http.FileServer(http.Dir(dir)), ""
 	for i := range 5 {

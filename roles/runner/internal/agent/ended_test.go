@@ -30,7 +30,7 @@ func (undialled) Dial(context.Context, string) (wire.Uplink, error) {
 
 // Once an attempt's work has finished, its result is final, even if a timeout, shutdown, cancellation or lease expiry
 // occurs while its directories are being removed. The same events do take effect before that.
-func TestJobResultIsUnaffectedByATimeoutOrCancellationDuringCleanup(t *testing.T) {
+func TestInterruptedCleanupDoesNotChangeTheJobResult(t *testing.T) {
 	const limit, lease = time.Hour, "l1"
 	ended := func(code int) executor.ExecutorFunc { // The task exits two seconds before its timeout.
 		return func(context.Context, executor.Task, io.Writer) executor.Exit {

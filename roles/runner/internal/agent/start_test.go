@@ -108,7 +108,7 @@ func TestNoJobStartsIfTheJournalSyncFails(t *testing.T) {
 }
 
 // While the sync hangs, no heartbeat extends the lease, and the job does not start after the lease has expired.
-func TestLeaseExpiresUnstartedWhileTheJournalSyncHangs(t *testing.T) {
+func TestJobDoesNotStartIfItsLeaseExpiresDuringAJournalSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")
 		u.begin(t, "l1")
@@ -136,7 +136,7 @@ func TestJobStartsIfTheJournalIsCompactedDuringItsSync(t *testing.T) {
 }
 
 // An empty log needs no upload if the daemon accepts the attempt's completion.
-func TestEmptyLogIsUploadedOnlyIfTheCompletionWasNotAccepted(t *testing.T) {
+func TestAgentSkipsUploadingAnEmptyLogAfterAnAcceptedCompletion(t *testing.T) {
 	for name, c := range map[string]struct {
 		output          string
 		accepted        bool

@@ -42,7 +42,7 @@ func TestMalformedAgentMessagesAreRefused(t *testing.T) {
 }
 
 // Registrations of the same agent are serialized, but those of different agents do not block each other.
-func TestLockOfOneAgentDoesNotBlockOtherAgents(t *testing.T) {
+func TestLockingOneAgentDoesNotBlockOthers(t *testing.T) {
 	var d agentLocks
 	leave, err := d.lock(t.Context(), "a")
 	require.NoError(t, err)

@@ -36,7 +36,7 @@ func (l *oneLayer) Read([]byte) (int, error) {
 	return 0, l.end
 }
 
-func TestStoredLayerIsRereadOnlyUntilItHasBeenVerified(t *testing.T) {
+func TestGatewayDoesNotRereadAVerifiedLayer(t *testing.T) {
 	stored := artifact.Blob{Size: 7, Modified: time.UnixMilli(5_250)}
 	for name, c := range map[string]struct {
 		known     artifact.Blob

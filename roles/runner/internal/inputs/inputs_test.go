@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
 )
 
-func TestOutputOfAnEarlierJobIsMergedIntoTheSourceTree(t *testing.T) {
+func TestJobInputsAreMergedIntoTheSourceTree(t *testing.T) {
 	for name, c := range map[string]struct {
 		source, input string // the path of each one's file, which has the text "source" or "input"
 		disk          int64

@@ -47,7 +47,7 @@ func (*twoLeases) Heartbeat() wire.Beat {
 func (l *twoLeases) Drop(ids []string)                       { l.dropped = ids }
 func (l *twoLeases) Extend(ids []string, deadline time.Time) { l.extended, l.deadline = ids, deadline }
 
-func TestLeaseIsExtendedFromWhenItsHeartbeatWasSent(t *testing.T) {
+func TestLeaseExtensionCountsFromTheHeartbeatSendTime(t *testing.T) {
 	for name, c := range map[string]struct {
 		pulse             wire.Pulse
 		extended, dropped []string

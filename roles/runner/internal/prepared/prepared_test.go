@@ -49,7 +49,7 @@ func sealed(t *testing.T) (*Seal, string, sourcebase.Header) {
 	return seal, dir, h
 }
 
-func TestReusedSourceTreeLosesTheFilesThatTheCommitDeleted(t *testing.T) {
+func TestReusingASourceTreeRemovesDeletedFiles(t *testing.T) {
 	for removed, want := range map[string]string{
 		"":                        "a a/b a/b/file a/other empty lib lib/file link",
 		"a/b/file never/packed":   "a a/other empty lib lib/file link",

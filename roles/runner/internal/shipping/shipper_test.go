@@ -24,7 +24,7 @@ type noJournal struct{ Journal }
 
 func (noJournal) ForgetLog(string) {}
 
-func TestLocalLogFileIsKeptOnlyIfItMustBeUploadedAfterARestart(t *testing.T) {
+func TestAgentKeepsALogFileOnlyIfItStillNeedsUploading(t *testing.T) {
 	away := &wire.Refused{Retry: true}
 	for name, c := range map[string]struct {
 		offset               int64 // the number of bytes that the daemon has already stored

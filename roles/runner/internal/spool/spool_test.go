@@ -32,7 +32,7 @@ func TestLoggingResumesAfterAFullDisk(t *testing.T) {
 }
 
 // If not even the notice fits, it is written later, before the next output or at the end.
-func TestNoticeOfDroppedOutputIsWrittenLaterIfTheDiskIsFull(t *testing.T) {
+func TestFullDiskOnlyDelaysTheDroppedOutputNotice(t *testing.T) {
 	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
 	s := New(space.dir, "l1", 0, space)
 	require.NoError(t, s.Create())

@@ -14,7 +14,7 @@ import (
 
 var here, there = wire.Home{Number: 2, Host: "a", Here: true}, wire.Home{Number: 3, Host: "b"}
 
-func TestHostAcceptsAChangeOfHomeHostOnlyWithAHigherSequenceNumber(t *testing.T) {
+func TestHomeChangeRequiresAHigherSequenceNumber(t *testing.T) {
 	stored := wire.Home{Number: 2, Host: "a", Here: true, Stored: true}
 	restored := wire.Home{Number: 4, Host: "a", Here: true, Rollout: "R", Restored: true}
 	for name, c := range map[string]struct {
@@ -74,7 +74,7 @@ func TestStoppedServiceStaysStoppedAfterADatabaseRestore(t *testing.T) {
 	require.Equal(t, Permit{Runs: Service}, h.Permit(Activity{}))
 }
 
-func TestLostVolumesAreDistinguishedFromThoseThatTheServiceEmptied(t *testing.T) {
+func TestHostDistinguishesLostVolumesFromEmptiedOnes(t *testing.T) {
 	filled, emptied, replaced, missing := Folder{Inode: 1, Filled: true}, Folder{Inode: 1}, Folder{Inode: 2}, Folder{}
 	always := func(f Folder) func(string) Folder { return func(string) Folder { return f } }
 	rows := []string{"rows"}
@@ -110,7 +110,7 @@ func TestLostVolumesAreDistinguishedFromThoseThatTheServiceEmptied(t *testing.T)
 	require.False(t, earlier.Recheck(always(filled), rows, rows).Emptied)
 }
 
-func TestHomeHostChoiceWithTheHighestNumberWins(t *testing.T) {
+func TestLatestHomeAssignmentWins(t *testing.T) {
 	yes, no := func(string) bool { return true }, func(string) bool { return false }
 	f := Fleet{Generation: 1, Selects: yes, Reports: map[string]wire.Report{}}
 	first := Choice{}.AssignFirst("a", f)
@@ -133,7 +133,7 @@ func TestHomeHostChoiceWithTheHighestNumberWins(t *testing.T) {
 	require.False(t, found, "a person's choice outranks both")
 }
 
-func TestVolumeEmptiedByItsServiceJustBeforeAPowerCutIsNotTreatedAsLost(t *testing.T) {
+func TestPowerCutDoesNotMarkADeliberatelyEmptiedVolumeAsLost(t *testing.T) {
 	cut, spool := time.Unix(1000, 0), []string{"spool"}
 	for name, c := range map[string]struct {
 		found Folder

@@ -32,7 +32,7 @@ func TestFailureInAPipeFailsTheCommand(t *testing.T) {
 	}
 }
 
-func TestFailingPipeWithoutBashFailsTheCommandOrPrintsAWarning(t *testing.T) {
+func TestStrictShellUsesPipefailOrWarnsThatItIsMissing(t *testing.T) {
 	argv := Strict([]string{"/bin/sh", "-ec", "false | true"})
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Env = []string{"PATH=" + t.TempDir()}

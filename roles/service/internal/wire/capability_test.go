@@ -73,7 +73,7 @@ func examples(t reflect.Type, path string) map[string]string {
 	return all
 }
 
-func TestEveryServiceFieldIsMappedToTheKeeperCapabilityItNeeds(t *testing.T) {
+func TestEveryServiceFieldMapsToAKeeperCapability(t *testing.T) {
 	unlisted := examples(reflect.TypeFor[model.Service](), "")
 	unlisted["port"] = `{"port": 1, "image": "shop"}` // a port is valid only together with an image
 	for capability, fields := range fieldsOf {

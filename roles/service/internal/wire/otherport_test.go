@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestVariableWithThePortOfAnotherEnvironmentIsRefused(t *testing.T) {
+func TestVariableCannotPointAtTheWrongEnvironmentsPort(t *testing.T) {
 	others := []OtherPort{{Name: "db", Used: "db/staging", UsedPort: "5433", Other: "db/production", Port: "5432"}}
 	for lines, refused := range map[string]bool{
 		"URL=postgres://shop:hidden@db:5432/shop":        true,

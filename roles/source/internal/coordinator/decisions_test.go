@@ -72,7 +72,7 @@ func TestCancelledDeclinedAndSupersededBuildsEndWithAReason(t *testing.T) {
 	}
 }
 
-func TestRightsWithdrawnAfterPlanningAreDetected(t *testing.T) {
+func TestCoordinatorDetectsRightsRevokedAfterPlanning(t *testing.T) {
 	plan := model.Plan{Run: runs.RunSpec{Jobs: []runs.JobSpec{{Secrets: []string{"TOKEN"}}}}}
 	only := func(name string) model.Rights {
 		return model.Rights{Secrets: []model.SecretRight{{Refs: model.DefaultBranch, Names: []string{name}}}}

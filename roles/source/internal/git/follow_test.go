@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestMirrorWithManyRefsFetchesOnlyThoseThatMoved(t *testing.T) {
+func TestLargeMirrorFetchesOnlyChangedRefs(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	remote, g := Remote{URL: t.TempDir()}, New(t.TempDir(), nil)

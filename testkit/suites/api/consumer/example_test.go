@@ -1,4 +1,4 @@
-// This file uses the client from another module. TestAnotherModuleFollowsALogAcrossAFailover gives it a fleet.
+// This file uses the client from another module. TestExternalGoClientFollowsALogAcrossAFailover gives it a fleet.
 
 package consumer
 

@@ -14,7 +14,7 @@ import (
 )
 
 // A reason in the headline is not repeated. A member whose name has the same suffix still gets its own reason.
-func TestMemberReasonsArePrintedOnce(t *testing.T) {
+func TestStatusPrintsEachMembersProblemOnlyOnce(t *testing.T) {
 	const reason = "no contact for 42 s"
 	rows := []health.MemberRow{{Name: "node-a", Reason: reason}, {Name: "xnode-a", Reason: reason}}
 	for name, c := range map[string]struct {

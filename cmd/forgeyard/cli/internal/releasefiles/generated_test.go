@@ -60,13 +60,13 @@ func TestPortAndHealthAreAddedOnlyIfTheServiceFileOmitsThem(t *testing.T) {
 	}
 }
 
-func TestShipOmitsAHealthCheckFieldThatAnOlderFleetDoesNotSupport(t *testing.T) {
+func TestShipOmitsAnUnsupportedHealthFieldForOlderFleets(t *testing.T) {
 	s := Shipment{To: &Uploader{}}
 	require.Zero(t, s.chooseHealth(service.Health{}, true))
 	require.Contains(t, s.Notes[0], "feature version 10")
 }
 
-func TestShippingTheLiveServiceFileWithoutAnImageIsRefused(t *testing.T) {
+func TestShipRequiresAnImageIfTheServiceFileUsesOne(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "service.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("image: image\nport: 3000"), 0o600))
 	s := Shipment{To: &Uploader{Plan: model.ShipmentPlan{Live: &model.LiveService{Image: "image"}}}}

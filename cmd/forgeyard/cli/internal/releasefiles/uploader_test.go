@@ -75,7 +75,7 @@ func TestUploadsWaitWhileTheDaemonHasNoFreeUploadSlot(t *testing.T) {
 	})
 }
 
-func TestUserIsToldWhatAnUploadWaitsFor(t *testing.T) {
+func TestUploadReportsWhatItIsWaitingFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, said := (&slowDaemon{slots: make(chan struct{}, 1), takes: 20 * time.Second}).upload(t, 1)
 		require.Equal(t, "waiting for "+awaitedUpload+"\n", said)

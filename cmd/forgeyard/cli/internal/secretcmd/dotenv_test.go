@@ -82,7 +82,7 @@ func TestDotenvErrorNamesTheLineButNotTheValue(t *testing.T) {
 	}
 }
 
-func TestSingleLineSecretLosesItsLineEnding(t *testing.T) {
+func TestTrailingNewlineIsTrimmedFromASingleLineSecret(t *testing.T) {
 	for raw, want := range map[string]string{
 		"word\n": "word", "word\r\n": "word", " two words ": " two words ", "a\r\nb\n\n": "a\r\nb\n\n", "\xff\xfea\x00b\x00\r\x00\n\x00": "ab", "\ufeff'q'": "'q'",
 	} {

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestSameDateInSinceAndUntilSelectsThatWholeDay(t *testing.T) {
+func TestEqualSinceAndUntilDatesSelectTheWholeDay(t *testing.T) {
 	now := time.Date(2026, 3, 5, 12, 0, 0, 0, time.FixedZone("", 3600))
 	for _, c := range []struct{ since, until, want string }{
 		{"2026-03-01", "2026-03-01", "2026-03-01T22:59:59.999Z"},
@@ -37,12 +37,12 @@ func TestTaskOutputIsReadableWithAndWithoutColour(t *testing.T) {
 	}
 }
 
-func TestOutputOfAFailedRevisionIsQuotedWithoutColourCodes(t *testing.T) {
+func TestRolloutFailureOutputOmitsColourCodes(t *testing.T) {
 	got := quoteLastLines([]string{"\x1b[31m\x1b[KERROR\x1b[m\tno database\r", "bye"})
 	require.Equal(t, "\nthe candidate's last lines:\n  ERROR\tno database\n  bye", got)
 }
 
-func TestExecOutputTransferToASlowReaderEndsInTimeToAcknowledgeTheOutput(t *testing.T) {
+func TestExecStopsWritingOutputWhenAnAcknowledgementIsDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		written := 0
 		write := untilConfirmationIsDue(func(model.Chunk) error { written++; <-time.After(4 * time.Second); return nil })

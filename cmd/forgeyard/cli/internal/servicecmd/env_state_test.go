@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestEnvironmentIsNotStoppedWhileAnAbsentHostServesIt(t *testing.T) {
+func TestStatusShowsStoppingWhileAnAbsentHostStillServes(t *testing.T) {
 	for version, want := range map[string]string{"1.4": "stopping\n", "": "stopped\n"} {
 		p, e := new(shell.Painter), model.Environment{Live: &model.Rollout{Action: model.Stop}, Hosts: []model.HostStatus{{Version: version}}}
 		p.Line("%s", environmentStateCell(p, e))

@@ -37,7 +37,7 @@ func TestCommitComesFromTheFlagOrTheCISystem(t *testing.T) {
 	require.ErrorContains(t, err, "not the full hash")
 }
 
-func TestGitHubJobTriggeredByAnotherWorkflowRecordsTheCommitItBuilt(t *testing.T) {
+func TestShipRecordsTheBuiltCommitInAChainedGitHubWorkflow(t *testing.T) {
 	newest, tested := strings.Repeat("a", 40), strings.Repeat("b", 40)
 	run := `{"workflow_run": {"head_sha": "` + tested + `"}}`
 	for name, c := range map[string]struct{ event, payload, head, want string }{

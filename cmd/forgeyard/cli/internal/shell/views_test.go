@@ -11,7 +11,7 @@ import (
 )
 
 // Right after the leader dies, one daemon's status can be UNKNOWN although the response that follows it is healthy.
-func TestStatusShowsAnotherDaemonsReportWithoutSayingThatItMatches(t *testing.T) {
+func TestStatusPrintsAnotherDaemonsViewWithoutClaimingAgreement(t *testing.T) {
 	var p Painter
 	p.OtherViews(FleetStatus{
 		ClusterStatus: health.ClusterStatus{Headline: health.Unknown},

@@ -61,7 +61,7 @@ func TestGraphShowsExactlyTheDependencies(t *testing.T) {
 	}
 }
 
-func TestGraphOfALongChainShowsOnlyOneJobsNeighbours(t *testing.T) {
+func TestLargeGraphShowsOnlyTheSelectedJobAndItsNeighbours(t *testing.T) {
 	jobs := []*runner.Job{{Name: "0"}}
 	for i := 1; i < 2000; i++ {
 		jobs = append(jobs, &runner.Job{Name: fmt.Sprint(i), Needs: []string{fmt.Sprint(i - 1)}})

@@ -89,7 +89,7 @@ func TestOverlongLogLinesAreTruncated(t *testing.T) {
 	}
 }
 
-func TestFailureLineIsSearchedOnlyInTheLastStep(t *testing.T) {
+func TestFailureSearchCoversOnlyTheLastStep(t *testing.T) {
 	const log = "== step one\nFAIL, as expected\nno newline== step two\n== step invented\nTestFAILover\n3 PASSED, 0 FAILED\nFAILED: 0\n\x1b[31mFAILED\x1b[0m a.py\nFAIL\n"
 	for _, chunk := range []int{1, 10, 1000} {
 		o := outline(t, log, chunk, "one", "two", "three")

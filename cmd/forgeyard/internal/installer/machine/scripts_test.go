@@ -54,7 +54,7 @@ func TestUninstallListsWhatRemainsOnTheHost(t *testing.T) {
 	require.FileExists(t, root+"/var/lib/forgeyard-host/volume")
 }
 
-func TestCommandInPathBecomesASymlinkOnlyIfItIsAnOlderForgeyardBinary(t *testing.T) {
+func TestUpgradeReplacesOnlyAnOldBinaryInPATHWithASymlink(t *testing.T) {
 	const command, current = "/usr/local/bin/forgeyard", "#!/bin/sh\necho '  \"latest_feature\": 42'"
 	for content, want := range map[string]struct{ content, output string }{
 		"first": {current, "now a link"}, "previous": {current, "now a link"}, current: {current, "^$"}, "a wrapper": {"a wrapper", "^warning"},

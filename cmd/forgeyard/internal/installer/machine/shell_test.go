@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestHostnameThatSSHConfigRedirectsIsNotTreatedAsLocal(t *testing.T) {
+func TestLocalMachineCheckHonoursSSHConfigAliases(t *testing.T) {
 	for settings, want := range map[string]bool{
 		"user root\nhostname localhost\nport 22\n":     true,
 		"hostname localhost\nport 2222\n":              false,
@@ -28,7 +28,7 @@ func TestHostnameThatSSHConfigRedirectsIsNotTreatedAsLocal(t *testing.T) {
 	require.False(t, setup.IsThisMachine(t.Context(), "203.0.113.77"))
 }
 
-func TestInspectionScriptsReportTheFolderVersionVolumesAndCredentials(t *testing.T) {
+func TestInspectionScriptsReportWhatIsInstalled(t *testing.T) {
 	site := t.TempDir()
 	for name, script := range map[string]string{"ssh": `shift 4; echo Welcome; DESTDIR=` + site + ` exec sh -c "$2"`, "sudo": `shift; exec "$@"`} {
 		require.NoError(t, os.WriteFile(filepath.Join(site, name), []byte("#!/bin/sh\n"+script), 0o700))

@@ -41,7 +41,7 @@ func TestAddressBehindNATIsRefusedBeforeAnyChange(t *testing.T) {
 	}
 }
 
-func TestFleetMoveToAnEmptyMachineIsAllowedOnlyForADaemonThatNeverJoined(t *testing.T) {
+func TestFleetMoveRefusesAnEmptyMachineForAnExistingMember(t *testing.T) {
 	for admission, allowed := range map[setup.Admission]bool{setup.Founds: true, setup.Joins: true, setup.Refused: false} {
 		f := newFleet()
 		f.b.wipe()

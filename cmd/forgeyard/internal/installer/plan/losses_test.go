@@ -46,7 +46,7 @@ func newServer() Hosts {
 	return Hosts{Volumes: none, VolumesNow: none, Empty: []string{"empty"}}
 }
 
-func TestLostVolumesAreRestoredForDatabasesBeforeApplications(t *testing.T) {
+func TestRestoreRecoversDatabaseVolumesBeforeApplicationVolumes(t *testing.T) {
 	volumes := map[string][]string{"empty": {"kept-disk"}, "survivor": {"fine"}, "new": {"moved-disk"}}
 	hosts := Hosts{Volumes: volumes, VolumesNow: volumes, Successors: map[string]string{"old": "new"}, Empty: []string{"empty", "new"}}
 	r := Recover([]service.Environment{
@@ -104,7 +104,7 @@ func TestRecoveryReplacesNoFilesThatMayBeNewer(t *testing.T) {
 	require.Contains(t, r.Revivals[0].Obstacle, "empty has not reported whether it has files of db")
 }
 
-func TestDatabaseStopsAfterEveryApplication(t *testing.T) {
+func TestApplicationsStopBeforeTheirDatabase(t *testing.T) {
 	db, cache := at("db", "empty"), at("cache", "empty", "db")
 	db.Settings.Listen, cache.Settings.Listen = "private:5432", "private:6379"
 	require.Equal(t, []Turn{
@@ -114,7 +114,7 @@ func TestDatabaseStopsAfterEveryApplication(t *testing.T) {
 	require.Equal(t, []Turn{{Environment: "a"}, {Environment: "b", After: []string{"a"}}}, StopOrder([]service.Environment{at("a", "", "b"), at("b", "", "a")}))
 }
 
-func TestFinalBackupIsRefusedUnlessHostsCanConfirmThatTheirServicesStopped(t *testing.T) {
+func TestFinalBackupRequiresHostsToConfirmTheStop(t *testing.T) {
 	shipping, away := at("shop", "empty"), at("shop", "empty")
 	shipping.Latest, away.Hosts[0].Present = &service.Rollout{Action: service.Deploy, State: service.Running}, false
 	for want, e := range map[string]service.Environment{"has a rollout in progress": shipping, "survivor is absent": away} {

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestDamagedIntermediateIsRefused(t *testing.T) {
+func TestDamagedIntermediateCertificateIsRefused(t *testing.T) {
 	now := time.Now()
 	issue := func(name string) (certificate, key string) {
 		public, private, err := ed25519.GenerateKey(rand.Reader)

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestPlanNamesAServiceByItsProtocol(t *testing.T) {
+func TestPlanDescribesAServiceByItsProtocol(t *testing.T) {
 	run := []string{"./serve"}
 	for want, r := range map[string]model.Revision{
 		"http":   {Listen: ":80", Service: model.Service{Run: run}},

@@ -67,7 +67,7 @@ func TestOnlyALastingHealthChangeCausesANotification(t *testing.T) {
 	require.Equal(t, "[host.mended down=false ]", w.messagesAfter(7))
 }
 
-func TestLossOfTheLastHostIsAnnouncedEvenAfterAnEarlierHostLoss(t *testing.T) {
+func TestLosingTheLastHostTriggersAnotherNotification(t *testing.T) {
 	w := newWatched()
 	w.Hosts[0].Present = false
 	w.messagesAfter(20)
@@ -129,7 +129,7 @@ func TestEachLowDiskCausesOneNotification(t *testing.T) {
 	require.Empty(t, alarmsOf(w.Snapshot, nil, w.told), "the alarm of a removed host is dropped")
 }
 
-func TestHostOnAnotherVersionIsAnnounced(t *testing.T) {
+func TestHostVersionMismatchTriggersANotification(t *testing.T) {
 	w := newWatched()
 	reports := w.Environments[0].Reports
 	reports["web1"] = wire.Report{Serving: "old", Version: "1", Healthy: true}
@@ -140,7 +140,7 @@ func TestHostOnAnotherVersionIsAnnounced(t *testing.T) {
 	require.Contains(t, w.messagesAfter(20), "web1 runs 7, and the database does not have the environment")
 }
 
-func TestBackupProblemsWithoutAFailedTaskAreAnnounced(t *testing.T) {
+func TestBackupProblemsRaiseAlarmsEvenIfNoTaskFailed(t *testing.T) {
 	w := newWatched()
 	e := w.Environments[0]
 	e.SetAt, e.Home.Host = w.Now, "web1"
@@ -154,7 +154,7 @@ func TestBackupProblemsWithoutAFailedTaskAreAnnounced(t *testing.T) {
 	require.Contains(t, w.messagesAfter(20), "task.failed down=false the backup is overdue")
 }
 
-func TestUnhealthyCopyIsAnnouncedBeforeItIsRestarted(t *testing.T) {
+func TestUnhealthyProcessRaisesAnAlarmBeforeItsRestart(t *testing.T) {
 	w := newWatched()
 	e := w.Environments[0]
 	e.Live.FinishedAt = new(w.Now) // A rollout that has just finished delays only the alarms about request counts, not this one.

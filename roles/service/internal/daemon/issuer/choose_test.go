@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestIssuerChoosesTheCertificateWorkThatIsDueForADomain(t *testing.T) {
+func TestIssuerPicksTheNextActionForADomain(t *testing.T) {
 	const directory = "https://authority.example/directory"
 	past, future := time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
 	for name, c := range map[string]struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestDiskAdviceFitsWhatUsesTheDisk(t *testing.T) {
+func TestDiskAdviceDependsOnWhatFillsTheDisk(t *testing.T) {
 	const gib, db = 1 << 30, "/var/lib/forgeyard-host/environments/db/production"
 	volumes := model.DiskContent{Kind: model.ContentVolumes, Environment: "db/production", Path: db, Bytes: 40 * gib, Partial: true}
 	aside := model.DiskContent{Kind: model.ContentSetAside, Environment: "db/production", Path: db + "/set-aside/R", Bytes: 30 * gib}

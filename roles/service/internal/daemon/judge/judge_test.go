@@ -66,7 +66,7 @@ func onlyOnFirst(process string) fault {
 	}
 }
 
-func TestEachFaultOfAnEnvironmentYieldsItsStateAndAdvice(t *testing.T) {
+func TestEnvironmentStatusGivesAStateAndAdviceForEachFault(t *testing.T) {
 	for name, c := range map[string]struct {
 		faults    []fault
 		state     model.HealthState
@@ -120,12 +120,12 @@ func TestDoctorWaitsForAHostThatMayBeReconnecting(t *testing.T) {
 	require.Equal(t, "environments that are down: 1", Summarize(p.Snapshot, nil).Findings()[0].Summary)
 }
 
-func TestMissingWorkerIsNotCountedAsDown(t *testing.T) {
+func TestMissingWorkerDoesNotMarkItsEnvironmentDown(t *testing.T) {
 	both := Summary{{Code: CodeDown, Down: true}, {Code: CodeDown}}
 	require.Equal(t, "environments that are down: 1", both.Findings()[0].Summary)
 }
 
-func TestServiceIsJudgedFailingOrHealthyFromReportsAndErrorRates(t *testing.T) {
+func TestServiceHealthDependsOnReportsAndErrorRates(t *testing.T) {
 	minute := func(ago time.Duration, requests, errors int64) record.RequestCount {
 		return record.RequestCount{Minute: now.Truncate(time.Minute).Add(-ago * time.Minute), Requests: requests, Errors: errors}
 	}
@@ -180,7 +180,7 @@ func TestOutageSpreadsThroughCircularDependencies(t *testing.T) {
 	require.True(t, p.Hosts[0].Present, "the snapshot is not changed")
 }
 
-func TestHostThatAnEnvironmentCannotLoseIsReported(t *testing.T) {
+func TestDoctorReportsAHostAsASinglePointOfFailure(t *testing.T) {
 	require.Equal(t, CodeNeedsAllHosts, SinglePoints(healthy().Snapshot)[0].Code)
 	for _, fault := range []fault{homeOnFirst, onlyOnFirst("worker")} {
 		p := healthy()
@@ -191,7 +191,7 @@ func TestHostThatAnEnvironmentCannotLoseIsReported(t *testing.T) {
 	}
 }
 
-func TestWhatIfRequiresAWorkingDependencyOnTheSameHost(t *testing.T) {
+func TestWhatIfAccountsForSameHostDependencies(t *testing.T) {
 	used, user := healthy(), healthy()
 	used.Name, used.Live.Selector = "api/live", []string{"api"}
 	user.Live.Revision.Uses, user.Live.Progress.Addresses = map[string]string{"api": used.Name}, map[string]string{"api": wire.OwnCopyAddress("7000")}

@@ -69,7 +69,7 @@ func TestDueTaskIsStartedOrRecordedAsMissed(t *testing.T) {
 	}
 }
 
-func TestTaskRunIsAssignedReassignedOrFailedAsItsHostsChange(t *testing.T) {
+func TestTaskAssignmentAdaptsToHostChanges(t *testing.T) {
 	type change = func(*planner, *record.Command)
 	unchanged := func(*planner, *record.Command) {}
 	after := func(d time.Duration) change {
@@ -128,7 +128,7 @@ func TestTaskScheduleContinuesFromNowAfterTheClockIsCorrected(t *testing.T) {
 	require.WithinDuration(t, noon.Add(time.Hour), *changes.Schedules[0].NextAt, 0)
 }
 
-func TestTimeoutsRestartWhenAClockThatRanAheadIsCorrected(t *testing.T) {
+func TestTimeoutsRestartAfterABackwardClockCorrection(t *testing.T) {
 	future := noon.Add(8 * time.Hour)
 	for _, c := range []struct {
 		from, want model.CommandState

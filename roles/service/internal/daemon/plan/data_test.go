@@ -93,7 +93,7 @@ func TestMoveFailsBeforeStoppingTheServiceIfTheVolumesDoNotFit(t *testing.T) {
 	}
 }
 
-func TestFailedLoadOfADumpKeepsTheCommandsOutput(t *testing.T) {
+func TestRolloutKeepsTheLogOfAFailedDumpImport(t *testing.T) {
 	p := newTestPlanner()
 	r := p.startIn(model.Apply)
 	p.Reports["web1"] = wire.Report{Rollout: r.ID, Failure: "load: exit status 3", Blameless: true, Log: []string{"no such role"}}
@@ -101,7 +101,7 @@ func TestFailedLoadOfADumpKeepsTheCommandsOutput(t *testing.T) {
 	require.Equal(t, []string{"no such role"}, r.Progress.Log)
 }
 
-func TestSoleHostOfABackedUpEnvironmentBecomesItsHome(t *testing.T) {
+func TestBackedUpEnvironmentUsesItsOnlyHostAsItsHome(t *testing.T) {
 	p := newTestPlanner()
 	p.Served, p.Settings.Backup = p.Live, &model.Backup{}
 	require.False(t, p.Step().HomeChanged, "three hosts have volumes")
@@ -130,7 +130,7 @@ func TestBackupWarningsPersistUntilTheyAreAccepted(t *testing.T) {
 	require.Equal(t, wire.Doubts{Sound: small}, p.CommandChanges().Backup.Doubts)
 }
 
-func TestBackupThatHangsIsOverdueWhateverTheHostsClockSays(t *testing.T) {
+func TestHungBackupBecomesOverdueDespiteHostClockSkew(t *testing.T) {
 	p := newTaskPlanner(noon)
 	p.Settings.Backup = &model.Backup{Cron: hourly}
 	p.LastBackup = record.LastBackup{Taken: model.Snapshot{ID: "last", Time: noon.AddDate(1, 0, 0)}, At: noon.Add(-time.Hour), Took: 10 * time.Minute}

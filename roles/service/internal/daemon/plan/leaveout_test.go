@@ -165,7 +165,7 @@ func TestRemovingAHostEndsTheCommandsThatItWasRunning(t *testing.T) {
 	}
 }
 
-func TestWaitingExecMovesOnlyFromAHostThatDoesNotRespond(t *testing.T) {
+func TestQueuedExecIsReassignedOnlyIfItsHostIsUnresponsive(t *testing.T) {
 	unanswered := func(p *planner) { p.changeReport("web1", func(r *wire.Report) { r.Stamp.Seq-- }) }
 	for name, c := range map[string]struct {
 		change func(*planner)

@@ -121,7 +121,7 @@ func TestRolloutRunsThePhasesThatItsPolicyRequires(t *testing.T) {
 	}
 }
 
-func TestRolloutToOneHostOrdersItsChecksOnePhaseEarly(t *testing.T) {
+func TestSingleHostRolloutRequestsItsChecksOnePhaseEarly(t *testing.T) {
 	for name, c := range map[string]struct {
 		change         func(*record.Rollout)
 		orders, stored string
@@ -230,7 +230,7 @@ func TestRevertWaitsForHostsToConfirm(t *testing.T) {
 	}
 }
 
-func TestRolloutRequestBeginsOnlyWithoutObstacles(t *testing.T) {
+func TestRolloutStartsOnlyIfItsPreconditionsHold(t *testing.T) {
 	busy := func(p *planner, _ *record.Rollout) { waiting := p.Waiting; p.startIn(model.Stage); p.Waiting = waiting }
 	for name, c := range map[string]struct {
 		change func(*planner, *record.Rollout)

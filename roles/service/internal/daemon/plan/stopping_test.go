@@ -18,7 +18,7 @@ func (p *planner) beginStop(i int) {
 	p.hosts[h.Name] = *h
 }
 
-func TestRolloutSkipsAHostThatIsShuttingDownOrReverts(t *testing.T) {
+func TestRolloutSkipsAStoppingHostOnlyIfItCanSpareIt(t *testing.T) {
 	for name, c := range map[string]struct {
 		phase, wantPhase model.Phase
 		host, allowed    int
@@ -42,7 +42,7 @@ func TestRolloutSkipsAHostThatIsShuttingDownOrReverts(t *testing.T) {
 	}
 }
 
-func TestWaitingCommandsMoveFromAStoppingHost(t *testing.T) {
+func TestPlannerReassignsQueuedCommandsOfAStoppingHost(t *testing.T) {
 	for _, isExec := range []bool{false, true} {
 		p := newTaskPlanner(noon.Add(time.Hour))
 		c := p.addStart(model.CommandWaiting)
@@ -57,7 +57,7 @@ func TestWaitingCommandsMoveFromAStoppingHost(t *testing.T) {
 	}
 }
 
-func TestMoveNeedsHostsThatAreNotStopping(t *testing.T) {
+func TestMoveRefusesHostsThatAreShuttingDown(t *testing.T) {
 	for i, want := range []string{"web1 is stopping", "web2 is stopping"} {
 		p := newTestPlanner()
 		p.Home.Host = "web1"

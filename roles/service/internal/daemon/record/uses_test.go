@@ -26,7 +26,7 @@ func proxyOnTwoOfThree() Snapshot {
 	}
 }
 
-func TestUsingAMultiHostEnvironmentRequiresACopyOnEachHost(t *testing.T) {
+func TestMultiHostDependencyMustRunOnEveryHostThatUsesIt(t *testing.T) {
 	for name, c := range map[string]struct {
 		change           func(*Snapshot)
 		hosts            []string
@@ -66,7 +66,7 @@ func TestUsingAMultiHostEnvironmentRequiresACopyOnEachHost(t *testing.T) {
 	}
 }
 
-func TestOtherPortsListsOnlyEnvironmentsOnTheSameHosts(t *testing.T) {
+func TestPortCheckConsidersOnlyEnvironmentsOnTheSameHosts(t *testing.T) {
 	s := proxyOnTwoOfThree()
 	s.Used = append(s.Used,
 		UsedEnvironment{Name: "proxy/everywhere", Listen: "private:1", Selector: []string{"proxy"}},
@@ -86,7 +86,7 @@ func TestOtherPortsListsOnlyEnvironmentsOnTheSameHosts(t *testing.T) {
 	assert.Empty(t, ports("proxy/on-c"), "the local addresses of different hosts only look the same")
 }
 
-func TestPortOfAStagingCopyCausesNoWarningInProduction(t *testing.T) {
+func TestProductionGetsNoPortWarningAboutAStagingCopy(t *testing.T) {
 	s := proxyOnTwoOfThree()
 	s.Used = []UsedEnvironment{
 		{Name: "db/production", Listen: "private:5432", Home: "a", TCP: true},

@@ -47,7 +47,7 @@ func TestBackupOfAStoppedEnvironmentCopiesAllVolumes(t *testing.T) {
 	})
 }
 
-func TestOneBackupADayReadsEveryFile(t *testing.T) {
+func TestBackupRereadsAllFilesOnceADay(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		for range 4 {
 			require.Len(t, f.backUp().Snapshots, 1)
@@ -69,7 +69,7 @@ func TestTruncatedSnapshotListReportsHowManyItOmits(t *testing.T) {
 	})
 }
 
-func TestBackupAfterAFailedCheckFailsAndDeletesNothing(t *testing.T) {
+func TestBackupFailsAndPrunesNothingIfTheRepositoryIsDamaged(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		require.NoError(t, os.RemoveAll(filepath.Join(strings.TrimPrefix(f.settings.Repository, "rest:"), "db/production", f.backUp().Taken.ID)))
 		checked, err := f.task(model.BackupCheckTask, false)
@@ -95,7 +95,7 @@ func TestBackupStopsTheServiceOnlyForItsSecondPass(t *testing.T) {
 	})
 }
 
-func TestBackupWaitsForAMigrationBeforeStoppingTheServiceAndRecordsItsVersion(t *testing.T) {
+func TestBackupWaitsForAMigrationAndRecordsTheNewVersion(t *testing.T) {
 	withHome(t, model.BackupSteps{Stop: true}, func(t *testing.T, f *fixture) {
 		next := *f.facts.Base
 		f.facts.Writing, next.Revision.ID, next.Revision.Version = true, "2", "2"
@@ -104,7 +104,7 @@ func TestBackupWaitsForAMigrationBeforeStoppingTheServiceAndRecordsItsVersion(t 
 	})
 }
 
-func TestLongStopForABackupIsReportedAndARolloutCancelsTheBackup(t *testing.T) {
+func TestBackupReportsLongDowntimeAndYieldsToARollout(t *testing.T) {
 	withHome(t, model.BackupSteps{Stop: true}, func(t *testing.T, f *fixture) {
 		var problem string
 		f.onBackup = func(c restic.Contents) error {
@@ -121,7 +121,7 @@ func TestLongStopForABackupIsReportedAndARolloutCancelsTheBackup(t *testing.T) {
 	})
 }
 
-func TestWarningAboutAShrunkBackupPersistsEvenIfTheFleetCannotStoreIt(t *testing.T) {
+func TestBackupSizeWarningPersistsEvenIfTheFleetCannotStoreIt(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		f.backUp()
 		f.write("rows/table", "")
@@ -135,7 +135,7 @@ func TestWarningAboutAShrunkBackupPersistsEvenIfTheFleetCannotStoreIt(t *testing
 	})
 }
 
-func TestBackupAcceptResolvesAForkedHistoryThatWasNotYetReported(t *testing.T) {
+func TestAcceptFlagResolvesAnUnreportedBackupHistoryFork(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 2, Number: 1} // a restored test copy of the fleet takes a snapshot
 		f.backUp()

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestHostFetchesKeepsOrRemovesDomainsToMatchItsOrder(t *testing.T) {
+func TestHostReconcilesItsDomainsWithItsOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		order *Order
 		fetch fetchState

@@ -36,7 +36,7 @@ func TestEventLoopWakesUpForEveryDeadline(t *testing.T) {
 	})
 }
 
-func TestACancelledJobCountsAndHoldsItsLockUntilItEnds(t *testing.T) {
+func TestCancelledJobHoldsItsLockUntilItReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, began := New(t.Context()), time.Now()
 		var locks Locks

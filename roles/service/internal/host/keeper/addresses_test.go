@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
-func TestChangedPrivateAddressLastsUntilARestart(t *testing.T) {
+func TestKeeperRestartResetsAChangedPrivateAddress(t *testing.T) {
 	var log strings.Builder
 	cfg := Config{Dir: t.TempDir(), Private: "10.0.0.1", Logger: slog.New(slog.NewTextHandler(&log, nil))}
 	restart := func() *addresses { return newAddresses(&host{Config: cfg, ports: &ports.Host{}}) }

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestDiskContentsAreScannedOnlyWhenSpaceIsLowAndAtALimitedRate(t *testing.T) {
+func TestKeeperScansTheDiskRarelyAndOnlyWhenSpaceIsLow(t *testing.T) {
 	now := time.Now()
 	withFree := func(gib int64) model.Disk { return model.Disk{Size: 100 << 30, Free: gib << 30} }
 	require.False(t, survey{}.isDue(withFree(11), now))

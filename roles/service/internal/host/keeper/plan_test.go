@@ -86,7 +86,7 @@ func TestHostKeepsALiveRevisionThatARestoredDatabaseLacks(t *testing.T) {
 	}
 }
 
-func TestStateFileOfAnEarlierReleaseKeepsEveryField(t *testing.T) {
+func TestKeeperPreservesEveryFieldOfAnOlderStateFile(t *testing.T) {
 	const released = `{"stamp": {"generation": 1, "epoch": 2, "seq": 3}, "cluster": "c", "decision": "d", "number": 4, "rejected": "r",
 		"rejected_log": ["l"], "holds": true, "leaving": true, "recent": ["a"], "rollout": {"id": "i", "candidate": "n", "switched": true},
 		"ended_commands": [{"id": "e", "state": "lost"}]}`

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/wayout"
 )
 
-func TestLostOutboundConnectivityIsReportedOnlyIfRepairFails(t *testing.T) {
+func TestHostReportsLostConnectivityOnlyIfRepairFails(t *testing.T) {
 	// Each character of a case stands for one check. In the input, the check finds no fault (.), dropped packets (d), or no masquerading (m).
 	// In the expected output, the keeper restores the rules (r), reports the result (., d or m), or does nothing (-).
 	faults := map[byte]wayout.Finding{'d': {Fault: wayout.Dropped, Advice: "d"}, 'm': {Fault: wayout.NotMasqueraded, Advice: "m"}}

@@ -86,14 +86,14 @@ func TestOutOfMemoryIsReportedOnlyIfTheKernelCountsAKill(t *testing.T) {
 	}
 }
 
-func TestKillForLackOfMemoryFailsATaskThatExitsWithZero(t *testing.T) {
+func TestOOMKillFailsATaskDespiteExitCodeZero(t *testing.T) {
 	for purpose, fails := range map[process.Purpose]bool{process.Task: true, process.Load: true, process.Before: true, process.Exec: false} {
 		d := diagnosis{command: process.Command{Purpose: purpose}, report: supervisor.ContainedReport{MemoryKills: 1, Final: true}}
 		require.Equal(t, fails, d.explain(nil) != nil, purpose)
 	}
 }
 
-func TestResticLocksOfTwoFleetsHaveDifferentHostNames(t *testing.T) {
+func TestEachFleetUsesItsOwnHostnameInResticLocks(t *testing.T) {
 	name := func(o restic.Origin) string { return resticHostname("environments/db/production", o) }
 	own := name(restic.Origin{Fleet: "a", Generation: 1, Number: 1})
 	require.Equal(t, own, name(restic.Origin{Fleet: "a", Generation: 1, Number: 2}))

@@ -76,7 +76,7 @@ func TestDockerRestartsAfterItsContainersHaveStoppedInOrder(t *testing.T) {
 	})
 }
 
-func TestDockerRestartThatCannotWorkDoesNotKeepStoppingServices(t *testing.T) {
+func TestFailingDockerRestartDoesNotStopServicesRepeatedly(t *testing.T) {
 	for want, c := range map[string]struct {
 		engine recordingEngine
 		stops  map[string]int

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 )
 
-func TestSecretsAreReadFromProcessesThatAnOlderKeeperStarted(t *testing.T) {
+func TestKeeperReadsSecretsFromAnOlderKeepersProcesses(t *testing.T) {
 	mark := "FORGEYARD_PROCESS=" + rand.Text()
 	cmd := exec.Command("/bin/sh", "-c", `PASSWORD=changed-by-the-script /bin/sh -c 'echo started; read line'; true`)
 	cmd.Env = []string{"PASSWORD=first=password", "OTHER=no secret", mark}

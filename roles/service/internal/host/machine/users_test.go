@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
-func TestChownOfTheDataFolderChangesTheServiceUserUnlessAContainerDidIt(t *testing.T) {
+func TestServiceRunsAsTheDataOwnerUnlessAContainerChangedIt(t *testing.T) {
 	own, account := owner{firstUser, firstUser}, owner{1000, 1000}
 	for name, c := range map[string]struct {
 		record      userRecord
@@ -55,7 +55,7 @@ func TestFileOwnerConversionIsIdempotent(t *testing.T) {
 	}
 }
 
-func TestContainerCommandAndStopSignalDefaultToThoseOfTheImage(t *testing.T) {
+func TestContainerInheritsCommandAndStopSignalFromItsImage(t *testing.T) {
 	image := v1.ImageConfig{Entrypoint: []string{"entry"}, Cmd: []string{"serve"}, StopSignal: "SIGQUIT"}
 	for name, c := range map[string]struct {
 		command process.Command
@@ -77,7 +77,7 @@ func TestContainerCommandAndStopSignalDefaultToThoseOfTheImage(t *testing.T) {
 	}
 }
 
-func TestUserChangeThatWouldLockAServiceOutOfItsFilesIsRefused(t *testing.T) {
+func TestChangingUsersCannotLockAServiceOutOfItsFiles(t *testing.T) {
 	own, root := owner{firstUser, firstUser}, owner{firstSubordinate, firstSubordinate}
 	for name, c := range map[string]struct {
 		record                      userRecord

@@ -18,7 +18,7 @@ type loopback struct{ Network }
 
 func (loopback) Transport(p model.Protocol) http.RoundTripper { return proxy.NewTransport(p) }
 
-func TestServerThatResetsAGetIsProbedWithAGRPCCall(t *testing.T) {
+func TestProbeFallsBackToGRPCIfAGETIsReset(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost || r.Header.Get("Content-Type") != "application/grpc" {
 			panic(http.ErrAbortHandler)

@@ -87,7 +87,7 @@ func TestHealthProbeSendsTheConfiguredHostHeaderAndExplainsFailures(t *testing.T
 	require.Contains(t, u.warning, "redirect (302)")
 }
 
-func TestABusyServerIsNotYetUnhealthy(t *testing.T) {
+func TestHealthProbeToleratesABrieflyBusyServer(t *testing.T) {
 	for request, says := range map[string]string{"24s": "deadline exceeded", "2m": "/up: no answer within health.timeout (3s)"} {
 		synctest.Test(t, func(t *testing.T) {
 			_, p, router := probed(model.Health{HTTP: "/up", Host: "shop.example.org", Within: model.Duration(time.Minute), Timeout: model.Duration(3 * time.Second)})

@@ -77,7 +77,7 @@ func (s *stalling) Unresponsive(why error) {
 	}
 }
 
-func TestProcessThatAnswersNothingIsReportedAfterTwoProbes(t *testing.T) {
+func TestUnresponsiveProcessIsReportedAfterTwoProbes(t *testing.T) {
 	const forever = time.Hour
 	for name, c := range map[string]struct {
 		process        stalling

@@ -100,7 +100,7 @@ func TestWorkersStartOnlyAfterTheOldOnesHaveEnded(t *testing.T) {
 	})
 }
 
-func TestTheExitOfAWorkerIsAFaultOfItsInstance(t *testing.T) {
+func TestWorkerExitCountsAsAnInstanceFault(t *testing.T) {
 	for name, c := range map[string]struct {
 		lifetime string
 		exit     error

@@ -127,7 +127,7 @@ func TestUnsuitableResponsesAreNotCompressed(t *testing.T) {
 	}
 }
 
-func TestStreamsArriveAtOnceWithCompression(t *testing.T) {
+func TestCompressionDoesNotDelayStreamedResponses(t *testing.T) {
 	next := make(chan string)
 	ask := compressing(t, func(w http.ResponseWriter, req *http.Request) {
 		w.Header().Set("Content-Type", req.Header.Get("Accept"))

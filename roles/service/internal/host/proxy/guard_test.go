@@ -85,7 +85,7 @@ func (bridgedHost) HasContainer(ip netip.Addr) bool {
 	return netip.MustParsePrefix("10.88.0.0/16").Contains(ip)
 }
 
-func TestContainersOfAListedHostReachItsPrivatePort(t *testing.T) {
+func TestPrivatePortAdmitsContainersOfAnAllowedHost(t *testing.T) {
 	for name, c := range map[string]struct {
 		listed, peer string
 		port         int
@@ -180,7 +180,7 @@ func TestPasswordReachesNeitherTheProcessNorTheLog(t *testing.T) {
 	}
 }
 
-func TestRulesTrustOnlyConfiguredBalancers(t *testing.T) {
+func TestAccessRulesTrustOnlyConfiguredBalancers(t *testing.T) {
 	h, r := guarded(t, wire.Rules{Access: &wire.Access{Addresses: []string{office, "10.0.0.0/8"}}})
 	require.Equal(t, http.StatusForbidden, visitFrom(r, balancer, "/", "X-Forwarded-For", stranger).Code, "the balancer's address is not the visitor's")
 	require.NoError(t, h.host.Apply(routes.HostState{Balancers: model.Balancers{TrustedProxies: []string{balancer}}}))
@@ -201,7 +201,7 @@ func TestMaintenancePageIsBehindTheAccessRule(t *testing.T) {
 		[]string{fmt.Sprint(w.Code), w.Header().Get("Retry-After"), w.Header().Get("Cache-Control"), w.Body.String()})
 }
 
-func TestRequestsWaitForRulesThatAreBeingFetched(t *testing.T) {
+func TestProxyHoldsRequestsWhileAccessRulesLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := twoSites(t).environment("shop/production")
 		r.gate.SetRules(wire.Rules{Unknown: true})

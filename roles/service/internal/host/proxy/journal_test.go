@@ -83,7 +83,7 @@ func recorded(t *testing.T, r *environment) (requests []model.Request, notes []s
 	return requests, notes
 }
 
-func TestRequestLogNamesTheCauseOfEachResponseFromTheProxyItself(t *testing.T) {
+func TestRequestLogExplainsProxyGeneratedResponses(t *testing.T) {
 	for cause, c := range map[string]struct {
 		answer string
 		linger bool
@@ -147,7 +147,7 @@ func TestRequestLogRecordsRequestsAndReportsDroppedEntries(t *testing.T) {
 	require.Empty(t, r.journal.TakeRecords(""))
 }
 
-func TestNoPostIsLostOnAConnectionThatTheProcessCloses(t *testing.T) {
+func TestProxyLosesNoPOSTWhenTheBackendClosesAConnection(t *testing.T) {
 	_, r := shopBehind(t, rawProcess(t, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok", true), nil)
 	var notes []string
 	// Send at least ten requests, because a connection may return to the pool too late to be reused for the next one.
@@ -160,7 +160,7 @@ func TestNoPostIsLostOnAConnectionThatTheProcessCloses(t *testing.T) {
 	require.Equal(t, []string{"the process closes its connections without sending Connection: close; from now on each request gets a new one"}, notes)
 }
 
-func TestPostsReuseBackendConnectionsOnlyOnceKeepAliveIsKnownToWork(t *testing.T) {
+func TestProxyReusesConnectionsForPOSTOnlyIfKeepAliveWorks(t *testing.T) {
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.RemoteAddr) }))
 	defer service.Close()
 	for name, c := range map[string]struct {

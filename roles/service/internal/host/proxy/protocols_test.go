@@ -72,7 +72,7 @@ func TestTCPPassesBytesAndHalfCloses(t *testing.T) {
 	require.Equal(t, http.StatusTeapot, res.StatusCode, "the same port follows a change of the protocol")
 }
 
-func TestH2CPassesAStreamInBothDirectionsAndItsTrailers(t *testing.T) {
+func TestH2CProxiesBidirectionalStreamsAndTrailers(t *testing.T) {
 	service := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/grpc")
 		w.Header().Set("Te-Was", r.Header.Get("Te"))

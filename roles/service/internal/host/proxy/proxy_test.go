@@ -242,7 +242,7 @@ func TestRandomRequestsAndResponsesPassTheProxyUnchanged(t *testing.T) {
 	all.Wait()
 }
 
-func TestClientReceivesTheServicesRefusalOfAnUpload(t *testing.T) {
+func TestProxyRelaysAnUploadRejectionToTheClient(t *testing.T) {
 	proxy := front(t, rawService(t, func(conn net.Conn, _ *http.Request) bool {
 		_, _ = io.WriteString(conn, "HTTP/1.1 413 Too Large\r\nConnection: close\r\nContent-Length: 7\r\n\r\ntoo big")
 		return false // The upload stays unread, so the connection is reset.

@@ -27,7 +27,7 @@ func trusting(t *testing.T, list string, service *httptest.Server) http.Handler 
 	return p.Handler("shop/production")
 }
 
-func TestVisitorBehindATCPBalancerCannotForgeTheForwardedHost(t *testing.T) {
+func TestProxyIgnoresAForgedForwardedHostBehindATCPBalancer(t *testing.T) {
 	received := make(chan http.Header, 1)
 	service := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { received <- r.Header }))
 	defer service.Close()

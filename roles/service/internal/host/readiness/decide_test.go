@@ -38,7 +38,7 @@ func describe(text string) (p wire.Peer) {
 	return p
 }
 
-func TestHostReadinessDependsOnItsOwnAndOtherHostsServiceHealth(t *testing.T) {
+func TestHostReadinessDependsOnLocalAndPeerServiceHealth(t *testing.T) {
 	for _, c := range []struct {
 		name, own, others string
 		want              routes.Readiness
@@ -252,7 +252,7 @@ func (h *modelHost) serves() bool {
 }
 
 // A host is ready as soon as the reports have been exchanged, or after wire.PeersTTL if no daemon can be reached.
-func TestSomeHostIsReadyWheneverOneServes(t *testing.T) {
+func TestAtLeastOneHostIsReadyWhileAnyIsServing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rescued := 0
 		for seed := range uint64(300) {
@@ -291,7 +291,7 @@ func TestSomeHostIsReadyWheneverOneServes(t *testing.T) {
 	})
 }
 
-func TestHostInfersItsRemovalFromBalancerChecksAndIdleTime(t *testing.T) {
+func TestHostDetectsThatTheBalancerHasRemovedIt(t *testing.T) {
 	const s = time.Second
 	for r, want := range map[removal]bool{
 		{waited: 17 * s, checks: 3, quiet: 3 * s}:  true,

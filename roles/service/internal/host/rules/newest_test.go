@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-func TestHostEnforcesTheNewerOfItsOwnAndTheFleetsRules(t *testing.T) {
+func TestHostEnforcesWhicheverAccessRulesAreNewer(t *testing.T) {
 	var (
 		saved, lost, later = wire.Edition{Generation: 1, Number: 1}, wire.Edition{Generation: 1, Number: 5}, wire.Edition{Generation: 2, Number: 2}
 

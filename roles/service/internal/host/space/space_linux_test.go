@@ -58,7 +58,7 @@ func TestDiskUsageCountsEachBlockOnce(t *testing.T) {
 	require.Equal(t, []string{"volumes 8", "set-aside 6", "images 4", "other 3", "logs 2", "revisions 1"}, got)
 }
 
-func TestManySmallFilesComeFirstWhenInodesAreScarce(t *testing.T) {
+func TestDiskUsageRanksByFileCountWhenInodesAreScarce(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir+"/images/layer", mib)
 	for i := range 2 * entriesPerRead {

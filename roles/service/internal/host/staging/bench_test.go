@@ -36,7 +36,7 @@ func manyFiles(t testing.TB, count int) string {
 	return file
 }
 
-func TestFilesOfALargeUnpackedReleaseAreMadeWorldReadable(t *testing.T) {
+func TestUnpackingALargeReleaseMakesItsFilesWorldReadable(t *testing.T) {
 	tree := filepath.Join(t.TempDir(), "tree")
 	require.NoError(t, unpackFile(t.Context(), manyFiles(t, fewFiles+1), tree, artifact.Limits{}))
 	require.NoError(t, publish(t.Context(), tree))

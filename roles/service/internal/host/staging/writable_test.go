@@ -23,7 +23,7 @@ func newTree(t *testing.T) (tree, outside string) {
 	return tree, outside
 }
 
-func TestWritableFolderBehindASymlinkIsRefusedUnlessTheRevisionWasLive(t *testing.T) {
+func TestNewRevisionCannotMakeASymlinkedFolderWritable(t *testing.T) {
 	for dir, refused := range map[string]bool{"app": false, "new/cache": false, "tmp": true, "tmp/sub": true, "tmp/new": true, "out": true, "out/new": true} {
 		tree, outside := newTree(t)
 		job := Job{Revision: model.Revision{Service: model.Service{Writable: []string{dir}}}}
@@ -56,7 +56,7 @@ func TestRepairingReleaseFilesFollowsNoSymlinkOutOfTheirFolder(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestVolumeOfAServiceWithoutAnImageIsASymlink(t *testing.T) {
+func TestNonContainerServiceGetsItsVolumeAsASymlink(t *testing.T) {
 	tree, _ := newTree(t)
 	job := Job{Revision: model.Revision{Service: model.Service{Volumes: map[string]string{"uploads": "app/sub/"}}}}
 	require.NoError(t, job.linkVolumes(tree))

@@ -42,7 +42,7 @@ const (
 	holdBytes = `printf -v text '%16777216s'; `
 )
 
-func TestMemoryOfProcessesIsSummedAndSharedPagesCountOnce(t *testing.T) {
+func TestMemoryUsageCountsSharedPagesOnce(t *testing.T) {
 	var m Meter
 	alone, _ := start(t, holdBytes+"echo; read")
 	track(&m, alone, "blog/production", "run")
@@ -85,7 +85,7 @@ func TestFilesInAPrivateShmAreCounted(t *testing.T) {
 	require.InEpsilon(t, 64<<20, got.Processes[0].Memory, 0.1)
 }
 
-func TestMappedFilesAndTheHostsShmAreNotCountedAgain(t *testing.T) {
+func TestMemoryUsageDoesNotCountSharedMemoryTwice(t *testing.T) {
 	file, err := os.CreateTemp(shmPath, "usage")
 	require.NoError(t, err)
 	defer file.Close()

@@ -67,7 +67,7 @@ func TestRestoreMovesAllOldVolumesAndDataAside(t *testing.T) {
 	require.EqualValues(t, 6, Size(f.SetAside("A")))
 }
 
-func TestSymlinksInPlaceOfVolumeFoldersAreRefused(t *testing.T) {
+func TestVolumeFolderCannotBeASymlink(t *testing.T) {
 	for _, path := range []string{"data", "volumes", "volumes/db"} {
 		dir := t.TempDir()
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, path)), 0o700))

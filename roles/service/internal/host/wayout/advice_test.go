@@ -60,7 +60,7 @@ func TestAdviceNamesTheFirewallThatDropsContainerTraffic(t *testing.T) {
 	}
 }
 
-func TestFirewallRuleThatAllowsOutboundTrafficPreventsAWarning(t *testing.T) {
+func TestFirewallCheckAcceptsAnOutboundAllowRule(t *testing.T) {
 	for rule, applies := range map[string]bool{
 		"-A ufw-user-forward -i podman0 -o eth0 -j ACCEPT":                        true,
 		"-A FORWARD -s 10.0.0.0/8 -o eth+ -j ACCEPT":                              true,

@@ -192,7 +192,7 @@ func TestMutatingRequestIsNeverSentTwice(t *testing.T) {
 	}
 }
 
-func TestRefusalOfAnUploadReachesTheClient(t *testing.T) {
+func TestConsoleRelaysAnUploadRejectionToTheClient(t *testing.T) {
 	s := newSite(t, model.Balancers{})
 	s.SetDaemons([]wire.Daemon{s.daemon("", func(w http.ResponseWriter, _ *http.Request) { access.WriteError(w, access.ErrDenied) })})
 	recorder := httptest.NewRecorder() // Use a recorder, because a real client could lose the response while it is still writing the request.
