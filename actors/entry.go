@@ -120,8 +120,8 @@ func (e Entry) Remove() {
 	}
 }
 
-// Run calls the function "work" once on the calling goroutine, and records the outcome in this worker's status. A panic is returned as an error. It is also
-// recorded in the parent's status, so that it stays visible after the worker is removed.
+// Run calls the given function once on the calling goroutine, and records the outcome in this worker's status. A panic is
+// returned as an error. The panic is also recorded in the parent's status, so that it stays visible after the worker is removed.
 func (e Entry) Run(ctx context.Context, work func(context.Context) error) error {
 	if e.rec == nil {
 		return tasks.Protect(func() error { return work(ctx) })
@@ -149,9 +149,9 @@ func (e Entry) Run(ctx context.Context, work func(context.Context) error) error 
 	return err
 }
 
-// Together runs the given services (its parts) concurrently, and lists each as a worker of the loop or service that ctx belongs to. When one part returns or
-// panics, the contexts of the others are cancelled. Together waits for all parts and returns the result of the first one that finished, so the caller's
-// supervisor restarts them as a unit.
+// Together runs the given functions concurrently. Each is listed in the actor tree as a worker under the entry
+// that ctx belongs to. When one returns or panics, the contexts of the others are cancelled. Together waits for
+// all of them and returns the first one's result, so that the caller's supervisor restarts them as a group.
 func Together(ctx context.Context, parts ...Service) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

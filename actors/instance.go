@@ -179,8 +179,8 @@ func (t *roleInstance) advance(g cluster.RoleGuard, ev cluster.TreeEvent, to clu
 	return context.Cause(g.Context()) // Take the cause from the guard's context, because after a revocation t.ctx is cancelled only a moment later.
 }
 
-// attempt retries a startup step of the role with backoff, for at most Config.BringUp, unless its error is
-// permanent. It returns nil only if the step succeeded while the guard was valid.
+// attempt retries one startup step of the role with backoff, until it succeeds, fails permanently or
+// exceeds Config.BringUp. It returns nil only if the step succeeded while the guard was valid.
 func (t *roleInstance) attempt(what string, step func() error) error {
 	deadline := t.sys.cfg.Now().Add(t.sys.cfg.BringUp)
 	for n := 0; ; n++ {

@@ -264,7 +264,7 @@ func TestRoleIsReleasedWhenALoopRestartsTooOften(t *testing.T) {
 	}, p)
 }
 
-// A loop that fails too slowly to exhaust its restart budget can release the role by returning Stuck.
+// A loop can give up its role by returning Stuck, even if it fails too rarely to exhaust its restart budget.
 func TestStuckLoopReleasesTheRole(t *testing.T) {
 	p := &probe{role: role, loop: func(ctx context.Context, _ cluster.RoleGuard) error {
 		select {

@@ -20,9 +20,8 @@ const (
 	proposalBackoffMax = time.Second
 )
 
-// establishTimeout is how long an elected leader may take to commit the epoch that marks the start of its leadership.
-// It allows for two attempts that time out. A leader that cannot commit its epoch in this time, such as an outdated
-// build or a non-member, must transfer leadership.
+// establishTimeout is how long a newly elected leader may take to commit its leadership epoch. It allows for two attempts that
+// time out. A leader that misses it must transfer leadership. That can happen if its binary is outdated or it is not a member.
 const establishTimeout = 2*cluster.DefaultRequestTimeout + time.Second
 
 // leaderLoop plans and proposes role assignments for as long as this node leads the term.
@@ -137,8 +136,8 @@ func (l *leadership) propose(p fsm.Proposal) (cluster.Commit, bool) {
 	return commit, err == nil
 }
 
-// wait blocks until the next wake-up or until the interval "pace" has elapsed, and then until the view has reached the given log index. A view before that
-// log index lacks the commands that were just committed, so planning from it would propose them again. It returns false if the leadership is cancelled.
+// wait blocks until the next wake-up, or for at most the given interval. It then waits until the view has reached the given log index. An older
+// view lacks the commands that were just committed, so planning from it would propose them again. It returns false if the leadership is cancelled.
 func (l *leadership) wait(index uint64, pace time.Duration) bool {
 	again := tasks.NewTicker(pace)
 	defer again.Stop()

@@ -19,7 +19,7 @@ import (
 // fakeService stands in for the Service of one role. It tracks what should run and what has been reported.
 type fakeService struct {
 	desired fsm.Epoch
-	owed    map[fsm.Epoch]bool // the epochs that Desired has returned and whose TreeEnded is outstanding
+	owed    map[fsm.Epoch]bool // the epochs that Desired has returned, and for which TreeEnded has not been called yet
 	ended   map[fsm.Epoch]int
 	failed  map[fsm.Epoch]bool
 
@@ -32,7 +32,7 @@ type fakeService struct {
 // views counts the out-of-order, merged and duplicated results of Desired, so that the test can check that each kind has occurred.
 type views struct {
 	back    int // results that were older than one already delivered
-	lower   int // how many of those results have a lower epoch than an earlier result
+	lower   int // of the results counted in back, those with a lower epoch than an earlier result
 	merged  int // results that covered several changes
 	doubled int // results that the watcher received twice
 }
@@ -131,9 +131,8 @@ func (d *supervision) end() {
 	d.mailbox = append(d.mailbox, &instanceEnded{old.epoch})
 }
 
-// Whatever happens to the messages, a role has at most one instance at a time and one per epoch. Each instance is told
-// to stop once, and TreeEnded is reported once for every epoch that the Service has returned. Eventually the wanted
-// instance runs.
+// These invariants must hold even if messages are lost or reordered. A role has at most one instance at a time, and at most one per epoch. Each
+// instance is told to stop once. TreeEnded is reported once for every epoch that the Service has returned. The desired instance eventually runs.
 func TestRoleStartsAtMostOncePerEpochDespiteLostOrReorderedMessages(t *testing.T) {
 	done := map[string]int{}
 	sample.Reaching(t, func(t *rapid.T) {
@@ -226,7 +225,7 @@ func TestRoleStartsAtMostOncePerEpochDespiteLostOrReorderedMessages(t *testing.T
 			require.Len(t, d.running, 1)
 			require.Equal(t, d.fakeService.desired, d.running[0].epoch)
 		}
-		// Once the node stops, no role instance may start, and every epoch must have had its TreeEnded report.
+		// Once the node stops, no role instance may start, and TreeEnded must have been called for every epoch.
 		old, late := d.state.close()
 		if late != 0 {
 			d.state.decline(d.fakeService, late)

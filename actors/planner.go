@@ -16,8 +16,8 @@ import (
 type Planner interface {
 	// Plan returns the commands to propose now, in order.
 	Plan(view cluster.View, reports []cluster.NodeReport, now time.Time) []fsm.Command
-	// Settled reports whether the leader can stop planning until the next view arrives or Config.Reload elapses. It can
-	// if no timeout or backoff that expires in the meantime would change the plan.
+	// Settled reports whether the plan stays the same even if pending timeouts and backoffs expire. If so,
+	// the leader need not plan again until the next view arrives or Config.Reload elapses.
 	Settled(view cluster.View, reports []cluster.NodeReport) bool
 }
 
@@ -31,7 +31,7 @@ type Placement struct {
 	backoff placement.Backoff
 }
 
-// NewPlacement returns the planner for the node self. The results of now must have a monotonic clock reading.
+// NewPlacement returns the role planner for the given node. The clock function must return times with a monotonic reading.
 func NewPlacement(self fsm.NodeID, now func() time.Time) *Placement {
 	return &Placement{self: self, now: now}
 }

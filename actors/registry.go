@@ -57,7 +57,7 @@ type record struct {
 	bound  int                       // the maximum number of queued System.Do calls; 0 refuses them all
 
 	labels        context.Context // the pprof labels for the goroutines that handle an actor's messages
-	crashRequests chan error      // set only for a loop
+	crashRequests chan error      // receives requests to crash this loop; nil for actors and workers
 	retained      Retained        // the value that a loop keeps across its restarts (see Entry.Retain); used only by the loop's goroutine
 
 	onStopping func() // called before the actor handles Stopping or Restarting, even if that panics

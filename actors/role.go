@@ -15,8 +15,8 @@ import (
 // them run outside the actor's message handler, and receive the guard's context.
 type RoleSpec struct {
 	Role fsm.Role
-	// Raise records the guard's epoch in the database as the only one that may write for the role, which shuts out all
-	// earlier owners. It is called before the role reads anything.
+	// Raise records the guard's epoch in the database's fence row, so that no earlier owner of the role
+	// can write. It is called before the role reads anything.
 	Raise func(ctx context.Context, g cluster.RoleGuard) error
 	// Reconcile examines the stored state before any loop starts, and returns a one-line summary of what it found. It
 	// may be nil.

@@ -29,9 +29,8 @@ type roleState struct {
 
 func newRoleState(spec RoleSpec) *roleState { return &roleState{spec: spec} }
 
-// wanted returns the epoch for which cluster.Service wants an instance of the role to run. The Service waits for a
-// TreeEnded report for every epoch that it has returned, so wanted sends that report itself for an epoch that was
-// superseded before an instance started. After close, it returns 0 without asking.
+// wanted asks cluster.Service under which epoch the role should run. The Service expects a TreeEnded report for every epoch that it
+// hands out. If an epoch is superseded before its role instance starts, wanted sends that report. Once s is closed, wanted returns 0.
 func (s *roleState) wanted(trees cluster.Trees) fsm.Epoch {
 	s.mu.Lock()
 	closed := s.closed
@@ -155,8 +154,8 @@ func (s *roleState) pause(b Backoff) time.Duration {
 	return b.wait(s.neverActive - 2)
 }
 
-// close prevents further instances. It returns the instance that must still be stopped, if any, and any epoch that
-// cluster.Service has requested but that will not get an instance.
+// close prevents new role instances from starting. It returns the instance that must still be stopped, or
+// nil. If cluster.Service has requested an instance that will now never start, close also returns its epoch.
 func (s *roleState) close() (*roleInstance, fsm.Epoch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -218,7 +217,7 @@ func (s *System) instanceOf(role fsm.Role) *roleInstance {
 	return nil
 }
 
-// retire releases a role and stops its instance, because the node is stopping.
+// retire gives up a role and stops its role instance, because the node is stopping.
 func (s *System) retire(rs *roleState) {
 	t, skipped := rs.close()
 	if t != nil {

@@ -146,9 +146,9 @@ func (k *coordination) find(pid *actor.PID) *childSpec {
 	return nil
 }
 
-// HandleFailure restarts a child as long as its budget allows. After that, a role supervisor releases its role and
-// stays stopped for Config.Budget.Window, so that the other roles continue. The reconciler and services only pause. A
-// failure of the watcher or the leader supervisor is escalated, because no role can be controlled without them.
+// HandleFailure restarts a child actor until its restart budget is used up. What happens then depends on the child. A role
+// supervisor releases its role and stays stopped for Config.Budget.Window, so that the other roles continue. The reconciler and
+// service actors only pause. A failure of the watcher or the leader supervisor is escalated, because every role depends on them.
 func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, message any) {
 	s := k.find(child)
 	if s != nil && s.rec.kind == KindService {
@@ -156,7 +156,7 @@ func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor,
 	}
 	switch {
 	case s == nil || k.rec.isLeaving():
-		sup.StopChildren(child) // A restart would undo the stop that is in progress.
+		sup.StopChildren(child) // Do not restart a child that is unknown, or that failed while this supervisor is stopping. A restart would undo the stop.
 	case s.crashes.add(k.sys.cfg.Now()):
 		s.rec.failed(reason, true)
 		sup.RestartChildren(child)

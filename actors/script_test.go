@@ -29,7 +29,7 @@ func member(n uint64) fsm.Member {
 	}
 }
 
-// script is the backend of node 1 in a fleet of two voters. Node 2 exists only in the state.
+// script is a fake coordination backend for node 1 of a cluster with two voters. Node 2 does not run, and is only listed in the state.
 type script struct {
 	hints cluster.Hints
 
@@ -108,7 +108,7 @@ func (s *script) assign(r fsm.Role, n uint64) fsm.Epoch {
 	}
 }
 
-// vacate takes a role from its owner under the current leadership.
+// vacate commits a ReleaseRole command as the current leader, which takes role r from its owner.
 func (s *script) vacate(r fsm.Role) {
 	v := s.view()
 	g := v.Role(r)

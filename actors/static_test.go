@@ -99,7 +99,7 @@ func TestMessageHandlersNeverBlock(t *testing.T) {
 	require.Empty(t, waits(set, files))
 }
 
-// This test checks that the function waits, which looks for blocking operations in message handlers, does find them.
+// This test checks the analyser itself: waits() must find the blocking operations in a sample message handler.
 func TestBlockingAnalysisFindsViolations(t *testing.T) {
 	set := token.NewFileSet()
 	f, err := parser.ParseFile(set, "bad.go", `package bad

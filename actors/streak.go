@@ -41,8 +41,8 @@ func (r *record) currentStreak(now time.Time) streak {
 
 func (r *record) extendStreak(now time.Time) { r.extendStreakFor(now, 0) }
 
-// extendStreakFor counts a failure, sets the time without a failure after which the count is reset, and returns the
-// number of consecutive failures.
+// extendStreakFor records a failure, and returns the number of consecutive failures. The count is
+// reset if the duration "expiry" passes without another failure.
 func (r *record) extendStreakFor(now time.Time, expiry time.Duration) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// These are the codes with which the actor system releases a role.
+// These error codes say why the actor system has given up a role.
 const (
 	CodeBudgetSpent  = "FY-ROLE-010" // the restart budget of the role or of a loop is exhausted
 	CodeNotActive    = "FY-ROLE-011" // the role's Raise or Reconcile function kept failing for too long
@@ -74,7 +74,7 @@ func (r *roleSupervisor) spawn(c actor.Context, epoch fsm.Epoch) {
 }
 
 // HandleFailure stops a role actor that has panicked; it is never restarted in place. Its guard is revoked, and a new
-// instance starts under the next epoch. Once the restart budget is exhausted, the role is released instead.
+// role instance starts under the next epoch. Once the restart budget is exhausted, this node gives up the role instead.
 func (r *roleSupervisor) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	if t := r.state.crashed(child); t != nil {
 		again := r.state.failed(r.sys.cfg.Now(), r.sys.cfg.Budget)

@@ -29,7 +29,7 @@ type Config struct {
 	Trees cluster.Trees
 	// Backend provides the committed view, and commits role assignments while this node is the leader.
 	Backend cluster.Backend
-	// Roles lists the roles that this build can run.
+	// Roles lists the roles that this binary can run.
 	Roles []RoleSpec
 
 	// Services run on this node regardless of the roles that it owns.

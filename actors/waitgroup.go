@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// waitGroup finishes when its actor has stopped and all of its goroutines have returned. The last of them to finish calls the callback "ended".
+// waitGroup tracks an actor and its goroutines. It calls its callback once the actor has stopped and all goroutines have returned.
 type waitGroup struct {
 	mu    sync.Mutex
 	open  int // the running goroutines, plus one for the actor

@@ -16,9 +16,8 @@ type (
 	poison struct{ epoch fsm.Epoch }
 )
 
-// watcher compares, on each tick, the desired instance of each role with the one it last requested. It
-// ticks on each notification and at least every Config.Reload, so a lost notification only delays it.
-// After a restart it sends every request again.
+// watcher is the actor that requests role instances. On each tick, it compares every role's desired instance with its last request. It ticks on
+// each notification and at least every Config.Reload, so a lost notification causes only a delay. After a restart it sends every request again.
 type watcher struct {
 	sys      *System
 	rec      *record

@@ -65,8 +65,8 @@ func (s *System) Do(ctx context.Context, role fsm.Role, do func(context.Context,
 	case err := <-w.answer:
 		return err
 	case <-t.revoked():
-		// The instance has been cancelled, so fail the call here. Its actor would never answer if it is stuck, or was
-		// stopped with messages still queued.
+		// The role instance has been cancelled, so fail the call here. Its actor may never answer: it could be
+		// stuck, or have stopped with messages still queued.
 		w.refuse(errRoleStopped)
 	case <-ctx.Done():
 		w.refuse(context.Cause(ctx))

@@ -21,8 +21,8 @@ type Identity struct {
 // View is an immutable copy of the committed state, together with what this node knows about how current it is.
 type View struct {
 	fsm.View
-	// Confirmed is the latest time at which this view is known to have been current. It is the monotonic send time of the last
-	// message whose reply proved that the view was current, or zero if there has been no such reply.
+	// Confirmed is the latest time at which this view is known to have been current. When a reply confirms the view,
+	// Confirmed becomes the monotonic time at which the request was sent. It is zero until the first such reply.
 	Confirmed time.Time
 	// KnownLeader is the current Raft leader, which may be this node. It is zero if no leader is known.
 	KnownLeader fsm.NodeID

@@ -25,7 +25,7 @@ const (
 	TreeFenced TreeEvent = 1
 	// TreeActive means that reconciliation has succeeded, so the role's loops may run.
 	TreeActive TreeEvent = 2
-	// TreeFailed means that the instance cannot become active or has restarted too often, so the role must be released.
+	// TreeFailed means that the role instance cannot become active or has restarted too often, so the daemon must give up the role.
 	TreeFailed TreeEvent = 3
 	// TreeEnded means that the instance's actors have terminated and all of its loops have returned.
 	TreeEnded TreeEvent = 4

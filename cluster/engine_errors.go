@@ -20,7 +20,7 @@ var (
 	// ErrStoreFailed means that a read or write of the store failed.
 	ErrStoreFailed = &Error{Kind: StorageFailure, Code: "FY-STORE-008", Message: "the store failed",
 		Hint: "check the disk under the data directory (space, permissions, I/O errors)"}
-	// ErrNewerBuild means that a committed entry or snapshot has a kind or version that this build does not know.
+	// ErrNewerBuild means that a committed Raft entry or snapshot has a kind or version that this binary does not know.
 	ErrNewerBuild = &Error{Kind: IncompatibleVersion, Code: "FY-RAFT-004", Message: "the committed state needs a newer build, so this node does not apply it",
 		Hint: "upgrade this node"}
 )

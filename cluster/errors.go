@@ -104,13 +104,13 @@ func (e *Error) Wrap(err error, format string, args ...any) *Error {
 	return &c
 }
 
-// CodeDatabaseAhead is the error code for a role whose epoch in PostgreSQL is higher than the one that Raft has committed in the same generation. The role
-// is then released. Either Raft state was lost, or a second fleet uses the database. The role stays unassigned until an operator raises the generation,
-// because further grants would eventually exceed the recorded epoch and hide the problem.
+// CodeDatabaseAhead is the error code for a role whose epoch is higher in PostgreSQL than in Raft, within the same generation.
+// Either Raft state was lost, or a second fleet uses the database. The daemon gives up the role, which stays unassigned until
+// an operator raises the generation. Otherwise new grants would eventually exceed the database's epoch and hide the problem.
 const CodeDatabaseAhead = "FY-DB-006"
 
-// CodeDatabaseHistory is the error code for a role whose epoch was recorded in a PostgreSQL history other than the current one, for example before a
-// restore. The role is released, and as with CodeDatabaseAhead an operator must intervene.
+// CodeDatabaseHistory is the error code for a role whose epoch was recorded in another PostgreSQL history, for
+// example before a restore. The daemon gives up the role. As with CodeDatabaseAhead, an operator must intervene.
 const CodeDatabaseHistory = "FY-DB-007"
 
 // These errors are returned by guards and by the Service. Other packages declare their own errors next to the code that

@@ -13,8 +13,8 @@ import (
 var ErrFeature = &Error{Kind: MembershipConflict, Code: "FY-FEATURE-001", Message: "the feature version is not active",
 	Hint: "upgrade or remove these members, then run: forgeyard cluster activate"}
 
-// RequireFeature returns nil if version f is active. Otherwise it returns ErrFeature with a message that lists the members whose builds do not support f.
-// The parameter "what" describes the refused action in that message.
+// RequireFeature returns nil if feature version f is active. Otherwise it returns ErrFeature, with a message that lists
+// the members whose binaries do not support f. The parameter "what" describes the refused action in that message.
 func RequireFeature(v fsm.View, f fsm.FeatureVersion, what string) error {
 	if v.Feature >= f {
 		return nil

@@ -20,7 +20,7 @@ type GuardState int32
 const (
 	GuardNone    GuardState = 0
 	GuardGranted GuardState = 1
-	GuardFenced  GuardState = 2 // the database has accepted this epoch, so it may write (unlike ErrFenced, which is a refused write)
+	GuardFenced  GuardState = 2 // The database has accepted this epoch, so the role may write. This is unrelated to ErrFenced, which means a refused write.
 	GuardActive  GuardState = 3
 	GuardRevoked GuardState = 4
 )

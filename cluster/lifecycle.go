@@ -5,8 +5,8 @@ package cluster
 
 import "github.com/forgeyard/forgeyard/fsm"
 
-// lifecycle is the state from which this process decides about one role. It is comparable and contains no clock or
-// pointer, so a test can explore all of its reachable values.
+// lifecycle is the state of this process's state machine for one role. It is comparable and contains
+// no clock or pointer, so a test can explore all of its reachable values.
 type lifecycle struct {
 	view      grant          // the role's assignment in the newest committed view
 	confirmed bool           // whether the view is known to be current
@@ -16,9 +16,9 @@ type lifecycle struct {
 	taken     bool           // whether the actor system has been told about the instance; if so, it must report TreeEnded
 	// highestEpoch is the highest epoch that this process has used or declined. No guard is ever created again for this epoch or a lower one.
 	highestEpoch fsm.Epoch
-	pending      pendingCommand // the command that renews or releases view.epoch if this process may no longer use that epoch
+	pending      pendingCommand // pending is the Raft command that renews or gives up the grant. It is set if this process may no longer use view.epoch.
 	proposal     proposalState  // the progress of proposing the pending command to Raft
-	exitOrdered  bool           // whether the process has already been told to exit because the instance hangs
+	exitOrdered  bool           // whether the process has already been told to exit because the role instance hangs
 }
 
 // grant is one role's assignment in the committed view.
@@ -43,7 +43,7 @@ const (
 	commandRelease             // ReleaseRole: this process gives up the role
 )
 
-// proposalState describes the newest proposal to renew or release an epoch that this process may no longer use.
+// proposalState describes the newest Raft proposal to renew or give up a role whose epoch this process may no longer use.
 type proposalState struct {
 	epoch    fsm.Epoch
 	kind     commandKind
@@ -85,7 +85,7 @@ const (
 	outFence                      // let the guard write
 	outActivate                   // let the loops run
 	outRevoke                     // mark the guard inactive, cancel its context and invalidate its epoch
-	outPoison                     // ask for the instance to be stopped
+	outPoison                     // ask for the role instance to be stopped
 	outArmStop                    // schedule evOverdue after the stop timeout
 	outSpent                      // record in the trace that the epoch is still assigned to this process but may no longer be used
 	outPropose                    // propose the pending command
@@ -96,8 +96,8 @@ const (
 type output struct {
 	kind    outputKind
 	epoch   fsm.Epoch
-	cause   cause          // set only for outRevoke
-	pending pendingCommand // set only for outPropose
+	cause   cause          // why the guard is revoked, if kind is outRevoke
+	pending pendingCommand // the Raft command to propose, if kind is outPropose
 }
 
 // cause is the reason why a guard was revoked.
@@ -185,8 +185,8 @@ func (m *transition) apply(e event) {
 		}
 		command := pendingCommand{kind: commandBump}
 		if m.phase == GuardGranted {
-			// The database has recorded a higher epoch or another owner, so release the role. Renewing it repeatedly
-			// would eventually exceed the recorded epoch, and so hide lost Raft state or a second fleet.
+			// Give up the role, because the database has recorded a higher epoch or another owner. Repeated
+			// renewals would eventually exceed that epoch, which would hide lost Raft state or a second fleet.
 			command = pendingCommand{commandRelease, ErrFenced.Code, "the database refused to raise the fence to this epoch"}
 		}
 		m.spend(causeFenced, command)
@@ -225,8 +225,8 @@ func (m *transition) apply(e event) {
 			return
 		}
 		if e.kind == evRefused && m.proposal.kind == commandBump && m.pending.kind == commandBump {
-			// The renewal was refused although the view still shows this epoch, so a lagging view is not the cause. The member itself is not allowed to own
-			// roles now, so release the role.
+			// The renewal was refused although the view still shows this epoch, so a lagging view is not the
+			// cause. This member may not own roles now, so give up the role.
 			m.pending = pendingCommand{commandRelease, ErrNotRenewed.Code, ErrNotRenewed.Message}
 		}
 		m.proposal.inFlight = false
@@ -279,7 +279,7 @@ func (m *transition) settle() {
 // live reports whether a guard is in use.
 func (s lifecycle) live() bool { return s.phase >= GuardGranted && s.phase <= GuardActive }
 
-// wanted returns the epoch whose instance should run, or 0 if none should.
+// wanted returns the epoch under which a role instance should run, or 0 if none should run.
 func (s lifecycle) wanted() fsm.Epoch {
 	if !s.live() {
 		return 0
@@ -292,8 +292,8 @@ func (s lifecycle) spent() bool {
 	return s.view.ours && s.view.epoch <= s.highestEpoch && !(s.live() && s.instance == s.view)
 }
 
-// spend revokes the current guard although the view still grants its epoch, and records the command that will replace
-// the epoch.
+// spend gives up the role's current epoch, although the view still grants it to this process. It
+// revokes the guard, and records the Raft command that will replace the epoch.
 func (m *transition) spend(c cause, command pendingCommand) {
 	m.pending = command
 	m.revoke(c)
@@ -309,7 +309,7 @@ func (m *transition) revoke(c cause) {
 	}
 }
 
-// forgetInstance clears the state of an instance that has stopped.
+// forgetInstance clears the state of a role instance that has stopped.
 func (m *transition) forgetInstance() { m.instance, m.phase, m.taken = grant{}, GuardNone, false }
 
 func (m *transition) propose() {

@@ -22,8 +22,8 @@ type world struct {
 	committed grant
 	guard     fsm.Epoch // the epoch whose guard may be used now
 	minted    fsm.Epoch // the last epoch for which a guard was created
-	desired   fsm.Epoch // the instance that the actor system is asked to run
-	tree      fsm.Epoch // the instance that the actor system is running
+	desired   fsm.Epoch // the epoch of the role instance that the actor system should run
+	tree      fsm.Epoch // the epoch of the role instance that the actor system is running
 	dying     bool      // whether that instance has been told to stop
 	calls     [2]call
 	retry     fsm.Epoch // the epoch whose retry timer is set
@@ -38,7 +38,7 @@ type call struct {
 	waited bool // whether the caller is still waiting for the result
 }
 
-// edge is a transition from one world to another.
+// edge is a transition between two states of the explored model.
 type edge struct {
 	name string
 	kind edgeKind
@@ -168,7 +168,7 @@ func (x explorer) edges(w world) ([]edge, error) {
 	add(hostile, "unconfirmed", w, event{kind: evUnconfirmed})
 	add(hostile, "declines", w, event{kind: evDecline, code: "D", reason: "closing"})
 
-	// The actor system starts and stops instances.
+	// The actor system starts and stops role instances.
 	if w.desired != 0 && w.tree == 0 {
 		n := w
 		n.tree, n.dying = w.desired, false
@@ -189,7 +189,7 @@ func (x explorer) edges(w world) ([]edge, error) {
 		}
 	}
 
-	// Timers fire.
+	// Add a transition for each pending timer that can fire.
 	if w.retry != 0 {
 		n := w
 		n.retry = 0
@@ -297,7 +297,7 @@ type space struct {
 	worlds []world
 	ids    map[world]int
 	from   []int    // the state from which each state was first reached
-	by     []string // the name of the edge by which it was reached
+	by     []string // the name of the edge by which each state was first reached
 	back   [][]arc  // reversed edges
 }
 
@@ -338,8 +338,8 @@ func (x explorer) explore() (*space, error) {
 	return sp, nil
 }
 
-// stuck returns an error if some state can never reach a stable one. Only the given kinds of transition are followed; they model an environment that
-// cooperates.
+// stuck returns an error if some state can never reach a stable state. It follows only the given kinds
+// of transition, which model the rest of the system behaving well.
 func (sp *space) stuck(cooperative ...edgeKind) error {
 	reached := make([]bool, len(sp.worlds))
 	var queue []int

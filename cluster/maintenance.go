@@ -81,12 +81,12 @@ func (g MaintenanceGuard) Act() Destructive { return g.act }
 // Node returns the member to remove if the operation is RemoveVoter, and zero otherwise.
 func (g MaintenanceGuard) Node() fsm.NodeID { return g.node }
 
-// Epoch returns the epoch of the maintenance state or exclusive operation that permits the destructive operation. It
-// returns 0 for the removal of a member that is Leaving.
+// Epoch returns the epoch of the maintenance state or exclusive operation on which this guard is
+// based. It returns 0 if the guard permits removing a member in the state Leaving.
 func (g MaintenanceGuard) Epoch() fsm.Epoch { return g.basis }
 
-// Check returns nil while the state that permitted the operation still holds. It returns ErrFenced once that state has
-// been left, even if the cluster has since entered the same state again.
+// Check returns nil while the cluster is still in the maintenance state that permitted the operation. Once
+// that state has changed, it returns ErrFenced, even if the cluster has since returned to the same state.
 func (g MaintenanceGuard) Check() error {
 	if g.service == nil {
 		return ErrFenced.Because("an uninitialized role guard permits nothing")

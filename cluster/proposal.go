@@ -22,8 +22,8 @@ const (
 	maxRefusals = 5
 )
 
-// retryingProposal proposes the renewal or release of one epoch that this process may no longer use. All attempts share
-// a request id, so the command applies at most once.
+// retryingProposal is a Raft proposal to renew or give up a role whose epoch this process may no
+// longer use. All attempts share a request id, so the command applies at most once.
 type retryingProposal struct {
 	epoch    fsm.Epoch
 	kind     commandKind
@@ -63,7 +63,7 @@ func (s *roleState) command(epoch fsm.Epoch, pending pendingCommand) fsm.Command
 	}
 }
 
-// answer records the result of an attempt, and returns the lifecycle event for it.
+// answer records the result of one attempt to commit a proposal, and returns the matching event for the role's state machine.
 func (s *roleState) answer(request fsm.RequestID, pending pendingCommand, err error) eventKind {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -45,7 +45,7 @@ func newRoleState(s *Service, role fsm.Role, runnable []fsm.Role) *roleState {
 	return rs
 }
 
-// feed passes an event to the role's lifecycle. Failures that are reported through a guard go to the method lost instead.
+// feed passes an event to the role's state machine. Failures that are reported through a guard use s.lost instead.
 func (s *roleState) feed(e event) { s.handle(e, nil, nil) }
 
 // lost handles a failure that was reported through a guard. The guard is revoked by the time lost returns.
@@ -74,8 +74,8 @@ func (s *roleState) handle(e event, from *guardCell, why error) {
 	}
 }
 
-// advance runs one step of the lifecycle and executes its outputs. The result "moved" is true if a different role instance should now run. If the process
-// must exit, the result "exit" holds the reason.
+// advance runs one step of the role's state machine and executes its outputs. The result "moved" is true if
+// a different role instance should now run. If the process must exit, the result "exit" holds the reason.
 func (s *roleState) advance(e event, from *guardCell, why error) (exit string, moved bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,8 +96,8 @@ func (s *roleState) advance(e event, from *guardCell, why error) (exit string, m
 	return exit, next.wanted() != before
 }
 
-// execute performs one action that step has returned. If the action revokes a guard, the guard's context is cancelled with the parameter "why", which is nil
-// unless the event was reported through a guard.
+// execute performs one output of the role's state machine. If that revokes a guard, the parameter "why" is the
+// cause with which the guard's context is cancelled. It is nil unless the event was reported through a guard.
 func (s *roleState) execute(o output, e event, why error) {
 	switch o.kind {
 	case outMint:
@@ -179,9 +179,8 @@ type observedStep struct {
 	at   time.Time
 }
 
-// observe records the steps that have taken effect since its last call. It checks them in reverse order on purpose. If
-// two steps took effect with no call in between, their true order is unknown; recording them reversed makes a test of
-// the order fail instead of passing by luck.
+// observe records the steps that have taken effect since its last call. If several have, their true order is
+// unknown. It deliberately records them in reverse, so that a test of the order fails instead of passing by luck.
 func (r *revocation) observe() {
 	at := r.now()
 	record := func(kind trace.Kind, done bool) {

@@ -124,7 +124,7 @@ func (s *Service) close(ctx context.Context) error {
 	for _, rs := range s.roles {
 		rs.feed(event{kind: evDecline, code: ErrClosing.Code, reason: ErrClosing.Message})
 	}
-	s.Start() // The loop must run, because it retries the proposals that release the roles.
+	s.Start() // The loop must run, because it retries the proposals that give up this node's roles.
 	var left error
 	for left = s.busy(); left != nil && ctx.Err() == nil; left = s.busy() {
 		select {

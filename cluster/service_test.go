@@ -20,8 +20,8 @@ import (
 
 var unknown = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-TEST-003", Message: "57P01", OutcomeUnknown: true, Err: errLost}
 
-// Whatever the cause, a guard is marked inactive, cancelled and invalidated in that order, and then its role instance stops. Exactly one command is
-// committed to renew or release each revoked epoch.
+// Whatever causes a revocation, the guard is marked inactive, cancelled and invalidated, in that order. Only then does its
+// role instance stop. For each revoked epoch, exactly one Raft command is committed, which renews or gives up the role.
 func TestGuardIsRevokedBeforeItsRoleStopsWhateverTheCause(t *testing.T) {
 	const (
 		nothing = iota
@@ -32,7 +32,7 @@ func TestGuardIsRevokedBeforeItsRoleStopsWhateverTheCause(t *testing.T) {
 		revoke func(r *rig, g cluster.RoleGuard)
 		cause  string
 		owed   int
-		code   string // the expected release code
+		code   string // the expected code with which the role is given up
 		tells  *cluster.Error
 	}{
 		"vacated":                {func(r *rig, _ cluster.RoleGuard) { r.vacate(scheduler) }, "moved", nothing, "", cluster.ErrNotOwner},
@@ -172,7 +172,7 @@ func (r *rig) cut() {
 	<-time.After(2 * cluster.ConfirmationBound)
 }
 
-// The proposal is lost before the commit, its reply is lost after the commit, or it is refused.
+// This test covers three causes of a retry: the proposal is lost before the commit, its reply is lost after the commit, or it is refused.
 func TestRetriedRoleRenewalIsCommittedOnlyOnce(t *testing.T) {
 	timeout := &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST-005", Message: "no answer", OutcomeUnknown: true}
 	for name, disturb := range map[string]func(n int, next func() (cluster.Commit, error)) (cluster.Commit, error){
@@ -239,8 +239,8 @@ func TestRoleRenewalIsNotRepeatedWhileTheLocalViewLags(t *testing.T) {
 	})
 }
 
-// A grant from an earlier leadership cannot be renewed. If the leader does not reassign the role, it must be released
-// so that it is not left without an owner.
+// A grant from an earlier leadership cannot be renewed. Unless the leader reassigns the role, the
+// owner must give it up, so that the role can get a working owner.
 func TestRoleIsReleasedWhenItsRenewalIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)

@@ -28,8 +28,8 @@ var rejectionErrors = map[fsm.RejectCode]Error{
 	fsm.RejectUnsupported:   {Kind: IncompatibleVersion, Code: "FY-CMD-009", Hint: "upgrade every member, then run: forgeyard cluster activate"},
 }
 
-// permanentRejections lists the codes for which a retry can never succeed, because epochs, terms and versions only rise, and incarnations and removed ids
-// never return. Rejections because of the membership, a cluster-wide lock that is held, or a size limit may be temporary.
+// permanentRejections lists the rejection codes for which a retry can never succeed. Epochs, terms and versions only rise, and incarnations and
+// removed ids are never reused. Other rejections may be temporary, such as those due to the membership, a held cluster-wide lock, or a size limit.
 var permanentRejections = map[string]bool{
 	rejectionErrors[fsm.RejectInvalid].Code: true, rejectionErrors[fsm.RejectInitialised].Code: true, rejectionErrors[fsm.RejectStaleEpoch].Code: true,
 	rejectionErrors[fsm.RejectConfig].Code: true, rejectionErrors[fsm.RejectRemoved].Code: true,
@@ -66,8 +66,8 @@ func (e *Error) WireFields() (kind uint8, code, message, hint string, outcomeUnk
 	return uint8(e.Kind), e.Code, message, e.Hint, e.OutcomeUnknown
 }
 
-// FromWireFields is the inverse of [Error.WireFields]. A kind that this build does not know becomes Internal, so that
-// it is not retried automatically.
+// FromWireFields is the inverse of [Error.WireFields]. An error kind that this binary does not know
+// becomes Internal, so that it is not retried automatically.
 func FromWireFields(kind uint8, code, message, hint string, outcomeUnknown bool) *Error {
 	k := Kind(kind)
 	if _, known := kindNames[k]; !known {

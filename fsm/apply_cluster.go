@@ -42,6 +42,6 @@ func (c ActivateFeature) apply(b *body, _ entry) (Result, *Rejection) {
 	return Result{}, nil
 }
 
-// supports reports whether a build with this version range may run while feature version f is active. Min is not
-// checked, because a build supports every earlier feature version.
+// supports reports whether a binary with this version range may run while feature version f is active.
+// Min is not checked, because a binary supports every earlier feature version.
 func (r VersionRange) supports(f FeatureVersion) bool { return uint32(f) <= r.Max }

@@ -270,7 +270,7 @@ func testReleaseRole(t *testing.T) {
 	require.Equal(t, Release{Role: SchedulerLeader, Epoch: g.Epoch, Node: node(2), Incarnation: inc(2), Code: "FY-ROLE-099", Reason: "poison row"}, got)
 	l.refuse(RejectNotOwner, rel)
 
-	// The leader takes the role from its owner. Only the reason for the latest release is kept.
+	// The leader takes the role from its owner. Only the most recent reason for giving up a role is kept.
 	g = l.assign(SchedulerLeader, 3)
 	l.must(ReleaseRole{Leader: l.lead(), Role: SchedulerLeader, ExpectedEpoch: g.Epoch, Node: node(3), Incarnation: inc(3), Code: "FY-ROLE-022", Reason: "silent"})
 	require.Len(t, l.s.View().Releases, 1)

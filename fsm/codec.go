@@ -15,8 +15,8 @@ const CommandVersion byte = 1
 
 var (
 	encMode = mustEncMode()
-	// The decoder's limits on nesting and size can be this low, because no command has more than 16 fields, and none is nested deeper than the version range
-	// inside a member.
+	// The decoder's limits on nesting and size can be this low. No command has more than 16 fields, and
+	// the most deeply nested value is a member's version range.
 	commandMode = mustDecMode(4, 16, 16)
 	// The limit on a list's length is MaxRemoved, because the ids of removed members are the longest list in a
 	// snapshot.
@@ -79,9 +79,8 @@ func EncodeProposal(p Proposal) ([]byte, error) {
 	return append([]byte{CommandVersion}, env...), nil
 }
 
-// DecodeProposal is the inverse of EncodeProposal. It returns ErrIncompatible for an unknown version or kind,
-// ErrTooLarge for more than MaxCommand bytes, and ErrMalformed for any input that this build would not have produced
-// byte for byte.
+// DecodeProposal is the inverse of EncodeProposal. It returns ErrIncompatible for an unknown version or kind, and ErrTooLarge
+// for more than MaxCommand bytes. It returns ErrMalformed unless the input is byte for byte what EncodeProposal would produce.
 func DecodeProposal(data []byte) (Proposal, error) {
 	if len(data) > MaxCommand {
 		return Proposal{}, fmt.Errorf("the command has %d bytes; the limit is %d: %w", len(data), MaxCommand, ErrTooLarge)

@@ -9,10 +9,10 @@ import (
 
 // These errors are returned by the encoders and decoders. Match them with [errors.Is].
 var (
-	// ErrIncompatible means that this build does not know the version or the command. A replica that encounters it
-	// stops applying entries; it never skips one.
+	// ErrIncompatible means that this binary does not know a Raft entry's version or command. The replica
+	// then stops applying entries; it never skips one.
 	ErrIncompatible = errors.New("incompatible version")
-	// ErrMalformed means that no build of this version would have written the input.
+	// ErrMalformed means that the input is not a valid encoding for its version.
 	ErrMalformed = errors.New("malformed")
 	// ErrTooLarge means that the encoding exceeds MaxCommand or MaxSnapshot.
 	ErrTooLarge = errors.New("too large")
@@ -25,7 +25,7 @@ type RejectCode uint8
 
 // These are the reasons for which a command can be rejected.
 const (
-	RejectInvalid       RejectCode = 1  // no state accepts this command
+	RejectInvalid       RejectCode = 1  // the command is invalid, whatever the current state is
 	RejectUninitialised RejectCode = 2  // InitCluster has not been applied yet
 	RejectInitialised   RejectCode = 3  // InitCluster has already been applied
 	RejectStaleEpoch    RejectCode = 4  // the expected epoch is not the current one

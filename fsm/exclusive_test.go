@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// requireAbandoned checks that the operation is still held and is abandoned.
+// requireAbandoned checks that the exclusive operation of scope s still holds its lock under epoch, and counts as abandoned.
 func requireAbandoned(t *testing.T, l *lab, s Scope, epoch Epoch) {
 	t.Helper()
 	x, held := l.s.View().Held(s)

@@ -24,8 +24,8 @@ const Feature5 FeatureVersion = 5
 // newer settings of containers and volumes.
 const Feature6 FeatureVersion = 6
 
-// Feature7 adds nothing to Raft. It enables data that daemons of feature version 6 would ignore or misread, such as the sequence of snapshots and the
-// notifications about the fleet itself.
+// Feature7 adds no Raft commands. It enables data that daemons of feature version 6 would ignore or
+// misread, such as the sequence numbers of backups and notifications about the fleet itself.
 const Feature7 FeatureVersion = 7
 
 // Feature8 adds nothing to Raft. It enables data that daemons of feature version 7 would reject or misread, such as the
@@ -40,7 +40,7 @@ const Feature9 FeatureVersion = 9
 // or misread.
 const Feature10 FeatureVersion = 10
 
-// LatestFeature returns the highest feature version that this build supports.
+// LatestFeature returns the highest feature version that this binary supports.
 func LatestFeature() FeatureVersion { return Feature10 }
 
 // These are the kinds of command that feature version 2 added.
@@ -95,7 +95,7 @@ func admits(active FeatureVersion, c Command) *Rejection {
 	return nil
 }
 
-// Unsupporting returns the members whose builds do not support a feature version.
+// Unsupporting returns the members whose binaries do not support feature version f.
 func (v View) Unsupporting(f FeatureVersion) []Member {
 	var out []Member
 	for _, m := range v.Members {
@@ -150,8 +150,9 @@ type RevokeCertificate struct {
 	Now        UnixMilli  `cbor:"2,keyasint"`
 }
 
-// RotateAuthority records that every member trusts the authority Rotation.To. If Retire is set, it instead completes that rotation and revokes Rotation.From
-// until Retire, which is when the old authority expires. Epoch must be that of the exclusive operation that currently holds the TrustRootRotation lock.
+// RotateAuthority records that every member trusts the certificate authority Rotation.To. If Retire is set, it
+// instead completes the rotation and revokes Rotation.From. Retire is the old authority's expiry time, and the
+// revocation lasts until then. Epoch must match the exclusive operation that holds the TrustRootRotation lock.
 type RotateAuthority struct {
 	Epoch    Epoch     `cbor:"1,keyasint"`
 	Rotation Rotation  `cbor:"2,keyasint"`

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// number makes an id that is easy to recognise and sorts by n.
+// number returns an id that contains n, so that test ids are easy to recognise and sort.
 func number[T ~[16]byte](n uint64) T {
 	var id [16]byte
 	binary.BigEndian.PutUint64(id[8:], n)

@@ -16,7 +16,7 @@ const (
 	MaxName     = 64  // the maximum length of a cluster or member name, in bytes
 	MaxBuild    = 64  // the maximum length of Member.Build, in bytes
 	MaxCode     = 32  // the maximum length of the code that says why a role was released, in bytes
-	MaxReason   = 256 // the maximum length of the sentence that says why a role was released, in bytes
+	MaxReason   = 256 // the maximum length in bytes of the reason why an owner gave up a role
 	MaxEndpoint = 259 // the maximum length of an Endpoint: a 253-byte host name, a colon and a port
 )
 

@@ -47,7 +47,7 @@ type Member struct {
 	Endpoint    Endpoint      `json:"endpoint" cbor:"6,keyasint"`       // the UDP address for other daemons
 	Agents      Endpoint      `json:"agent_endpoint" cbor:"7,keyasint"` // the UDP address for agents; may be empty
 	Protocol    VersionRange  `json:"protocol" cbor:"8,keyasint"`
-	Build       string        `json:"build" cbor:"9,keyasint"` // at most MaxBuild bytes
+	Build       string        `json:"build" cbor:"9,keyasint"` // the version of the member's Forgeyard binary; at most MaxBuild bytes
 }
 
 // Label returns the member's name, or its id if it has no name.
@@ -83,7 +83,7 @@ func (g RoleGrant) SchedulerEpoch() (SchedulerEpoch, bool) {
 // Release records why a role was last given up or vacated. Only the latest one is kept for each role.
 type Release struct {
 	Role        Role          `json:"role" cbor:"1,keyasint"`
-	Epoch       Epoch         `json:"epoch" cbor:"2,keyasint"` // the epoch that was released
+	Epoch       Epoch         `json:"epoch" cbor:"2,keyasint"` // the epoch under which the role was held
 	Node        NodeID        `json:"node" cbor:"3,keyasint"`
 	Incarnation IncarnationID `json:"incarnation" cbor:"4,keyasint"`
 	Code        string        `json:"code" cbor:"5,keyasint"`   // an FY- error code of at most MaxCode bytes

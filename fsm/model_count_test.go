@@ -9,5 +9,5 @@ import "testing"
 // sequences is the number of command sequences that TestStateMachineAgreesWithTheReferenceModel generates.
 const sequences = 500
 
-// counted returns a function that does nothing, because only chaos runs are recorded.
+// counted returns a no-op, because counts are recorded only in chaos runs.
 func counted(*testing.T) func(int) { return func(int) {} }

@@ -19,7 +19,7 @@ type actor struct {
 	inc  IncarnationID
 }
 
-// reference is a simple model of the coordination state. It has no log, no encoding and no order of checks.
+// reference is a simple model of the coordination state. It does not model the log, the encoding, or the order in which commands are validated.
 type reference struct {
 	view    View // only the scalar fields are used
 	members map[NodeID]Member
@@ -31,7 +31,7 @@ type reference struct {
 	answers map[RequestID]Result
 }
 
-// newReference returns a model of v, in which no role may have been granted yet.
+// newReference returns a reference model of v. The view must not contain any role grants yet.
 func newReference(t require.TestingT, v View) *reference {
 	r := &reference{
 		view: v, members: map[NodeID]Member{}, gone: map[NodeID]bool{}, epochs: map[Role]Epoch{}, owners: map[Role]actor{},
@@ -282,8 +282,8 @@ func (r *reference) requireEqual(t require.TestingT, got View) {
 }
 
 // TestStateMachineAgreesWithTheReferenceModel applies random command sequences to the state machine and to the
-// reference model, and checks that they agree on every decision, result and view. At a random point it also restores a
-// replica from a snapshot, and checks that its hash matches before and after each remaining command.
+// reference model. They must agree on every decision, result and view. At a random point it also restores a replica
+// from a snapshot. The replica's hash must match the state machine's before and after each remaining command.
 func TestStateMachineAgreesWithTheReferenceModel(t *testing.T) {
 	keep := counted(t)
 	kinds := map[string]int{}

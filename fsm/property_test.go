@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// aim generates the value that a command expects to find. It usually returns the current value, and sometimes a wrong one.
+// aim generates the expected value for a command's precondition. It usually returns current, and sometimes a random value that may be wrong.
 func aim[T ~uint64](t *rapid.T, current T) T {
 	if rapid.IntRange(0, 5).Draw(t, "aim") > 0 {
 		return current

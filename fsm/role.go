@@ -194,7 +194,7 @@ func (s MemberState) MarshalText() ([]byte, error) { return []byte(s.String()), 
 // MarshalText returns the value's name.
 func (m Maintenance) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
 
-// UnmarshalText parses a name.
+// UnmarshalText parses the name of a role.
 func (r *Role) UnmarshalText(b []byte) (err error) { *r, err = ParseRole(string(b)); return }
 
 // UnmarshalText parses a name.
@@ -206,7 +206,7 @@ func (r *MemberRole) UnmarshalText(b []byte) (err error) {
 	return
 }
 
-// UnmarshalText parses a name.
+// UnmarshalText parses the name of a member state.
 func (s *MemberState) UnmarshalText(b []byte) (err error) {
 	*s, err = parseEnum("member state", memberStateNames, string(b))
 	return

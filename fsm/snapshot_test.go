@@ -214,7 +214,7 @@ func TestUninitialisedStateSurvivesASnapshotRoundTrip(t *testing.T) {
 	require.False(t, s.View().Initialised())
 }
 
-// A snapshot that an earlier build wrote with this schema must still decode to the same state.
+// A snapshot that an earlier Forgeyard version wrote with this schema must still decode to the same state.
 func TestSnapshotFromAnEarlierBuildStillDecodes(t *testing.T) {
 	l := fleet(t)
 	l.assign(SchedulerLeader, 2)

@@ -10,8 +10,7 @@ import (
 // SchemaVersion is the version of the state's encoding until Feature2 is active.
 const SchemaVersion uint32 = 1
 
-// Later feature versions have their own schema versions, so that an older build reports their snapshots as incompatible
-// and not as damaged.
+// Later feature versions have their own schema versions, so that an older binary reports their snapshots as incompatible and not as damaged.
 const (
 	schemaFeature2 uint32 = 2
 	schemaFeature3 uint32 = 3

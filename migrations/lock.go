@@ -60,7 +60,7 @@ func acquire(ctx context.Context, c Config) (*lock, error) {
 	return nil, errors.Join(err, conn.Close(context.WithoutCancel(ctx)))
 }
 
-// holder describes the session that has the lock.
+// holder describes the PostgreSQL session that holds the migration lock.
 func holder(ctx context.Context, conn *pgx.Conn) string {
 	var s string
 	err := conn.QueryRow(ctx, `

@@ -22,7 +22,7 @@ var sources embed.FS
 //go:embed roles.sql
 var rolesSQL string
 
-// The two database roles.
+// These are Forgeyard's two PostgreSQL roles.
 const (
 	OwnerRole = "forgeyard_owner" // owns the objects, runs migrations
 	AppRole   = "forgeyard_app"   // the role with which daemons write; it owns no objects

@@ -86,7 +86,7 @@ func TestMigrationLockTimeoutNamesTheHolder(t *testing.T) {
 	require.LessOrEqual(t, migrations.DefaultWait, 10*time.Second)
 }
 
-// A down migration would drop what the previous binary, running beside this one, still uses.
+// A down migration would drop schema that the previous binary still uses while it runs alongside this one.
 func TestThereAreNoDownMigrations(t *testing.T) {
 	files, err := fs.Glob(migrations.Sources(), "*.sql")
 	require.NoError(t, err)

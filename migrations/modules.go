@@ -22,8 +22,8 @@ import (
 //go:embed modules/*/*.sql
 var moduleSources embed.FS
 
-// Module is a set of goose migrations with a version table of its own. They may only expand the schema: older builds
-// keep running on it.
+// Module is a set of goose migrations with its own version table. The migrations may only expand the
+// schema, because older Forgeyard versions keep running on it.
 type Module struct {
 	Name  string // lower-case letters, digits and underscores; at most 32
 	Files fs.FS  // the migration files, named NNNN_name.sql, in the root directory
@@ -64,7 +64,7 @@ var moduleFolders = []string{
 	"console",
 }
 
-// Modules lists the modules of this build in the order in which they are applied.
+// Modules lists this binary's migration modules, in the order in which they are applied.
 func Modules() []Module {
 	modules := make([]Module, len(moduleFolders))
 	for i, folder := range moduleFolders {
@@ -89,12 +89,12 @@ func (m Module) Version() int64 {
 	return newest
 }
 
-// TooOldError means that this build is too old for the database, because a later cleanup
-// migration (a contract step) has removed something that it needs.
+// TooOldError means that this binary is too old for the database. A later cleanup migration (a
+// contract step) has removed something that the binary needs.
 type TooOldError struct {
 	Module        string
 	Needs, Binary int64  // the module version that the database requires, and the one that this binary has
-	OldestBuild   string // the oldest build of Forgeyard that has the required module version
+	OldestBuild   string // the oldest Forgeyard version that has the required module version
 }
 
 func (e *TooOldError) Error() string {
@@ -104,8 +104,8 @@ func (e *TooOldError) Error() string {
 
 var moduleName = regexp.MustCompile(`^[a-z][a-z0-9_]{0,31}$`)
 
-// checkFloor returns an error if the database requires a newer build than this one. If the
-// table of minimum versions does not exist yet, any build may run.
+// checkFloor returns an error if the database requires a newer Forgeyard version than this one. If the
+// table of minimum versions does not exist yet, any version may run.
 func checkFloor(ctx context.Context, db *sql.DB) error {
 	known := map[string]int64{}
 	for _, m := range Modules() {

@@ -140,8 +140,8 @@ func TestDatabaseRejectsStateTransitionsByTheWrongWriter(t *testing.T) {
 	covered := map[string]bool{}
 	for _, m := range moves {
 		covered[m.table] = true
-		// Put the row into its starting state with the triggers disabled. Like the tested transition, this sets only the state, and not the other columns
-		// that a check constraint ties to it.
+		// Put the row into its starting state with the triggers disabled. Set only the state column, as the
+		// tested transition does, even if a check constraint ties other columns to it.
 		_, err := super.Exec(t.Context(), "ALTER TABLE "+m.table+" DISABLE TRIGGER ALL")
 		require.NoError(t, err)
 		dropChecks(t, super, m.table)

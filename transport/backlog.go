@@ -24,8 +24,8 @@ const (
 	// backlogMaxPause limits the length of one pause. It is needed because packets that QUIC discards, such as
 	// duplicates, never count as processed.
 	backlogMaxPause = 50 * time.Millisecond
-	// backlogCooldown is how long the reader does not pause again after a pause has timed out, so that invalid packets
-	// cannot slow the socket down much.
+	// backlogCooldown is the minimum time between a pause of the socket's reader that timed out and the
+	// next pause. It keeps invalid packets from slowing the socket down much.
 	backlogCooldown = 250 * time.Millisecond
 )
 

@@ -12,8 +12,7 @@ import (
 )
 
 const (
-	// distantRoundTrip is the round-trip time from which a peer counts as having high latency, so that files are sent
-	// to it on a separate connection.
+	// distantRoundTrip is the round-trip time at which a peer counts as distant. Files are sent to a distant peer on a separate connection.
 	distantRoundTrip = 3 * time.Millisecond
 	// bulkLinger is how long an idle connection for file transfers stays open, to deliver its last bytes and to carry
 	// the next file.

@@ -4,8 +4,8 @@ package transport
 
 import "github.com/fxamacker/cbor/v2"
 
-// codec encodes deterministically, and decodes with limits on size and nesting. It ignores unknown fields, so that a
-// newer build may add some.
+// codec encodes deterministically, and decodes with limits on size and nesting. It ignores unknown
+// fields, so that a newer Forgeyard version may add some.
 type codec struct {
 	enc cbor.EncMode
 	dec cbor.DecMode

@@ -10,7 +10,7 @@ import (
 // Fitness says how well a daemon can serve agents and hosts. Lower is better. The numbers are part of the protocol.
 type Fitness uint8
 
-// These are the levels of fitness.
+// These are the health levels that a daemon can report.
 const (
 	Fit     Fitness = 0
 	Sick    Fitness = 1 // the daemon works, but much more slowly than the others

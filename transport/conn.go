@@ -184,7 +184,7 @@ func (e *Endpoint) write(ctx context.Context, s *Stream, v any) error {
 	return s.WriteFrame(ctx, b)
 }
 
-// preferRefusal returns this side's refusal, if there is one, in preference to an error that occurred while sending it.
+// preferRefusal returns the local refusal error, if there is one, instead of any error from sending that refusal to the peer.
 func preferRefusal(refused, err *Error) *Error {
 	if refused != nil {
 		return refused

@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// incumbentTimeout is how long the earlier process has to respond.
+// incumbentTimeout is how long a node's current process has to respond when another process connects with the same node ID.
 const incumbentTimeout = 300 * time.Millisecond
 
-// methodAlive is the RPC method that is called to check whether a process still responds. No build has a handler for
-// it. The resulting refusal proves that the process is alive just as well as a reply would.
+// methodAlive is the RPC method that checks whether a process still responds. No Forgeyard version has
+// a handler for it. The resulting refusal proves that the process is alive, just as a reply would.
 const methodAlive = "alive"
 
 // checkDuplicate refuses an incoming connection if the node's current process still responds on another connection.

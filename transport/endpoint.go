@@ -242,7 +242,7 @@ func (e *Endpoint) clientTLS() *tls.Config {
 	return c
 }
 
-// acceptedKind returns the kind of peer, such as agent or host, that the certificate of an incoming connection must prove.
+// acceptedKind returns the kind of certificate, such as agent or host, that an incoming connection must present.
 func (e *Endpoint) acceptedKind(qc *quic.Conn) pki.Kind {
 	if chain := qc.ConnectionState().TLS.PeerCertificates; e.cfg.AcceptHosts && len(chain) > 0 {
 		if claimed, err := pki.SubjectOf(chain[0]); err == nil && claimed.Kind == pki.KindHost {

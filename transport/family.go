@@ -22,7 +22,7 @@ const (
 	FamilyHost    Family = 5    // between a host and a node
 )
 
-// familyVersion is the framing version that this build uses for every family.
+// familyVersion is the framing version that this binary uses for all message families.
 const familyVersion = 1
 
 // familyRule holds the name and the frame size limit of a message family.
@@ -64,8 +64,8 @@ func (f Family) MaxFrame() int {
 	return r.maxFrame
 }
 
-// open reports whether peers of these two kinds may use the family with each other. The Raft, control and deploy
-// families need two nodes, the agent family an agent and a node, and the host family a host and a node.
+// open reports whether peers of kinds a and b may exchange messages of family f. Raft, control and deploy messages pass
+// only between nodes. Agent messages pass between an agent and a node, and host messages between a host and a node.
 func (f Family) open(a, b pki.Kind) bool {
 	switch f {
 	case FamilyRaft, FamilyControl, FamilyDeploy:

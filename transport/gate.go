@@ -37,8 +37,8 @@ type visitKey struct{}
 
 var errFull = errors.New("the connection limit has been reached")
 
-// enter is called for the first packet of every incoming connection. Its context is cancelled when the connection is
-// closed, so the connection's slot is always released.
+// enter reserves a slot for an incoming connection when its first packet arrives. The slot is always
+// released, because ctx is cancelled when the connection closes.
 func (e *Endpoint) enter(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	waiting := int(e.gate.waiting.Add(1))
 	if waiting > e.limits.Handshakes || waiting+e.peers.total() > e.limits.Connections || !e.tasks.Begin() {

@@ -133,7 +133,7 @@ func node(t *testing.T, ca *pki.Authority) *side {
 	return listen(t, options{identity: identity(t, ca, pki.Node(ca.Cluster(), nodeID())), accept: pki.KindNode})
 }
 
-// knows gives the addresses of the given peers to the endpoint in the first argument.
+// knows lets endpoint a resolve the node ids of the given peers to their addresses.
 func knows(a *side, peers ...*side) {
 	a.SetResolver(func(n fsm.NodeID) (string, bool) {
 		for _, p := range peers {

@@ -11,8 +11,8 @@ import (
 // Hello is the first message on a connection, in which each side describes itself.
 type Hello struct {
 	Cluster fsm.ClusterID `cbor:"1,keyasint"`
-	// Generation is the recovery generation in which the sender's Raft log was created, which only a recovery from a
-	// lost quorum raises. It is 0 for a peer that does not know it, such as a joining node or an agent.
+	// Generation is the generation in which the sender's Raft log was created. It rises only in a recovery
+	// from a lost quorum. A sender that does not know it, such as a joining node or an agent, sends 0.
 	Generation  fsm.Generation    `cbor:"2,keyasint"`
 	ID          string            `cbor:"3,keyasint"` // must match the certificate
 	Incarnation fsm.IncarnationID `cbor:"4,keyasint"`
@@ -21,9 +21,8 @@ type Hello struct {
 	Endpoint    string            `cbor:"7,keyasint,omitempty"` // the host:port at which the sender can be dialled; at most fsm.MaxEndpoint bytes
 }
 
-// greeting is the first frame that the dialling side sends. It holds either its hello, or its reason for refusing
-// the other side. Closing the connection would not convey that reason, because QUIC omits the reason when a
-// connection is closed before the handshake is confirmed (RFC 9000, section 10.2.3).
+// greeting is the first frame that the dialling side sends. It holds either a hello, or the reason for rejecting the peer. The
+// reason needs a frame because QUIC omits it if a connection is closed before the handshake is confirmed (RFC 9000, section 10.2.3).
 type greeting struct {
 	Hello   Hello    `cbor:"1,keyasint,omitzero"`
 	Refused *refusal `cbor:"2,keyasint,omitempty"`

@@ -77,7 +77,7 @@ func TestPeerRestartOnTheSamePortIsDetectedImmediately(t *testing.T) {
 	require.Less(t, time.Since(began), 2*time.Second)
 }
 
-// killable is a socket that may be closed twice, so that the endpoint can still be closed without an error.
+// killable is a socket whose Close never fails. A test can close the socket, and later close its endpoint without an error.
 type killable struct{ net.PacketConn }
 
 func (k killable) Close() error {

@@ -19,7 +19,7 @@ type Limits struct {
 	// Streams limits the streams that a peer may have open on one connection. The default is 256.
 	Streams int64
 
-	// Handshake is the timeout of the QUIC handshake, and again of the hello exchange. The default is 2 s.
+	// Handshake is the timeout of the QUIC handshake. The hello exchange has a separate timeout of the same length. The default is 2 s.
 	Handshake time.Duration
 	// Idle is the silence after which a connection is closed. The default is 3 s between nodes, and 10 s with agents.
 	Idle time.Duration
@@ -59,7 +59,7 @@ func def[T int | int64 | time.Duration](v *T, d T) {
 	}
 }
 
-// withAgents reports whether an endpoint connects nodes with agents or hosts, and not with other nodes.
+// withAgents reports whether an endpoint carries traffic between nodes and agents or hosts, rather than between nodes.
 func withAgents(accept, own pki.Kind) bool {
 	return accept == pki.KindAgent || own == pki.KindAgent || own == pki.KindHost
 }

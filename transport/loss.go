@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// lossSamples is the number of samples of both ends' packet counts that a connection keeps. They span about 20
-	// seconds.
+	// lossSamples is how many samples a connection keeps for measuring packet loss. Each holds the packet
+	// counts of both ends. Together they span about 20 seconds.
 	lossSamples = 5
 	// lossSampleLife is how long after its last sample a connection is still included in the measurement of packet
 	// loss.
@@ -27,8 +27,8 @@ const (
 	minLossPackets = 50
 )
 
-// PacketLoss returns the share of the packets to and from a node that were lost in about the last 20 seconds, from 0 to 1. It returns false if too few
-// packets were counted, or if the node runs an older build that does not report its counts.
+// PacketLoss returns the packet loss to and from a node over about the last 20 seconds, from 0 to 1. It returns false
+// if too few packets were counted, or if the node runs an older Forgeyard version that does not report its counts.
 func (e *Endpoint) PacketLoss(node fsm.NodeID) (share float64, known bool) {
 	var total packetCounts
 	for _, c := range e.peers.of(nodeKey(node)) {
@@ -46,8 +46,8 @@ func (p packetCounts) plus(q packetCounts) packetCounts {
 	return packetCounts{p.sent + q.sent, p.received + q.received}
 }
 
-// connectionEnd says whether the packet counts in a probe are those of the dialling or the accepting end. The distinction is needed because Forgeyard before
-// 0.9.0 echoes the dialler's counts, and sends none of its own.
+// connectionEnd identifies the dialling or the accepting end of a connection. A probe must say whose packet
+// counts it carries, because Forgeyard before 0.9.0 echoes the dialler's counts instead of sending its own.
 type connectionEnd byte
 
 const (
@@ -67,7 +67,8 @@ func (p packetCounts) put(probe []byte, of connectionEnd) {
 	}
 }
 
-// countsIn returns the counts of sent and received packets in a probe packet, if they are those of the given end of the connection.
+// countsIn decodes the counts of sent and received packets from a probe packet. It returns false if
+// the packet is too short, or holds the counts of the connection's other end.
 func countsIn(probe []byte, of connectionEnd) (packetCounts, bool) {
 	if len(probe) < countsSize || connectionEnd(probe[0]) != of {
 		return packetCounts{}, false
@@ -110,7 +111,7 @@ func (c *conn) counts() packetCounts {
 	return packetCounts{stats.PacketsSent, stats.PacketsReceived}
 }
 
-// compareCounts takes a sample for measuring packet loss, from this end's packet counts and those that the other end has put into a probe packet.
+// compareCounts records a packet loss sample by comparing the local packet counts with those in the peer's probe packet.
 func (c *conn) compareCounts(probe []byte, from connectionEnd) {
 	if theirs, ok := countsIn(probe, from); ok {
 		c.loss.add(theirs.plus(c.counts()), time.Now())

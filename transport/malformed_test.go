@@ -131,7 +131,7 @@ func TestConnectionsBeyondTheLimitAreRefused(t *testing.T) {
 	require.NoError(t, raw.hello(helloOf(late)))
 }
 
-// A thousand abandoned calls must leave room for a thousand that complete.
+// After a thousand abandoned calls, a thousand more must still be able to open streams and complete.
 func TestAbandonedCallsLeakNoStreams(t *testing.T) {
 	ca := authority(t)
 	limits := transport.Limits{Streams: 8}

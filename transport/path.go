@@ -18,7 +18,8 @@ const (
 	pathProbeSize = packetSize - 37
 	// pathProbeEvery is the number of seconds between an answered full-size probe packet and the next probe.
 	pathProbeEvery = 5
-	// maxLostPathProbes is how many probes in a row may stay unanswered, while other packets arrive, before the connection is closed.
+	// maxLostPathProbes is how many consecutive probes may go unanswered before the connection is closed.
+	// A probe counts as lost only if other packets are arriving.
 	maxLostPathProbes = 8
 )
 

@@ -12,8 +12,8 @@ import (
 const (
 	// refusalLogInterval is the minimum time between two log lines for the same peer and reason.
 	refusalLogInterval = 10 * time.Second
-	// maxLoggedRefusals limits how many distinct refusals are logged and remembered within that interval. A peer
-	// without a valid certificate can claim any subject.
+	// maxLoggedRefusals limits how many distinct refusals are logged and remembered per refusalLogInterval.
+	// The limit is needed because a peer without a valid certificate can claim any name.
 	maxLoggedRefusals = 256
 )
 

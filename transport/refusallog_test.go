@@ -33,7 +33,8 @@ func TestRefusalLoggingIsRateLimited(t *testing.T) {
 	require.Zero(t, suppressed, "told with the refusal before")
 	require.True(t, say(of("a", CodeNotMember)), "again, after a while")
 
-	// A peer can claim any number of subjects, so the refusals that are logged and remembered must be limited, and eventually forgotten.
+	// A peer can claim any number of identities. The log must therefore limit how many refusals it writes
+	// and remembers, and must eventually forget them.
 	logged := 0
 	for i := range 4 * maxLoggedRefusals {
 		if say(of(strconv.Itoa(i), CodeNoCertificate)) {

@@ -126,8 +126,8 @@ func header(name *unix.RawSockaddrInet6, size uint32, vector *unix.Iovec, data, 
 	return h
 }
 
-// asInet4 reinterprets an IPv6 socket address as an IPv4 one. That is safe because it is larger, and both begin with
-// the family and the port.
+// asInet4 reinterprets an IPv6 socket address as an IPv4 one. This is safe because the IPv6 struct is
+// larger, and both structs begin with the family and the port.
 func asInet4(name *unix.RawSockaddrInet6) *unix.RawSockaddrInet4 {
 	return (*unix.RawSockaddrInet4)(unsafe.Pointer(name))
 }

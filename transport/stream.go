@@ -17,8 +17,8 @@ type Stream struct {
 	qs  *quic.Stream
 	fam Family
 
-	// release tells a connection for file transfers, which closes when idle, that this stream no longer needs it. It is
-	// nil on other connections. The pointer keeps Stream comparable.
+	// release tells the connection that this stream no longer needs it. It is set only on connections for
+	// file transfers, which close when idle. It is a pointer so that Stream stays comparable.
 	release *func()
 }
 
@@ -110,7 +110,7 @@ func (s *Stream) bounded(ctx context.Context, setDeadline func(time.Time) error,
 		})
 		defer func() {
 			if !stop() {
-				<-expired // Wait for the cancellation callback, or it could set its past deadline during the next operation.
+				<-expired // Wait for the cancellation callback. Otherwise it could set an expired deadline during the next operation.
 			}
 		}()
 	}

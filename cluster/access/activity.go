@@ -11,7 +11,7 @@ import (
 // Activity is a kind of work that maintenance can forbid. The zero value (reads, administration) is never forbidden.
 type Activity uint8
 
-// The activities.
+// These are the kinds of work that cluster maintenance can forbid.
 const (
 	Write      Activity = iota + 1 // any write of users' data, such as a run, a source archive or a release
 	Promotion                      // moving a release channel

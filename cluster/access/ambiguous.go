@@ -15,8 +15,8 @@ import (
 // value.
 type structFields map[reflect.Type][]reflect.StructField
 
-// check rejects repeated keys and null elements in the next value of a well-formed document. The parameter "under" is the value's key, and "into" is the
-// type into which it is decoded. check also reports whether the value itself is null.
+// check reads the next JSON value from d, which must be well-formed, and rejects duplicate keys and null elements in it. `under`
+// is the value's key, and `into` is the Go type that it will be decoded into. The result reports whether the value itself is null.
 func (s structFields) check(d *json.Decoder, under string, into reflect.Type) (null bool, err error) {
 	t, err := d.Token()
 	open, nested := t.(json.Delim)
@@ -50,8 +50,8 @@ func (s structFields) check(d *json.Decoder, under string, into reflect.Type) (n
 	return false, err
 }
 
-// member returns the name and type under which the decoder stores a key's value or a list's element. Struct fields
-// match case-insensitively, whereas "PATH" and "path" are different keys of a map.
+// member returns the name and Go type into which the JSON decoder stores an object's key or a list's
+// element. Struct fields match case-insensitively, but map keys do not: "PATH" and "path" are different.
 func (s structFields) member(of reflect.Type, key string) (name string, value reflect.Type) {
 	switch of.Kind() {
 	case reflect.Map, reflect.Slice, reflect.Array:

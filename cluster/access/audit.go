@@ -4,7 +4,7 @@ package access
 
 import "context"
 
-// AuditNote is the handler's part of an audit record.
+// AuditNote holds the fields of an audit record that the request's handler fills in.
 type AuditNote struct {
 	Target string // the object of the action; defaults to the request's path
 	Detail string // the state before and after the change, and the caller's reason
@@ -13,7 +13,7 @@ type AuditNote struct {
 
 type auditKey struct{}
 
-// WithAuditNote gives a request a note for Describe and SkipAudit to fill in. The server calls it.
+// WithAuditNote returns a context that carries note, for Describe and SkipAudit to fill in. The server calls it.
 func WithAuditNote(ctx context.Context, note *AuditNote) context.Context {
 	return context.WithValue(ctx, auditKey{}, note)
 }

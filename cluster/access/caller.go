@@ -10,14 +10,14 @@ import (
 // Means is the method by which a caller authenticated.
 type Means string
 
-// The authentication methods.
+// These are the authentication methods.
 const (
 	Anonymous     Means = "anonymous"   // not authenticated; public routes only
 	ByLoopback    Means = "loopback"    // a local caller, when no credential is required
 	BySocket      Means = "socket"      // a caller on the administration socket
 	ByToken       Means = "token"       // a signed token
 	ByCertificate Means = "certificate" // a client certificate of this cluster
-	BySession     Means = "session"     // a console session; its Name is the String of the caller who signed in
+	BySession     Means = "session"     // a console session; Name holds the string form of the caller who signed in
 
 	ByServiceToken Means = "service" // a service token
 	ByLogin        Means = "user"    // a token from "forgeyard login", for a person who has signed in at the identity provider

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// QueryInt returns a query parameter as a number, or fallback if it is absent. The number must be between 1 and the parameter "most". The error is an
-// ErrBadRequest.
+// QueryInt returns a query parameter as a number, or fallback if it is absent. It returns an
+// ErrBadRequest unless the number is between 1 and the given maximum.
 func QueryInt(query url.Values, name string, fallback, most int) (int, error) {
 	text := query.Get(name)
 	if text == "" {

@@ -68,8 +68,7 @@ func (f *Fault) Hinted(format string, args ...any) *Fault {
 	return &c
 }
 
-// The common faults. Those for a missing run or agent are defined here so that all packages report them in the same
-// way.
+// These are the common API errors. ErrNoRun and ErrNoAgent are defined here so that all packages report them in the same way.
 var (
 	ErrBadRequest = &Fault{Status: http.StatusBadRequest, Code: "FY-API-001", Message: "the request is malformed"}
 	ErrNotFound   = &Fault{

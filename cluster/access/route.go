@@ -49,7 +49,7 @@ const (
 	RepoManage   Permission = "repo.manage"
 )
 
-// The permissions of a team's services.
+// These permissions cover environments and their services.
 const (
 	EnvRead   Permission = "env.read"   // EnvRead also permits reading rollouts, hosts and the services' output.
 	EnvDeploy Permission = "env.deploy" // EnvDeploy also permits aborting, rolling back, restarting and stopping.
@@ -75,8 +75,8 @@ func (p Permission) Known() bool { return slices.Contains(Permissions(), p) }
 
 var customPermission = regexp.MustCompile(`^[a-z][a-z0-9_]{0,31}\.[a-z][a-z0-9_]{0,31}$`)
 
-// Custom reports whether p has the form of a permission that a program embedding Forgeyard may define: AREA.VERB, in an area that
-// Forgeyard does not use. The area "secret" is allowed too, because such programs could use it before Forgeyard did.
+// Custom reports whether p is a valid name for a permission defined by a program that embeds Forgeyard. It must have the form AREA.VERB,
+// with an AREA that Forgeyard does not use. The area "secret" is allowed for compatibility, because Forgeyard did not always use it.
 func (p Permission) Custom() bool {
 	area, _, _ := strings.Cut(string(p), ".")
 	inArea := func(own Permission) bool { return strings.HasPrefix(string(own), area+".") }
@@ -100,8 +100,8 @@ type Route struct {
 	Permission Permission
 	Handler    http.Handler
 
-	// Scope admits callers who have the permission only for certain names, such as one repository, if the
-	// request concerns such a name. If Scope is nil, those callers are rejected.
+	// Scope supports callers whose permission is limited to certain names, such as one repository. They
+	// are admitted if the request concerns one of those names. If Scope is nil, they are rejected.
 	Scope *Scope
 
 	// Upload is the maximum body size in bytes of a route that takes an upload instead of JSON. Zero means a JSON route, to

@@ -72,7 +72,7 @@ func Project(project string) string { return project + "/" }
 // Scopes are the names and prefixes for which a caller holds a permission.
 type Scopes struct {
 	Names    []string
-	Prefixes []string // "" stands for a permission without a scope
+	Prefixes []string // the empty prefix means that the permission is unrestricted
 }
 
 // Cover reports whether name matches one of the names or prefixes.
@@ -80,8 +80,7 @@ func (s Scopes) Cover(name string) bool {
 	return slices.Contains(s.Names, name) || slices.ContainsFunc(s.Prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// Scopes returns the scopes in which the caller holds the plain permission p. List handlers filter their results by
-// them.
+// Scopes returns the scopes in which the caller holds permission p, which must itself have no scope. List handlers use them to filter their results.
 func (c Caller) Scopes(p Permission) (s Scopes) {
 	if c.May(p) {
 		return Scopes{Prefixes: []string{""}}
@@ -126,8 +125,8 @@ func (c Caller) Demand(p Permission, name string) error {
 type Scope struct {
 	// Of is the kind of name that the caller's scope must cover, such as "repository".
 	Of string
-	// Name extracts from a request the name that the caller's scope must cover. It is nil if the route concerns no single name. Then
-	// any scope is accepted, and the handler must omit everything that the caller's Scopes do not cover.
+	// Name returns the name of the resource that a request concerns, which the caller's scope must cover. It is nil if the route
+	// concerns no single resource. Any scope is then accepted, and the handler must filter its results by the caller's Scopes.
 	Name func(http.ResponseWriter, *http.Request) (string, error)
 }
 

@@ -4,8 +4,8 @@ package access
 
 import "net/http"
 
-// AlternativeHeader is "true" if the client has another daemon to try. A sick daemon declines such a request
-// with ErrSick, and serves all others.
+// AlternativeHeader is a request header that a client sets to "true" if it has another daemon to try.
+// A sick daemon declines such requests with ErrSick, but still serves requests without the header.
 const AlternativeHeader = "Forgeyard-Has-Alternative"
 
 // ErrSick (FY-API-014) means that this daemon is slow and has declined the request

@@ -4,9 +4,8 @@ package access
 
 import "time"
 
-// storePace is the lowest speed, in bytes per second, at which the artifact store can write an upload before it
-// times out. Even a slow disk or a busy S3 is faster. The largest output, of 4 GiB, times out after 17 minutes. A
-// tighter limit is not needed, because the connection detects a dead daemon.
+// storePace is the assumed minimum write speed of the artifact store, in bytes per second. It determines an upload's timeout, which is 17 minutes for
+// the largest output (4 GiB). Even a slow disk or a busy S3 is faster. A shorter timeout is not needed, because the connection detects a dead daemon.
 const storePace = 4 << 20
 
 // StoreTime returns the extra timeout for storing size bytes after the upload has finished. Both the daemon and its

@@ -2,6 +2,6 @@
 
 package access
 
-// VisitorHeader marks a request that a host's proxy has forwarded. Its value is a key that the daemon has given to the proxies, a
-// space, and the visitor's IP address if the proxy is sure of it. The header never grants a permission.
+// VisitorHeader marks a request that a host's proxy has forwarded. Its value is "KEY ADDRESS". KEY is a key that the daemon gave
+// to the proxies. ADDRESS is the visitor's IP address, if the proxy knows it reliably. The header never grants a permission.
 const VisitorHeader = "Forgeyard-Visitor"

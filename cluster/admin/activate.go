@@ -9,12 +9,12 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Activate raises the feature version to the latest. Older builds cannot run in the cluster
-// afterwards. membership.ErrFeature names the members whose builds are too old.
+// Activate raises the feature version to the latest. Older Forgeyard versions cannot run in the
+// cluster afterwards. If some members are too old, it returns a membership.ErrFeature that names them.
 func (o *Operator) Activate(ctx context.Context, req ActivateRequest) (Activation, error) {
-	// Wait briefly, because a member that has just been upgraded reports ready a moment before the view shows its new build.
+	// Wait briefly, because an upgraded member reports ready a moment before the view shows its new Forgeyard version.
 	o.awaitView(ctx, func(v fsm.View) bool { return supported(v) == nil })
-	// Check here as well as on the leader, because a leader that runs an older build does not support the activation call.
+	// Check here as well as on the leader, because a leader that runs an older Forgeyard version does not support the activation call.
 	if err := supported(o.cfg.Backend.View().View); err != nil {
 		return Activation{}, err
 	}

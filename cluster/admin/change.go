@@ -32,7 +32,7 @@ func (o *Operator) newChange(v fsm.View, up membership.Reachable, m fsm.Member, 
 	return Change{Node: m.Node, Name: membership.Name(m), Reachable: up[m.Node], Config: v.Config, Verdict: verdict, Before: o.placement(v)}
 }
 
-// checkRequest refuses a new change if the safety check forbids it, or if the membership has changed since the dry run.
+// checkRequest rejects a new membership change if it is unsafe, or if the membership has changed since the dry run.
 func checkRequest(r Request, c Change) error {
 	if c.Verdict.Allowed && r.ExpectedConfig != 0 && r.ExpectedConfig != c.Config {
 		return ErrConflict.Because("the fleet changed after this command checked it")
@@ -84,19 +84,20 @@ func (o *Operator) run(ctx context.Context, kind string, req Request, vacates bo
 	return c, nil
 }
 
-// olderLeader reports whether a call reached a leader whose build does not support the call.
+// olderLeader reports whether a call reached a leader whose Forgeyard version does not support the call.
 func olderLeader(err error) bool {
 	var failed *transport.Error
 	return errors.As(err, &failed) && failed.Code == transport.CodeNoHandler
 }
 
-// handedOver reports whether the view shows that a change which moves leadership to another node has taken effect.
+// handedOver reports whether the view shows that a leadership transfer or a drain has moved leadership as requested.
 func handedOver(v cluster.View, c Change) bool {
 	m, _ := v.Member(c.Node)
 	return c.Kind == "LeaderTransfer" && v.KnownLeader == c.Node || c.Kind == "Drain" && m.State == fsm.Draining && v.KnownLeader != c.Node
 }
 
-// doneUnderOlderLeader builds the result of a change after which the new leader runs an older build, which does not support the call.
+// doneUnderOlderLeader completes the result c from the local view, and adds a warning. It is used when
+// the new leader runs an older Forgeyard version, which does not support the call.
 func (o *Operator) doneUnderOlderLeader(c Change) Change {
 	v := o.cfg.Backend.View()
 	c.After = Placement{Leader: nameOf(v.View, v.KnownLeader), Roles: []Owner{}}
@@ -121,8 +122,8 @@ const (
 	settlePoll    = 5 * time.Millisecond
 )
 
-// serveSettle waits for the roles to move off a member, and fails only if the member keeps one. It does not fail if a role stays inactive on its new owner,
-// for example while PostgreSQL is down, because that must not block maintenance of a machine.
+// serveSettle waits for all roles to move off a member, and fails only if the member keeps one. A role may stay inactive on its
+// new owner, for example while PostgreSQL is down. That is not an error, because it must not block a machine's maintenance.
 func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placement, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
@@ -152,8 +153,8 @@ func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placemen
 	}
 }
 
-// vacated reports whether a node neither leads nor owns a role, and reports no role instance that is still stopping. A
-// new leader has no report yet, so a missing report counts only once the node's guards would have expired.
+// vacated reports whether a node is not the leader, owns no role, and has no role instance that is still stopping. A new leader
+// may have no health report from the node yet. In that case, vacated returns true only after the node's guards would have expired.
 func (o *Operator) vacated(v fsm.View, n fsm.NodeID, waited time.Duration) bool {
 	owns := slices.ContainsFunc(v.Roles, func(g fsm.RoleGrant) bool { return g.Owner == n })
 	r, fresh := o.report(n)

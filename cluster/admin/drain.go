@@ -19,9 +19,8 @@ const (
 	requestWait = 4 * time.Second
 )
 
-// Drain returns once the member neither leads nor runs a role, and its requests in flight have finished; slow ones
-// cause a warning. The member keeps its vote, and stays drained through restarts until Undrain. Drain returns
-// membership.ErrUnsafe if the quorum needs the member.
+// Drain moves leadership and roles off a member, and waits for its requests in flight. Slow requests cause a warning. The member keeps
+// its vote, and stays drained across restarts until Undrain is called. Drain returns membership.ErrUnsafe if the quorum needs the member.
 func (o *Operator) Drain(ctx context.Context, req Request) (Change, error) {
 	c, err := o.run(ctx, "Drain", req, true, o.drain.Do)
 	if err != nil || req.DryRun {

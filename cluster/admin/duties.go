@@ -80,8 +80,8 @@ func (o *Operator) handOverIfUnfit(ctx context.Context, v fsm.View) error {
 	return o.transferTo(ctx, target)
 }
 
-// handOverIfImpaired transfers leadership away from a node that is much slower than the others or cannot write to its disk. Such a node can still run its
-// roles. It therefore stays leader if too few voters have a working disk to elect a successor.
+// handOverIfImpaired transfers leadership away from a node that is much slower than the others or cannot write to its disk. The node
+// stays leader if too few voters have a working disk to elect a successor. That is acceptable, because it can still run its roles.
 func (o *Operator) handOverIfImpaired(ctx context.Context, v fsm.View) error {
 	condition := o.cfg.Backend.View().Condition
 	why := cmp.Or(condition.DiskFault, condition.SicknessOf(o.self()))

@@ -48,7 +48,7 @@ type Config struct {
 	Audit  cluster.Audit
 	Logger *slog.Logger
 	Now    func() time.Time
-	// Report receives the result of each round of the leader's own tasks, with the context of Run; may be nil.
+	// Report is called with the result of each round of the leader's background tasks, and with the context passed to Run. It may be nil.
 	Report func(context.Context, error)
 }
 
@@ -131,7 +131,7 @@ func (o *Operator) setState(ctx context.Context, m fsm.Member, state fsm.MemberS
 
 // reachable probes the members and returns those that answer. On the leader, it leaves out members whose log is far behind.
 func (o *Operator) reachable(ctx context.Context, v fsm.View) membership.Reachable {
-	const maxLag = 256 // log entries; a member further behind could not help to commit soon
+	const maxLag = 256 // maxLag is how many Raft log entries a member may be behind. With more, it could not help to commit soon.
 	up := membership.Probe(ctx, o.cfg.Control, v, o.self())
 	if o.cfg.Backend.View().Condition.DiskFault != "" {
 		up[o.self()] = false
@@ -144,8 +144,8 @@ func (o *Operator) reachable(ctx context.Context, v fsm.View) membership.Reachab
 	return up
 }
 
-// CanStop says whether a member may be stopped now. It probes the members from
-// this node, so it also works while an older build leads.
+// CanStop reports whether a member may be stopped now. It probes the members from this node, so it
+// also works if the leader runs an older Forgeyard version.
 func (o *Operator) CanStop(ctx context.Context, node string) (membership.Verdict, error) {
 	v := o.cfg.Backend.View().View
 	m, err := membership.Resolve(v, node)
@@ -155,8 +155,8 @@ func (o *Operator) CanStop(ctx context.Context, node string) (membership.Verdict
 	return membership.CanStop(v, o.reachable(ctx, v), m.Node), nil
 }
 
-// CheckStop returns an error if CanStop does not allow stopping the member. It is meant
-// for the code of roles, which knows nothing about Raft voters.
+// CheckStop is like CanStop, but returns an error if the member must not be stopped. It is meant for
+// roles, whose code knows nothing about Raft voters.
 func (o *Operator) CheckStop(ctx context.Context, node fsm.NodeID) error {
 	verdict, err := o.CanStop(ctx, node.String())
 	if err != nil {

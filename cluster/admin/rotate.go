@@ -17,7 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Rotate checks and commits one step. ErrRotation names the certificate holders that are not ready.
+// Rotate validates and commits one step of rotating the certificate authority. If some certificate
+// holders are not ready, it returns an ErrRotation that names them.
 func (o *Operator) Rotate(ctx context.Context, req RotateRequest) (Rotated, error) {
 	if r := req.Rotation; r.From.IsZero() || r.To.IsZero() || r.From == r.To {
 		return Rotated{}, access.ErrBadRequest.Because("rotation: specify both the old and the new certificate authority")
@@ -66,10 +67,9 @@ func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateReques
 	return out, errors.Join(err, op.Complete(release))
 }
 
-// pruneRevokedBefore makes room in a full revocation list. It returns a time, and entries that expire before that time are
-// dropped. Retiring a certificate authority needs one entry. It also makes the entries for that authority's certificates
-// unnecessary, and none of those expires later than the authority. However, entries do not name their issuer, so revocations
-// under the new authority may be dropped too. The operator must therefore agree.
+// pruneRevokedBefore returns a cutoff time: revocations that expire before it are dropped. Retiring a CA needs one free entry in the
+// revocation list. If the list is full, the cutoff covers the old CA's whole lifetime, because revocations of its certificates are no
+// longer needed. Entries do not name their issuer, so this may also drop revocations under the new CA. It therefore requires req.Force.
 func pruneRevokedBefore(list []fsm.Revocation, req RotateRequest, now fsm.UnixMilli) (fsm.UnixMilli, error) {
 	hasRoom := len(list) < fsm.MaxRevoked || slices.ContainsFunc(list, func(r fsm.Revocation) bool { return r.Expires < now })
 	if req.Retire == 0 || hasRoom {
@@ -79,7 +79,8 @@ func pruneRevokedBefore(list []fsm.Revocation, req RotateRequest, now fsm.UnixMi
 		return 0, ErrRotation.Because("the list of revoked certificates is full, and the old authority needs an entry").
 			Hinted("add --force to drop the entries that expire no later than the old authority; then repeat any revocation made since pki rotate switch")
 	}
-	// A certificate that was revoked by its serial number stays on the list for longer than any certificate authority is valid.
+	// Drop at least the entry that expires first. The old authority's expiry may not be late enough,
+	// because revocations by serial number outlast every certificate authority.
 	first := slices.MinFunc(list, func(a, b fsm.Revocation) int { return cmp.Compare(a.Expires, b.Expires) })
 	return max(req.Retire, first.Expires) + 1, nil
 }

@@ -53,8 +53,8 @@ func (o *Operator) Routes() []access.Route {
 	}
 }
 
-// post returns the POST route of one command. The callback "note" describes the command for the audit record. After an error, the response that it receives
-// is incomplete.
+// post returns the HTTP handler for one command. The callback "note" describes the command for the
+// audit record. If the command fails, the callback gets an incomplete response.
 func post[Req, Resp any](do func(context.Context, Req) (Resp, error), note func(Req, Resp) access.AuditNote) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var req Req

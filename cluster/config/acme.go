@@ -7,7 +7,7 @@ import (
 	"net/url"
 )
 
-// ACME configures the certificate authority for domains. There is no default, because choosing one accepts its terms.
+// ACME configures the certificate authority for domains. There is no default, because choosing an authority implies accepting its terms of service.
 type ACME struct {
 	Email     string `ron:"email" doc:"contact address of the account; setting it accepts the authority's terms"`
 	Directory string `ron:"directory" doc:"URL of the authority's ACME directory; the same on every daemon"`

@@ -44,7 +44,7 @@ type Cluster struct {
 	Name   string `ron:"name" doc:"name of the cluster, used when it is created"`
 	NodeID string `ron:"node_id" doc:"label of this node; the real id is minted once and kept in data_dir"`
 	Listen string `ron:"listen" doc:"UDP address for other nodes; the same TCP port lets them notice a crash sooner"`
-	// Advertise is where other nodes reach this one when that is not Listen.
+	// Advertise is the address at which other nodes reach this one, if it differs from Listen.
 	Advertise string   `ron:"advertise" doc:"UDP address that other nodes use for this one; listen when empty"`
 	Seeds     []string `ron:"seeds" doc:"UDP addresses of other nodes, for discovery only"`
 	TLS       TLS      `ron:"tls"`
@@ -243,7 +243,7 @@ func (c *Config) derive() {
 // Mode says whether the daemon runs alone or as a member of a Raft cluster.
 type Mode uint8
 
-// Standalone coordinates inside one process, Distributed through Raft.
+// These are the coordination modes. Standalone coordinates inside one process, and Distributed uses Raft.
 const (
 	Standalone  Mode = 1
 	Distributed Mode = 2

@@ -20,7 +20,7 @@ import (
 // Layer is where a value came from.
 type Layer uint8
 
-// The layers, weakest first.
+// These are the configuration layers, from lowest to highest precedence.
 const (
 	FromDefault     Layer = 1
 	FromConfigFile  Layer = 2

@@ -83,7 +83,7 @@ func (r Receiver) problem() string {
 	return ""
 }
 
-// String returns the receiver in RON syntax, with possible tokens in its URL hidden.
+// String formats the notification receiver in RON syntax. It masks the parts of the URL that may contain a token.
 func (r Receiver) String() string {
 	list := func(all []string) string {
 		quoted := make([]string, len(all))

@@ -33,7 +33,7 @@ func (k *PublisherKind) UnmarshalText(b []byte) error {
 	return oneOf((*string)(k), string(b), string(DirectoryPublisher), string(S3Publisher), string(WebhookPublisher))
 }
 
-// Publisher is one named destination. RON writes the kind before the parenthesis; JSON has the field kind.
+// Publisher is a named destination for releases. In RON its kind precedes the parenthesis, and in JSON it is the field "kind".
 type Publisher struct {
 	Kind      PublisherKind `ron:"kind" choices:"Directory,S3,Webhook"`
 	Name      string        `ron:"name"`
@@ -147,8 +147,8 @@ var (
 	urlPart  = regexp.MustCompile(`[?&][\w-]+=[^&]*|[^/?&]+`) // a parameter, or a segment of the path
 )
 
-// hideTokens hides the values of a URL's parameters, and the segments of its path that are longer than a word such as "api" or
-// "hook". Receivers put tokens in both places, and a token cannot be recognised in any other way.
+// hideTokens masks a URL's query values, and any path segment longer than a short word such as "api"
+// or "hook". Webhook URLs carry tokens in both places, and there is no other way to recognise a token.
 func hideTokens(text string) string {
 	start := urlStart.FindString(text)
 	return start + urlPart.ReplaceAllStringFunc(text[len(start):], func(part string) string {

@@ -40,7 +40,7 @@ type Forge struct {
 	Name   string        `ron:"name"`
 	URL    string        `ron:"url"`     // the repository NAME is at URL/NAME.git; optional for github.com
 	APIURL string        `ron:"api_url"` // GitHub, optional
-	User   string        `ron:"user"`    // Git over HTTP, optional: the name that goes with Token
+	User   string        `ron:"user"`    // User is the optional user name that is sent with Token for Git over HTTP.
 	Token  SecretRef     `ron:"token"`
 	AppID  int64         `ron:"app_id"`  // the id of a GitHub App; it is used with AppKey instead of Token
 	AppKey SecretRef     `ron:"app_key"` // the App's private key, in PEM

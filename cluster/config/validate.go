@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// The limits of settings.
+// These constants are the limits of the settings.
 const (
 	MaxLabel      = 64  // the maximum length in bytes of a node label or a cluster name
 	MaxSeeds      = 64  // the maximum number of seed addresses

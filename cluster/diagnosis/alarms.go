@@ -12,8 +12,8 @@ import (
 // finding.
 type Alarms struct {
 	Active []health.Finding
-	// Ended reports whether an earlier finding is known to be resolved. A finding can also be missing from Active because its node has not
-	// answered, or because only its cause is reported, as another finding.
+	// Ended reports whether an earlier finding is known to be resolved. Its absence from Active does not
+	// prove that: its node may not have answered, or a finding about its root cause may have replaced it.
 	Ended func(health.Finding) bool
 }
 

@@ -18,7 +18,8 @@ type NodeFacts struct {
 	Name string     `json:"name"`
 
 	Clock time.Time `json:"clock"`
-	// Skew is the smallest difference between this node's clock and the asking node's that the round-trip time cannot explain.
+	// Skew is a lower bound on the clock difference between this node and the node that asked. It excludes
+	// any difference that the round-trip time could explain.
 	Skew   time.Duration `json:"skew_ns"`
 	Leader string        `json:"leader"` // the leader that the node knows; "" if none
 	Term   uint64        `json:"term"`
@@ -62,7 +63,7 @@ type Unready struct {
 // ActorFact describes one actor.
 type ActorFact struct {
 	Path        string        `json:"path"`
-	Waiting     time.Duration `json:"waiting_ns"` // age of its oldest message
+	Waiting     time.Duration `json:"waiting_ns"` // the age of the actor's oldest unhandled message
 	Restarts    int           `json:"restarts"`
 	LastFailure string        `json:"last_failure,omitempty"`
 	// Failures counts the failures in a row of a loop, a service or a worker. It is 0 unless the failures are persistent.
@@ -71,14 +72,14 @@ type ActorFact struct {
 	StalledFor time.Duration `json:"stalled_for_ns,omitempty"`
 }
 
-// Change is one line of the history.
+// Change is one entry in the cluster's history, such as a new leader or a role's new owner.
 type Change struct {
 	At         time.Time `json:"at"`
 	Epoch      fsm.Epoch `json:"epoch,omitzero"`
 	Subject    string    `json:"subject"` // leader, maintenance, role/NAME, member/NAME, operation/SCOPE or operator
 	From       string    `json:"from,omitempty"`
 	To         string    `json:"to"`
-	DurationMS int64     `json:"duration_ms"` // until the subject's next change; -1 when there is none
+	DurationMS int64     `json:"duration_ms"` // the time until the next change with the same Subject, or -1 if there is none
 	Reason     string    `json:"reason,omitempty"`
 	Actor      string    `json:"actor,omitempty"`
 }
@@ -87,11 +88,11 @@ type Change struct {
 type History struct {
 	health.Header
 	Changes []Change `json:"changes"`
-	// Incomplete is the reason why past changes are missing, so that only the roles' current owners are shown.
+	// Incomplete, if set, explains why past changes are unavailable. Only the roles' current owners are then shown.
 	Incomplete string `json:"incomplete,omitempty"`
 }
 
-// Filter keeps only the changes after the given time whose subject has the given prefix, and of those only the newest.
+// Filter returns the changes since the given time whose Subject starts with subject. If there are more than limit, it keeps the newest.
 func (h History) Filter(subject string, since time.Time, limit int) History {
 	h.Changes = slices.DeleteFunc(slices.Clone(h.Changes), func(c Change) bool { return !strings.HasPrefix(c.Subject, subject) || c.At.Before(since) })
 	h.Changes = h.Changes[max(0, len(h.Changes)-limit):]
@@ -141,7 +142,7 @@ const (
 // Result is the outcome of a check: OK, Skipped, or the severity of its worst finding.
 type Result string
 
-// The results. The last three are the severities.
+// These are the results of a check. Noted, Warned and Failed correspond to the severities of findings.
 const (
 	OK      Result = "ok"
 	Skipped Result = "skipped"
@@ -218,7 +219,7 @@ type WhatIf struct {
 	// QuorumHolds reports whether Raft would still have a majority. Allowed is stricter, because it also counts drained voters as lost.
 	QuorumHolds bool `json:"quorum_holds"`
 	clustermodel.Verdict
-	// Effects is absent if the daemon is older than 0.8.0, because those releases predict only whether Raft keeps its quorum.
+	// Effects is nil if the daemon is older than 0.8.0. Those versions predict only whether Raft keeps its quorum.
 	Effects *Effects `json:"effects,omitempty"`
 }
 
@@ -259,7 +260,7 @@ const (
 	LinkWaiting LinkState = "waiting" // an earlier condition in the chain is not met
 )
 
-// Link is one condition for a role to work.
+// Link is one of the conditions that must hold for a role to work.
 type Link struct {
 	Name   string    `json:"name"`
 	State  LinkState `json:"state"`

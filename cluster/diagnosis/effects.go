@@ -10,7 +10,7 @@ import (
 // Impact is how the loss of machines affects one part of the fleet.
 type Impact string
 
-// The impacts.
+// These are the possible impacts.
 const (
 	ImpactNone     Impact = "none"
 	ImpactUnknown  Impact = "unknown"
@@ -25,7 +25,7 @@ type Effect struct {
 	Reason string `json:"reason"`
 }
 
-// EnvironmentEffect is the effect on a live environment.
+// EnvironmentEffect describes how the loss of some machines would affect a live environment.
 type EnvironmentEffect struct {
 	Name string `json:"name"`
 	Effect
@@ -38,7 +38,7 @@ type Effects struct {
 	Store        Effect              `json:"store"`
 	Environments []EnvironmentEffect `json:"environments,omitempty"` // the affected environments
 	Unexamined   string              `json:"unexamined,omitempty"`   // why the environments could not be examined
-	// Replication is absent if PostgreSQL does not answer, or if the daemon is of a release before 0.9.0.
+	// Replication is absent if PostgreSQL does not answer, or if the daemon is older than Forgeyard 0.9.0.
 	Replication *Replication `json:"replication,omitempty"`
 }
 

@@ -17,7 +17,8 @@ var (
 	ErrNeedsRole = &cluster.Error{Kind: cluster.NotLeader, Code: "FY-EXCL-001",
 		Message: "only the owner of the coordinator role may take this cluster-wide lock",
 		Hint:    "ask the node that owns the role: `forgeyard cluster roles`"}
-	// ErrUninspected means that this operation has replaced an abandoned one, and must call Inspect to find out what that one did before it continues.
+	// ErrUninspected means that this operation took over from an abandoned one, and has not called Inspect
+	// yet. It must first find out what the abandoned operation did.
 	ErrUninspected = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-EXCL-002",
 		Message: "the effects of the abandoned operation have not been inspected yet",
 		Hint:    "the inspection is retried automatically; see the underlying error"}

@@ -31,8 +31,8 @@ type Request struct {
 	Abandoned fsm.Epoch
 }
 
-// Operations tracks the operations that this process has begun. All users in a process must share one Operations. Otherwise it
-// could not know that an operation which Raft committed, but which Begin never returned, has had no effects.
+// Operations tracks the exclusive operations that this process has begun. A process must have only one Operations. Raft may
+// commit an operation that Begin never returns, and only a single tracker can be sure that such an operation has had no effects.
 type Operations struct {
 	backend Backend
 	now     func() time.Time
@@ -44,7 +44,7 @@ type slot struct {
 	turn    chan struct{}                // a lock: a channel with capacity 1
 	current atomic.Pointer[Operation]    // the last operation begun by this process, or nil
 	pending *fsm.StartExclusiveOperation // a start command whose outcome is unknown
-	request fsm.RequestID                // the request id of pending, which makes a retry idempotent
+	request fsm.RequestID                // the request id of the pending proposal, which makes a retry idempotent
 }
 
 // New makes the Operations of a process. now must carry a monotonic reading; nil means time.Now.
@@ -89,8 +89,8 @@ func (o *Operations) Begin(ctx context.Context, r Request) (*Operation, error) {
 	return op, nil
 }
 
-// Current returns the operation that this process holds in the scope. A restarted loop uses it to find its operation,
-// and must check how far that got before it continues or completes it.
+// Current returns the exclusive operation that this process holds in the scope. A restarted loop uses it
+// to find its operation. The loop must check the operation's progress before continuing or completing it.
 func (o *Operations) Current(scope fsm.Scope) (*Operation, bool) {
 	s, ok := o.scopes[scope]
 	if !ok {

@@ -21,7 +21,7 @@ type Operation struct {
 	epoch       fsm.Epoch
 	guard       cluster.RoleGuard
 	predecessor fsm.Epoch
-	request     fsm.RequestID // the request id of the completion
+	request     fsm.RequestID // the request id of the Raft command that completes the operation
 
 	inspected atomic.Bool
 	completed atomic.Bool
@@ -42,9 +42,9 @@ func (op *Operation) Epoch() fsm.Epoch { return op.epoch }
 // Predecessor is the epoch of the abandoned operation that this one took over; 0 when none.
 func (op *Operation) Predecessor() fsm.Epoch { return op.predecessor }
 
-// Inspect calls the callback "look", which must find out from the database and external systems what the abandoned predecessor did, continue or undo that,
-// and record the result. The operation becomes usable only when that function returns nil. Inspect may be called again after an error. Without a predecessor
-// it is unnecessary but harmless.
+// Inspect resolves an abandoned earlier operation by running the given callback. The callback must find out what that operation
+// did in the database and external systems, finish or undo it, and record the result. This operation becomes usable only after the
+// callback returns nil. Inspect may be called again after an error. If no operation was abandoned, it is unnecessary but harmless.
 func (op *Operation) Inspect(ctx context.Context, look func(context.Context) error) error {
 	if op.inspected.Load() {
 		return nil
@@ -95,8 +95,8 @@ func (op *Operation) authority() error {
 // viewPoll is how often the view is polled, to notice that a quorum has confirmed it or that it has changed without a notification.
 const viewPoll = 50 * time.Millisecond
 
-// await returns once this node's view gives the scope to the operation and is confirmed, or when that has become
-// impossible, or when ctx is cancelled.
+// await waits until this node has a confirmed view in which op holds its scope. It returns early if
+// that can no longer happen, or if ctx is cancelled.
 func (op *Operation) await(ctx context.Context) {
 	changed, stop := op.operations.backend.Changes()
 	defer stop()

@@ -4,7 +4,7 @@ package features
 
 import "github.com/forgeyard/forgeyard/cluster/model"
 
-// Types that package model defines and documents.
+// These types are defined and documented in package model.
 type (
 	// Support is an alias that is kept for older programs.
 	//

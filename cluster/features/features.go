@@ -20,8 +20,8 @@ const PreviousRelease = "7a1f4f1a"
 // Release returns the Forgeyard version, such as "0.6.0", that introduced a feature version.
 func Release(feature fsm.FeatureVersion) string { return fmt.Sprintf("0.%d.0", feature) }
 
-// Matrix lists the combinations of components of this build (N) and of the previous Forgeyard release (N-1) that work together. The manual says which older
-// releases can be upgraded directly.
+// Matrix lists which components of this Forgeyard version (N) and the previous one (N-1) work
+// together. The manual says which older versions can be upgraded directly.
 func Matrix() []Pair {
 	return []Pair{
 		{Part: "daemon N-1", With: "daemon N", Support: UntilActivation},
@@ -34,7 +34,7 @@ func Matrix() []Pair {
 	}
 }
 
-// The codes of the findings.
+// These are the codes of this package's findings.
 const (
 	CodeHeldBack = "FY-FEATURE-010"
 	CodeInactive = "FY-FEATURE-011"

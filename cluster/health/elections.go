@@ -1,4 +1,4 @@
-// Counting recent elections, and logging when the quorum is lost and restored.
+// This file counts recent elections, and logs when the quorum is lost and restored.
 
 package health
 
@@ -16,8 +16,8 @@ const (
 	electionWindow = 5 * time.Minute
 	someElections  = 5
 	manyElections  = 10
-	// followedWithin is the longest time without a known leader after which new Raft terms still count as recent elections. After a longer gap, this node
-	// cannot tell when they began.
+	// followedWithin is how recently this node must have known a leader for new Raft terms to count as
+	// recent elections. After a longer gap, the node cannot tell when those terms began.
 	followedWithin = 10 * time.Second
 )
 

@@ -32,8 +32,8 @@ type StoredEpochs struct {
 	Rows  Stamp `json:"rows"`  // the highest generation and epoch on the rows that the role's owners wrote
 }
 
-// EpochReader reads the stored epochs in one round trip. For each role it reads the row in coordination.fence, and the highest epoch
-// on the rows in use. For SchedulerLeader those are the tick, the active leases and the open dispatches.
+// EpochReader reads each role's stored epochs from the database in one round trip. It reads the role's row in coordination.fence, and the highest
+// epoch on the role's active rows. For SchedulerLeader, these are the scheduler's tick row, the active leases, and the undelivered job dispatches.
 type EpochReader interface {
 	HighestEpochs(ctx context.Context) (map[fsm.Role]StoredEpochs, error)
 }

@@ -191,8 +191,8 @@ func transitFix(m MemberRow) string {
 	return "start its daemon with the join token, or give up: forgeyard cluster remove --force " + m.Name
 }
 
-// roleFindings returns the problems of roles. It returns none if they have a cause that is
-// already reported: a lost quorum, or maintenance that stops every role.
+// roleFindings returns the findings about roles. It returns none if the cluster has no quorum or is in
+// full maintenance, because those causes are reported separately.
 func (s ClusterStatus) roleFindings() (found []Finding) {
 	if s.Headline == NoQuorum || s.Headline == Unknown || s.Maintenance.State == fsm.FullMaintenance {
 		return nil

@@ -45,7 +45,7 @@ const (
 // Read is the consistency level of the view on which a status is based.
 type Read string
 
-// The kinds of read.
+// These are the consistency levels at which a view can be read.
 const (
 	ReadQuorum Read = "quorum" // the view was confirmed by a majority within ConfirmationBound
 	ReadLocal  Read = "local"  // the cached view of this node; it may be behind
@@ -123,7 +123,7 @@ type PostgresStatus struct {
 // RoleCounts counts the roles, leaving out those that no process can run.
 type RoleCounts struct {
 	Active   int `json:"active"`
-	Runnable int `json:"runnable"` // the roles that some node can run, owns or has owned
+	Runnable int `json:"runnable"` // the number of roles that some node can run, owns or has owned
 }
 
 // MaintenanceStatus is the committed maintenance state.
@@ -151,7 +151,7 @@ type MemberRow struct {
 	Protocol    fsm.VersionRange  `json:"protocol"`
 	Build       string            `json:"build"`
 	Unfit       string            `json:"unfit,omitempty"`      // why it may neither lead nor own a role
-	DiskFault   string            `json:"disk_fault,omitempty"` // why it cannot store a vote
+	DiskFault   string            `json:"disk_fault,omitempty"` // why the member cannot write a Raft vote to its disk
 	Sickness    string            `json:"sickness,omitempty"`   // the measurement that shows that the member is much slower than the others
 }
 
@@ -176,13 +176,13 @@ type RoleRow struct {
 	Epoch       fsm.Epoch         `json:"epoch"`
 	Owned       Fact              `json:"owned"`  // the committed view names an owner
 	Fenced      Fact              `json:"fenced"` // the owner has recorded this epoch in the database's fence row, so it may write
-	Active      Fact              `json:"active"` // the owner's loops run
+	Active      Fact              `json:"active"` // the role's loops are running on its owner
 	Why         string            `json:"why"`
 	LastRelease *fsm.Release      `json:"last_release"`
 	Backoff     []BackoffRow      `json:"backoff"`
 	// Unregistered is true if no reporting node can run the role and it was never granted.
 	Unregistered bool `json:"unregistered"`
-	// Failure says which work of an active role fails or is stalled, with its last error.
+	// Failure describes the failing or stalled work of an active role, and its last error.
 	Failure string `json:"failure,omitempty"`
 }
 

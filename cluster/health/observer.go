@@ -24,7 +24,7 @@ const (
 	watchInterval = 500 * time.Millisecond
 )
 
-// Coordination is what an Observer needs of a cluster.Backend.
+// Coordination is the subset of cluster.Backend that an Observer uses.
 type Coordination interface {
 	Self() cluster.Identity
 	View() cluster.View
@@ -39,7 +39,7 @@ type Config struct {
 	Own          func() cluster.HealthReport // returns this process's current report without blocking
 	// Backoff returns the nodes that are temporarily excluded from roles after a failure. Only the leader knows them. It may be nil.
 	Backoff func() []placement.Delay
-	// Ask fetches the facts from the leader when that is another node. It is nil on a standalone node.
+	// Ask fetches the health Facts from the leader, if this node is not the leader itself. It is nil on a standalone node.
 	Ask func(ctx context.Context, leader fsm.NodeID) (Facts, error)
 	// Probe tries to reach a member; nil when there is no other node.
 	Probe     func(ctx context.Context, n fsm.NodeID) error

@@ -11,12 +11,12 @@ import (
 
 // Source gathers the input of a status. Observer implements it.
 type Source interface {
-	// Observe answers within AskTimeout, with or without a quorum.
+	// Observe collects the facts for a status report. It returns within AskTimeout, even without a quorum.
 	Observe(ctx context.Context) Input
 }
 
-// Routes returns the cluster's read-only routes. They respond with 200 even without a quorum, because the headline
-// reports the cluster's health and the HTTP status only the request's success.
+// Routes returns the cluster's read-only routes. They respond with 200 even without a quorum. The HTTP
+// status says only whether the request succeeded, and the body reports the cluster's health.
 func Routes(src Source) []access.Route {
 	get := func(pattern string, pick func(ClusterStatus) any, doc *access.Doc) access.Route {
 		return access.Route{

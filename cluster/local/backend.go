@@ -28,7 +28,7 @@ type Config struct {
 	// Incarnation is generated.
 	Self cluster.Identity
 	Name string // the label of a new cluster; defaults to "standalone"
-	// Protocol is the range of feature versions that this build supports. A new cluster activates the latest one if it is in that range.
+	// Protocol is the range of feature versions that this binary supports. A new cluster activates the latest feature version if it is in that range.
 	Protocol fsm.VersionRange
 	Logger   *slog.Logger     // if nil, nothing is logged
 	Now      func() time.Time // defaults to time.Now

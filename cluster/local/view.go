@@ -61,7 +61,7 @@ func (b *Backend) Reports() []cluster.NodeReport {
 	return []cluster.NodeReport{{HealthReport: (*report)(), Received: b.now()}}
 }
 
-// Peers is empty: there is no other member.
+// Peers returns an empty result, because a standalone daemon is the only member.
 func (b *Backend) Peers() []cluster.Peer { return nil }
 
 // StepDown does nothing: there is no other voter.

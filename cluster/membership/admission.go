@@ -68,9 +68,8 @@ func NewAdmission(self cluster.Identity, logger *slog.Logger, now func() time.Ti
 	return a
 }
 
-// Bind gives the policy the engine and the endpoint, which are created after it. Register their handlers and the
-// Registrar's first. A call that is admitted but has no handler looks like a call to an older build, and the peer does
-// not retry it.
+// Bind supplies the consensus engine and the endpoint, which are created after the Admission. Before calling it, register their handlers and those of
+// the Registrar. Otherwise a peer's call could find no handler. The peer would take this node for an older Forgeyard version, and would not retry.
 func (a *Admission) Bind(k Knowledge, c Control) { a.engine.Store(&engine{knowledge: k, control: c}) }
 
 // Trust lets the voters that are listed in the reply to a join request connect to this node. That lasts until this node has its own view from the Raft log.

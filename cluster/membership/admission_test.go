@@ -23,7 +23,7 @@ import (
 type knowledge struct {
 	view     fsm.View
 	suffrage raftnode.Suffrage
-	newest   raftnode.Suffrage // the configuration in the log, if it differs from the committed one
+	newest   raftnode.Suffrage // the Raft membership in the log, if it differs from the committed one
 }
 
 func (k *knowledge) View() cluster.View { return cluster.View{View: k.view} }
@@ -126,7 +126,7 @@ func TestJoiningNodeAdmitsOnlyTheVotersNamedInTheJoinReply(t *testing.T) {
 	a.Trust(fsm.View{Members: []fsm.Member{{Node: voter, Role: fsm.Voter}, {Node: learner, Role: fsm.Learner}}})
 	require.NoError(t, admit(voter))
 	require.Error(t, admit(learner))
-	// Once a configuration is committed, the voters from the join reply are no longer trusted.
+	// Once the node has a committed membership, it no longer trusts the voters that the join reply named.
 	k.view = fsm.View{ClusterID: c, Members: []fsm.Member{{Node: self, Role: fsm.Learner}}}
 	require.Error(t, admit(voter))
 }

@@ -19,7 +19,7 @@ type (
 	Trusted = model.Trusted
 )
 
-// Variables that package model defines and documents.
+// These variables are defined and documented in package model.
 var (
 	ErrUnsafe = model.ErrUnsafe
 )

@@ -4,7 +4,7 @@ package membership
 
 import "github.com/forgeyard/forgeyard/cluster"
 
-// The errors of this package. A refusal states the facts that decided it.
+// These are the errors of this package. When a request is refused, the error includes the facts behind that decision.
 var (
 	// ErrToken means that the text is not a join token, or the token's store refused it.
 	ErrToken = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-001", Message: "the join token is not valid",
@@ -40,7 +40,7 @@ var (
 	// ErrNotMember means that a node that is not a member called a members-only method.
 	ErrNotMember = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-MEMBER-003", Message: "this node is not a member of the cluster",
 		Hint: "join it: forgeyard cluster add"}
-	// ErrUnconfirmedPeer means that no majority of the voters known to this node has confirmed an unknown peer.
+	// ErrUnconfirmedPeer means that this node does not know a peer, and that no majority of the known voters has confirmed the peer's membership.
 	ErrUnconfirmedPeer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-004",
 		Message: "an unknown node is sending Raft messages, and the known voters do not confirm that it is a member",
 		Hint:    "if the peer is a member, run forgeyard cluster trust NODE-ID on this node's administration socket"}

@@ -10,7 +10,7 @@ import (
 // ErrFeature is cluster.ErrFeature.
 var ErrFeature = cluster.ErrFeature
 
-// RequireFeature is cluster.RequireFeature.
+// RequireFeature forwards to [cluster.RequireFeature].
 func RequireFeature(v fsm.View, f fsm.FeatureVersion, what string) error {
 	return cluster.RequireFeature(v, f, what)
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// messages makes one of each message to decode into.
+// messages returns an empty value of each message type, to decode into.
 func messages() []any {
 	return []any{&joinRequest{}, &joinReply{}, &hereReply{}, &vouchRequest{}, &vouchReply{}, &PromoteRequest{}, &observeRequest{}, &observeReply{}}
 }
@@ -59,8 +59,7 @@ func FuzzJoinMessages(f *testing.F) {
 		if raftnode.DecodeRequest(b, &req) != nil {
 			return
 		}
-		// A joiner's description of itself becomes a command, which must either be rejected or be decodable on every
-		// node.
+		// The member data in a join request goes into a Raft command. If that command can be encoded, every node must be able to decode it.
 		c := fsm.AddLearner{ExpectedConfig: 1, Member: req.Member}
 		c.Member.Role, c.Member.State = fsm.Learner, fsm.Joining
 		if data, err := fsm.EncodeProposal(fsm.Proposal{Request: fsm.RequestID{15: 1}, Command: c}); err == nil {

@@ -187,7 +187,7 @@ func (m *machine) start(bootstrap bool) {
 	m.open(bootstrap)
 }
 
-// listen starts the node only as far as its endpoint. open starts the rest.
+// listen starts only the node's transport endpoint. The method open starts the rest.
 func (m *machine) listen() {
 	t := m.f.t
 	t.Helper()

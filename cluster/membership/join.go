@@ -185,8 +185,8 @@ func source(from transport.Peer) string {
 	return from.Subject.ID + "@" + host
 }
 
-// tokenError passes on the store's rejection of a token. Any other error means that PostgreSQL was unreachable, and
-// becomes one that the joiner retries.
+// tokenError returns err unchanged if the database rejected the join token. Any other error means that
+// PostgreSQL was unreachable, and is converted to an error that the joining node retries.
 func tokenError(err error) error {
 	var typed *cluster.Error
 	if errors.As(err, &typed) {

@@ -41,16 +41,16 @@ func (j *Joiner) Join(ctx context.Context, token Token) (fsm.View, error) {
 	return j.repeat(ctx, joinRequest{Step: stepRedeem, Token: string(token), Member: j.Member}, func(fsm.View) bool { return true })
 }
 
-// Settle keeps asking the leader for the Raft log until the callback "joined" returns true. It also resumes the join of a node that crashed after Join. The
-// callback "admitted" receives the view of every reply, so that a node restarted without its token learns which members to trust. Settle returns
-// JoinRejected if the leader knows this node as a member that has already had the log, which means that its data is lost.
+// Settle asks the leader to send the Raft log, and repeats that until joined() returns true. It also resumes joining after a
+// crash that followed Join. It passes the view in each reply to admitted(), so that a node restarted without its token learns
+// which members to trust. It returns JoinRejected if this node already had the log once, which means that its data was lost.
 func (j *Joiner) Settle(ctx context.Context, admitted func(fsm.View), joined func() bool) error {
 	_, err := j.repeat(ctx, joinRequest{Step: stepListen, Member: j.Member}, func(v fsm.View) bool {
 		admitted(v)
 		return joined()
 	})
 	if joined() {
-		return nil // the log arrived during the request
+		return nil // The node received the Raft log while the request was in progress.
 	}
 	return err
 }
@@ -133,8 +133,8 @@ func final(err error) bool {
 	return k == cluster.JoinRejected || k == cluster.IncompatibleVersion
 }
 
-// verdict reports whether err makes it pointless to ask any other seed: the leader rejected the token or the id, or a member knows that the id
-// was removed. Any other final error concerns only one seed, which may belong to another cluster or run an older build.
+// verdict reports whether err makes it pointless to ask another seed. That is so if the leader rejected the token or the node id, or if a member
+// knows that the id was removed. Other permanent errors concern only one seed, which may belong to another cluster or run an older Forgeyard version.
 func verdict(err error) bool {
 	var told *transport.WireError // This type of error comes from the peer's handler, and not from the transport.
 	judged := errors.As(err, &told) && cluster.KindOf(err) == cluster.JoinRejected

@@ -27,9 +27,8 @@ type Leading interface {
 	Leadership() (cluster.Leadership, bool)
 }
 
-// LeaderCall runs one function on whichever node leads. The node that an
-// operator called has authorised the request; the leader checks only that this
-// node is a member. A call takes one hop and is never passed on.
+// LeaderCall runs a function on the current leader. The node that received the operator's request has already
+// authorised it, so the leader checks only that the calling node is a member. A call is never forwarded a second time.
 type LeaderCall[Req, Resp any] struct {
 	engine  Leading
 	control Control
@@ -37,8 +36,8 @@ type LeaderCall[Req, Resp any] struct {
 	serve   func(context.Context, Req) (Resp, error)
 }
 
-// NewLeaderCall registers the function serve as an RPC between nodes. The argument control is nil on a standalone node. Req and Resp travel as
-// CBOR, and errors must be *cluster.Error to keep their code. The function must be idempotent, because Do retries.
+// NewLeaderCall registers serve() as the handler of an RPC between nodes. The parameter "control" is nil on a standalone node. Req and
+// Resp are encoded as CBOR. An error keeps its code only if it is a *cluster.Error. The handler must be idempotent, because Do retries.
 func NewLeaderCall[Req, Resp any](engine Leading, control Control, method string, serve func(context.Context, Req) (Resp, error)) *LeaderCall[Req, Resp] {
 	c := &LeaderCall[Req, Resp]{engine: engine, control: control, method: method, serve: serve}
 	if control != nil {

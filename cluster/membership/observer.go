@@ -75,8 +75,8 @@ func (r *Registrar) handleObserve(ctx context.Context, from transport.Peer, body
 	return reply, nil
 }
 
-// Observe fetches the view from the leader and passes it to the callback "publish" until ctx is done. The parameter "admitted" is the view from the join
-// reply. It returns an error when this node was removed, is too old for the cluster, or another process took its identity.
+// Observe repeatedly fetches the view from the leader and passes it to publish(), until ctx is done. The "admitted" argument is the view from the
+// join reply. Observe returns an error if this node was removed, if its binary is too old for the cluster, or if another process took its identity.
 func (j *Joiner) Observe(ctx context.Context, admitted fsm.View, now func() time.Time, publish func(cluster.View)) error {
 	view, req := cluster.View{View: admitted}, observeRequest{Member: j.Member}
 	ask := admitted.Leader

@@ -10,9 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Probe contacts all members concurrently, and returns those that answer within a second and whose disk can
-// store a Raft vote. A restarted member counts only once its new process id is committed, which shows that it
-// takes part again. control may be nil when self is the only member.
+// Probe contacts all members concurrently. It returns those that answer within a second and can store a Raft vote on disk. A restarted member counts
+// only once its new incarnation is committed, which shows that it has rejoined. The parameter "control" may be nil if this node is the only member.
 func Probe(ctx context.Context, control Control, v fsm.View, self fsm.NodeID) Reachable {
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()

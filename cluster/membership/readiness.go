@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// The limits that a learner must meet to become Active, and to be promoted.
+// These are the limits that a learner must meet to become Active, and to be promoted to a voter.
 const (
 	// MaxLag is how many log entries the learner may be behind the leader.
 	MaxLag = 16

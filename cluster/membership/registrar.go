@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Engine is what this package needs of the Raft engine. raftnode.Node implements it.
+// Engine is the part of the Raft engine that this package uses. raftnode.Node implements it.
 type Engine interface {
 	Self() cluster.Identity
 	View() cluster.View
@@ -49,7 +49,7 @@ type Config struct {
 	Control  Control
 	Tokens   cluster.TokenStore
 	Audit    cluster.Audit
-	Protocol fsm.VersionRange // the protocol versions that this build supports
+	Protocol fsm.VersionRange // the protocol versions that this binary supports
 	Logger   *slog.Logger
 	Now      func() time.Time
 	Repairs  RepairObserver // may be nil

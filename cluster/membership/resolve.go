@@ -8,8 +8,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Resolve finds the member that ref names: exactly its id or its name, else the only member whose id or name begins
-// with it. Otherwise it returns ErrNoMember.
+// Resolve finds the member that ref names. An exact ID or name wins. Otherwise ref must be a prefix of
+// exactly one member's ID or name, or Resolve returns ErrNoMember.
 func Resolve(v fsm.View, ref string) (fsm.Member, error) {
 	if ref == "" {
 		return fsm.Member{}, ErrNoMember.Because("no member was named")

@@ -51,8 +51,8 @@ func CanStop(v fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
 	return out
 }
 
-// CanDrain says whether a member may be drained. A drained member may be stopped at any time, so a
-// drain is refused whenever a stop would be. Repeating a drain is allowed.
+// CanDrain says whether a member may be drained. It refuses whenever stopping the member would be
+// refused, because a drained member may be stopped at any time. Repeating a drain is allowed.
 func CanDrain(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
 	m, _ := v.Member(node)
 	after := changed(v, node, func(m *fsm.Member) { m.State = fsm.Draining })
@@ -92,8 +92,8 @@ func CanRemove(v fsm.View, up Reachable, node fsm.NodeID, force bool) Verdict {
 	return out
 }
 
-// CanPromoteLearner says whether a learner may become a voter as far as the
-// quorum goes. CanPromote checks its replication progress, which only the leader knows.
+// CanPromoteLearner checks whether the quorum rules allow a learner to become a voter. It does not
+// check the learner's replication progress, which only the leader knows; see CanPromote.
 func CanPromoteLearner(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
 	m, _ := v.Member(node)
 	after := changed(v, node, func(m *fsm.Member) { m.Role = fsm.Voter })
@@ -126,7 +126,7 @@ func changed(v fsm.View, node fsm.NodeID, change func(*fsm.Member)) []fsm.Member
 	return members
 }
 
-// newVerdict allows the change unless one of the nodes is not a member.
+// newVerdict returns the initial verdict on a membership change. The change is allowed if all given nodes are members.
 func newVerdict(v fsm.View, up Reachable, after Quorum, nodes ...fsm.NodeID) Verdict {
 	out := Verdict{Allowed: true, Before: QuorumOf(v, up), After: after, LeaderMoves: slices.Contains(nodes, v.Leader)}
 	for _, n := range nodes {

@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// sketch builds a fleet from one letter per member: an active Voter, an
-// Unreachable, Drained or leaving (X) voter, or a Learner.
+// sketch builds a fleet from a string with one letter per member. V is an active voter, U an
+// unreachable voter, D a drained voter, X a leaving voter, and L a learner.
 func sketch(letters string) (fsm.View, Reachable) {
 	v, up := fsm.View{}, Reachable{}
 	for i, c := range letters {

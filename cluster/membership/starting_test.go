@@ -48,8 +48,8 @@ func TestJoinSkipsASeedThatIsStillStarting(t *testing.T) {
 	})
 }
 
-// A restarted leader listens again before its engine is open, and before its followers have noticed. Their proposals
-// and requests must wait or be retryable. No follower may be rejected as a non-member.
+// A restarted leader accepts connections before its Raft engine is open, and before its followers notice the restart. During that
+// time, the followers' proposals and requests must wait or fail with a retryable error. No follower may be rejected as a non-member.
 func TestProposalsRetryUntilARestartingLeaderIsReady(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(3)
@@ -129,8 +129,8 @@ func (s *script) CallAddr(_ context.Context, addr string, _ transport.Family, _ 
 	return transport.Peer{Subject: pki.Node(cluster.NewClusterID(), a.from)}, a.err
 }
 
-// All seeds are tried before a refusal fails the join, and the join continues while a responding seed may still admit
-// the node. A refusal by the leader fails it at once.
+// A refusal fails the join only after all seed nodes have been tried, and only if no responding seed
+// might still admit the node. The exception is a refusal by the leader, which fails the join at once.
 func TestJoinTriesOtherSeedsAfterARefusal(t *testing.T) {
 	self, a, b := cluster.NewNodeID(), cluster.NewNodeID(), cluster.NewNodeID()
 	refuse := func(c transport.Code) error { return &transport.Error{Code: c, Remote: true} }

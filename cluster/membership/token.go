@@ -22,7 +22,7 @@ const (
 
 const tokenPrefix = "fyj_" // tokenPrefix lets secret scanners recognise a leaked join token.
 
-// observerSuffix marks the token of an observer. It is part of the hash, so a joiner cannot add or drop it.
+// observerSuffix marks an observer's join token. The token's hash covers the suffix, so a joining node cannot add or remove it.
 const observerSuffix = ".observer"
 
 func (t Token) forObserver() Token { return t + observerSuffix }

@@ -17,11 +17,12 @@ import (
 const (
 	methodVouch = "vouch"
 
-	vouchTimeout = 2 * time.Second  // timeout of one round of requests
-	vouchLasts   = 30 * time.Second // how long a peer's confirmed membership stays valid; by then the Raft log lists the peer, or it is checked again
-	vouchPause   = time.Second      // the minimum pause between two checks of the same peer
-	vouchAlarm   = 30 * time.Second // log an error if a peer stays unconfirmed this long
-	maxUnknown   = 16               // the maximum number of peers that are checked at a time
+	vouchTimeout = 2 * time.Second // the timeout of one round of asking the voters whether a peer is a member
+	// vouchLasts is how long a confirmation of a peer's membership is cached; if the Raft log does not list the peer by then, it is checked again.
+	vouchLasts = 30 * time.Second
+	vouchPause = time.Second      // the minimum pause between two checks of the same peer
+	vouchAlarm = 30 * time.Second // log an error if a peer stays unconfirmed this long
+	maxUnknown = 16               // the maximum number of peers that are checked at a time
 )
 
 type vouchRequest struct {
@@ -57,8 +58,8 @@ func (v *vouching) close() {
 	v.rounds.Wait()
 }
 
-// vouchedFor reports whether a majority has recently confirmed the peer, and starts a round of requests if one is due.
-// It does not wait for the replies, because the peer retries.
+// vouchedFor reports whether a majority recently confirmed that the node is a member. It asks the
+// other members again if that is due. It does not wait for their replies, because the node will retry.
 func (a *Admission) vouchedFor(e *engine, node fsm.NodeID) bool {
 	v := &a.vouched
 	v.mu.Lock()
@@ -85,7 +86,7 @@ func (a *Admission) vouchedFor(e *engine, node fsm.NodeID) bool {
 	return false
 }
 
-// forget drops the checks that have been idle for vouchLasts.
+// forget drops the entries of peers that have not been checked within the duration vouchLasts.
 func (v *vouching) forget(now time.Time) {
 	for n, q := range v.peers {
 		if !q.running && now.Sub(q.asked) > vouchLasts {

@@ -29,9 +29,10 @@ type ActorInfo struct {
 	LastScan         ActorScan     `json:"last_scan,omitzero"`
 	Key              string        `json:"key,omitempty"`      // the key of the item that a worker is processing
 	Failures         int           `json:"failures,omitempty"` // the consecutive failures of a loop, a service or a worker
-	// KeepsFailing says that there have been at least five failures in a row, over at least a minute, or fewer over half an hour.
+	// KeepsFailing is set after at least five consecutive failures that span at least a minute. Fewer failures are enough if they span half an hour.
 	KeepsFailing bool `json:"keeps_failing,omitempty"`
-	// StalledFor is how long a loop or a worker has made no progress, in nanoseconds. It is 0 until that is longer than its work should take.
+	// StalledFor is how long a loop or a worker has made no progress, in nanoseconds. It stays 0 until
+	// that time exceeds the expected duration of the work.
 	StalledFor time.Duration `json:"stalled_for_ns,omitempty"`
 }
 
@@ -57,7 +58,7 @@ type Forest struct {
 // ActorKind says what an entry of the tree is.
 type ActorKind string
 
-// The kinds of entries.
+// These are the kinds of entry in the actor tree.
 const (
 	KindRoot             ActorKind = "root"
 	KindCoordination     ActorKind = "coordination-supervisor"
@@ -73,5 +74,5 @@ const (
 // KindService is the kind of a Service's actor.
 const KindService ActorKind = "service"
 
-// KindWorker is the kind of a goroutine that a loop or a service has started for one key.
+// KindWorker marks a goroutine that a loop or a service has started to work on one item, such as a build.
 const KindWorker ActorKind = "worker"

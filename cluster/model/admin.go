@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ActivateRequest asks for the latest feature version of the leader's build.
+// ActivateRequest asks to activate the latest feature version that the leader's binary supports.
 type ActivateRequest struct {
 	DryRun bool `json:"dry_run,omitempty"`
 }
@@ -24,7 +24,7 @@ type Activation struct {
 	Members    []Support          `json:"members"`
 }
 
-// Support is the highest feature version of one member's build.
+// Support holds the highest feature version that one member's binary supports.
 type Support struct {
 	Name     string             `json:"name"`
 	Build    string             `json:"build"`
@@ -87,7 +87,7 @@ type Revoked struct {
 	InUseBy    []string            `json:"in_use_by,omitempty"` // the members and connected agents that use a revoked certificate, and so are disconnected
 }
 
-// MemberRequest names the member of a change.
+// MemberRequest identifies the cluster member that a membership change applies to.
 type MemberRequest struct {
 	Node   string `json:"node"` // a name, an id or a unique prefix; a transfer may leave it empty
 	DryRun bool   `json:"dry_run,omitempty"`
@@ -115,7 +115,7 @@ type Change struct {
 	TookMS     int64             `json:"took_ms"`
 }
 
-// Placement is who leads and who owns the roles.
+// Placement records which node is the leader and which nodes own the roles.
 type Placement struct {
 	Leader string  `json:"leader"`
 	Roles  []Owner `json:"roles"`
@@ -145,7 +145,7 @@ type Maintenance struct {
 type MaintenanceRequest struct {
 	State  fsm.Maintenance `json:"state"`
 	Reason string          `json:"reason,omitempty"` // required for every state but Normal
-	For    string          `json:"for,omitempty"`    // a Go duration; if empty, the state does not expire
+	For    string          `json:"for,omitempty"`    // how long the state lasts, as a Go duration; if empty, it does not expire
 	DryRun bool            `json:"dry_run,omitempty"`
 	// ExpectedEpoch makes the change fail with ErrConflict when somebody else changed the state first.
 	ExpectedEpoch *fsm.Epoch `json:"expected_epoch,omitempty"`

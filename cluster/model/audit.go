@@ -14,7 +14,8 @@ type AuditList struct {
 	Kind       string       `json:"kind"`
 	Entries    []AuditEntry `json:"entries"`
 	Next       int64        `json:"next,omitzero"` // pass this as the parameter "before" to get the next page
-	// Incomplete is the reason why the list has only the entries that this node has not yet written to PostgreSQL.
+	// Incomplete, if set, says why the full audit log is unavailable. The list then has only the entries
+	// that this node has not yet written to PostgreSQL.
 	Incomplete string `json:"incomplete,omitempty"`
 }
 

@@ -16,7 +16,8 @@ type FleetBackup struct {
 	Fork      string `json:"fork,omitempty"`
 	Unable    string `json:"unable,omitempty"`     // why the answering daemon cannot take a backup
 	RunningOn string `json:"running_on,omitempty"` // the daemon that is taking a backup now
-	// Requested and Served count backup requests. A request is complete when Served has reached the value that Requested had in its response.
+	// Requested and Served count the backup requests made and completed. To wait for a request, note
+	// Requested in its response, and wait until Served reaches that value.
 	Requested int64 `json:"requested"`
 	Served    int64 `json:"served"`
 	// FolderKey and FolderDigest identify the daemons' encrypted copy of the folder that "forgeyard init" created.
@@ -48,8 +49,8 @@ type FleetBackupSettings struct {
 
 // FolderArchive is an archive of the folder that "forgeyard init" created. It is encrypted with a key that no daemon has.
 type FolderArchive struct {
-	Key     string `json:"key"`    // identifies the key
-	Digest  string `json:"digest"` // identifies the files
+	Key     string `json:"key"`    // identifies the encryption key
+	Digest  string `json:"digest"` // a digest of the archived files
 	Content []byte `json:"content"`
 }
 

@@ -49,7 +49,7 @@ type LoginRequest struct {
 	Verifier string `json:"verifier"` // the secret whose SHA-256 was sent as the challenge (PKCE, RFC 7636)
 }
 
-// Login is a session of the command line.
+// Login is a user's sign-in session in the CLI.
 type Login struct {
 	APIVersion  string              `json:"apiVersion"`
 	Kind        string              `json:"kind"`

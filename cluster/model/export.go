@@ -4,7 +4,7 @@ package model
 
 import "github.com/forgeyard/forgeyard/fsm"
 
-// SnapshotList is the snapshots in one node's store.
+// SnapshotList lists the Raft snapshots that one node has on disk.
 type SnapshotList struct {
 	APIVersion string           `json:"apiVersion"`
 	Kind       string           `json:"kind"`
@@ -23,6 +23,6 @@ type SnapshotExport struct {
 	Position
 	SHA256  string `json:"sha256"`
 	Content []byte `json:"content,omitempty"`
-	// Current says that a leader with a quorum confirmed the state after the request arrived. Otherwise it may lack recent changes.
+	// Current is true if a leader with a quorum confirmed the exported state after the request arrived. Otherwise the state may lack recent changes.
 	Current bool `json:"current"`
 }

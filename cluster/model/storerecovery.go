@@ -42,7 +42,8 @@ func (s StoreSite) String() string {
 // StoreChoices holds the operator's decisions for a recovery.
 type StoreChoices struct {
 	Generation fsm.Generation `json:"generation,omitempty"` // 0 selects the next free generation
-	TakeStore  bool           `json:"take_store,omitempty"` // take the store over even if daemons with another database may use it
+	// TakeStore takes over the artifact store even if daemons with another database may still use it.
+	TakeStore bool `json:"take_store,omitempty"`
 }
 
 // StoreSurvey describes who owns and uses the artifact store, as found before a recovery.
@@ -52,7 +53,7 @@ type StoreSurvey struct {
 	Highest fsm.Generation `json:"highest_generation"`  // the highest generation found in the store and at the publishers
 	Notes   []string       `json:"notes,omitempty"`
 
-	// Unanswered is the error that prevented checking whether a readable store is in use.
+	// Unanswered is set if the artifact store is readable, but the check whether it is still in use has failed.
 	Unanswered error `json:"-"`
 }
 

@@ -30,7 +30,7 @@ type MemberVersion struct {
 	Name      string             `json:"name"`
 	Build     string             `json:"build"`
 	Supports  fsm.FeatureVersion `json:"supports"`
-	HoldsBack bool               `json:"holds_back"` // the member's build is too old for the latest feature version to be activated
+	HoldsBack bool               `json:"holds_back"` // the member's binary is too old for the latest feature version to be activated
 }
 
 // Versions is the answer of GET /v1/cluster/versions.
@@ -38,7 +38,7 @@ type Versions struct {
 	APIVersion string             `json:"apiVersion"`
 	Kind       string             `json:"kind"`
 	Active     fsm.FeatureVersion `json:"active_feature"`
-	Latest     fsm.FeatureVersion `json:"latest_feature"` // the latest feature version of the responding daemon's build
+	Latest     fsm.FeatureVersion `json:"latest_feature"` // the latest feature version that the responding daemon's binary supports
 	Members    []MemberVersion    `json:"members"`
 	Previous   string             `json:"previous_release"`
 	Matrix     []VersionPair      `json:"matrix"`

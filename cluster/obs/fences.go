@@ -16,7 +16,7 @@ import (
 // FencedOperation is one database operation that was checked against a role's epoch, and
 // its result. Kind and Outcome each have a fixed set of values.
 type FencedOperation struct {
-	Kind       string // write, assert or raise
+	Kind       string // "write", "assert" or "raise"
 	Role       fsm.Role
 	Generation fsm.Generation
 	Epoch      fsm.Epoch

@@ -16,7 +16,7 @@ import (
 
 const namespace = "forgeyard"
 
-// The spans of coordination.
+// These are the tracing spans of cluster coordination.
 const (
 	SpanPropose      = "coordination.propose"
 	SpanLeaderChange = "coordination.leader_change"
@@ -78,7 +78,7 @@ func stateset[T ~string](s scrape, d *prometheus.Desc, now T, all ...T) {
 	}
 }
 
-// described sends the descriptions of a collector.
+// described sends the given metric descriptors to out.
 func described(out chan<- *prometheus.Desc, all ...*prometheus.Desc) {
 	for _, d := range all {
 		out <- d

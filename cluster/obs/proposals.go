@@ -83,7 +83,7 @@ func label(k cluster.Kind) string {
 	return cluster.Internal.String()
 }
 
-// spanOf names the span of a proposal.
+// spanOf returns the name of the tracing span for proposing c.
 func spanOf(c fsm.Command) string {
 	switch c := c.(type) {
 	case fsm.AddLearner, fsm.PromoteVoter, fsm.RemoveMember, fsm.UpdateMember:

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Coordination is what NewRaft and NewRoles read of a cluster.Backend.
+// Coordination is the subset of cluster.Backend that NewRaft and NewRoles use.
 type Coordination interface {
 	Self() cluster.Identity
 	View() cluster.View
@@ -19,7 +19,7 @@ type Coordination interface {
 	Peers() []cluster.Peer
 }
 
-// committer is a backend that knows how far the log is committed.
+// committer is a backend that can report Raft's commit index.
 type committer interface{ CommitIndex() uint64 }
 
 // raftState is the metric label for this node's Raft state, such as leader or follower.
@@ -97,7 +97,7 @@ func (c *raftCollector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// nameOf returns a member's label, and false unless the label identifies that member uniquely.
+// nameOf returns a member's name. The second result is false if the name is empty or not unique.
 func nameOf(v cluster.View, n fsm.NodeID) (string, bool) {
 	m, ok := v.Member(n)
 	for _, o := range v.Members {

@@ -19,9 +19,9 @@ const (
 	BackoffReset = 60 * time.Second // failures are forgotten this long after the back-off expires
 )
 
-// Backoff is the state that the planner keeps during one leadership. After a node has given up or lost a role, it does
-// not get that role again for a time that doubles with every failure. Otherwise a row that crashes every owner would make
-// the role bounce between nodes. The zero value is empty. A Backoff is immutable.
+// Backoff is the state that the planner keeps during one leadership. A node that has given up or lost a role must
+// wait before it gets that role again, and the wait doubles with every failure. Otherwise a bad database row that
+// crashes every owner would make the role bounce between nodes. The zero value is empty. A Backoff is immutable.
 type Backoff struct {
 	leadership fsm.Epoch // the state is discarded when the leadership changes
 	failures   map[place]failure
@@ -41,8 +41,8 @@ type failure struct {
 	until time.Time
 }
 
-// activity records when a role was last seen active on its owner or, failing that, when it was first seen assigned there. Renewing the
-// grant does not reset this time, so an owner that keeps renewing without becoming active still loses the role.
+// activity records when a role was last seen active on its owner. If it never was, the time is when the assignment was first seen.
+// Renewing the grant does not reset this time, so an owner that keeps renewing without becoming active still loses the role.
 type activity struct {
 	owner fsm.IncarnationID
 	last  time.Time
@@ -74,8 +74,8 @@ func (b Backoff) blocks(role fsm.Role, n fsm.NodeID, now time.Time) bool {
 	return now.Before(b.failures[place{role, n}].until)
 }
 
-// inactive returns the time since the role was last seen active on its current owner or, if it never was, since it was first seen assigned
-// there.
+// inactive returns the time since the role was last seen active on its current owner. If the role was
+// never active there, it counts from when the assignment was first seen.
 func (b Backoff) inactive(role fsm.Role, now time.Time) time.Duration {
 	return now.Sub(b.activity[role].last)
 }

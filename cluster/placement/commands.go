@@ -12,8 +12,8 @@ import (
 // These codes say why the leader took a role from its owner. They are committed with the command, and `forgeyard cluster roles` shows them.
 const (
 	CodeOwnerSilent = "FY-ROLE-022" // no ping from the owner within cluster.OwnerSilence
-	CodeInactive    = "FY-ROLE-023" // not Active within cluster.InactiveBound
-	CodeNoPostgres  = "FY-ROLE-024" // owner without PostgreSQL for PostgresGrace
+	CodeInactive    = "FY-ROLE-023" // the role did not become Active within cluster.InactiveBound
+	CodeNoPostgres  = "FY-ROLE-024" // the role's owner has been without PostgreSQL for PostgresGrace
 	CodeUnplaceable = "FY-ROLE-025" // no node can run the role after a change of leader
 	CodeMaintenance = "FY-ROLE-026" // the cluster is in FullMaintenance
 	CodeUnfit       = "FY-ROLE-028" // the owner reports that it is unfit

@@ -112,9 +112,9 @@ type leadership struct {
 	plan   []fsm.Command // proposed, but not applied yet
 }
 
-// A leader that was paused or partitioned keeps planning on its old view while its successor plans too. In whatever order their
-// commands arrive, no command of a former leadership is accepted, no command written for one state is accepted in another, and
-// every accepted assignment is to a process that was healthy when the plan was made.
+// A paused or partitioned leader keeps planning from its old view while its successor plans too. Three things must
+// hold, in whatever order their commands arrive. The former leader's commands are rejected. A command is accepted
+// only in the state for which it was planned. A role is assigned only to a process that was healthy at planning time.
 func TestFormerLeadersCommandsAreRejected(t *testing.T) {
 	done := map[string]int{}
 	sample.Reaching(t, func(t *rapid.T) {

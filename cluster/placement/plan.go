@@ -15,14 +15,13 @@ import (
 const (
 	// ReportFresh is how old a node's report may be for the node to be given a role.
 	ReportFresh = time.Second
-	// StartWait is how long a new leader that cannot run a role itself waits for
-	// reports before it looks for another node.
+	// StartWait applies when a new leader cannot run a role itself. It is how long that leader waits for
+	// health reports before it looks for another node.
 	StartWait = 300 * time.Millisecond
-	// HandOverWait is how long a drained leader keeps its roles. It is about to
-	// transfer leadership, which moves them all in one epoch change.
+	// HandOverWait is how long a drained leader keeps its roles. Such a leader is about to transfer
+	// leadership, and the transfer moves all of its roles in one epoch change.
 	HandOverWait = time.Second
-	// PostgresGrace is how long an owner may be without a writable PostgreSQL
-	// before a role moves to a node that has one. Shorter faults move nothing.
+	// PostgresGrace is how long a role's owner may be unable to write to PostgreSQL. After that, the role moves to a node that can write.
 	PostgresGrace = 5 * time.Second
 )
 
@@ -37,8 +36,8 @@ type Input struct {
 	Condition    cluster.Condition    // the health of the disk, timers and daemons, as the planning node sees it
 }
 
-// Plan returns at most one command for each role, each with the epoch that it expects to replace, and the Backoff for the next plan. It
-// does not modify its input. If another commit changes the role first, the state machine rejects the command.
+// Plan returns at most one Raft command per role, and the Backoff for the next call. It does not modify its input. Each
+// command names the epoch that it expects to replace, so the state machine rejects it if the role has changed in the meantime.
 func Plan(in Input) (cmds []fsm.Command, next Backoff) {
 	if in.View.Leader != in.Self || in.View.LeaderEpoch.Epoch == 0 {
 		return nil, in.Backoff
@@ -56,8 +55,8 @@ func Plan(in Input) (cmds []fsm.Command, next Backoff) {
 	return cmds, p.Backoff
 }
 
-// roles returns the roles that need an owner. Those are the built-in roles and, once the active feature version allows custom roles, each custom role that
-// has ever been granted or that some node can run.
+// roles returns the roles that need an owner. The built-in roles always do. If the feature version
+// allows custom roles, a custom role is included if it has ever been granted or if some node can run it.
 func (in Input) roles() []fsm.Role {
 	roles := in.View.KnownRoles()
 	for _, r := range in.Reports {
@@ -71,9 +70,9 @@ func (in Input) roles() []fsm.Role {
 	return roles
 }
 
-// Settled reports whether the plan will stay the same until the view changes or a role exceeds InactiveBound. That is so when the planning
-// node, itself Active, holds every role that any node can run, and can write to PostgreSQL. Settled does not use Now. No other state is
-// settled, because owners on other nodes may fall silent, and a vacant role waits for reports and back-offs.
+// Settled reports whether the plan will stay the same until the view changes or a role exceeds InactiveBound. This requires
+// that this node is Active, can write to PostgreSQL, and holds every runnable role. In any other state the plan can change with
+// time: an owner on another node may stop responding, and a vacant role waits for reports and backoffs. Settled ignores in.Now.
 func Settled(in Input) bool {
 	self, _ := in.View.Member(in.Self)
 	wanted := map[fsm.Role]bool{}
@@ -161,15 +160,15 @@ func (p *planner) decide(role fsm.Role) fsm.Command {
 	return nil
 }
 
-// held reports whether the role is on hold because its last owner found a higher epoch in the database's fence row than its own. Such a role is not granted
-// again, because repeated grants would eventually exceed that epoch and hide the problem.
+// held reports whether the role must not be granted, because the database's fence had a higher epoch than
+// the role's last owner. Repeated grants would eventually exceed the fence's epoch and hide the problem.
 func (p *planner) held(g fsm.RoleGrant) bool {
 	x, released := p.View.Release(g.Role)
 	return released && g.Vacant() && x.Epoch == g.Epoch && x.Code == cluster.CodeDatabaseAhead
 }
 
-// place returns the command for a role that is vacant or was assigned by an earlier leader. During StartWait, a new leader assigns the role only
-// to itself. If no node can run the role after that, place takes it from its old owner.
+// place returns the Raft command for a role that is vacant or was assigned by an earlier leader. Until StartWait
+// has passed, a new leader assigns the role only to itself. After that, the role is vacated if no node can run it.
 func (p *planner) place(g fsm.RoleGrant) fsm.Command {
 	c, found := p.candidate(g.Role, fsm.NodeID{})
 	young := p.Now.Sub(p.LeadingSince) < StartWait
@@ -217,8 +216,8 @@ func (p *planner) impairment(node fsm.NodeID) string {
 	return cmp.Or(p.reports[node].DiskFault, p.Condition.SicknessOf(node))
 }
 
-// eligible reports whether m may be given the role. It must be an Active Voter that is not backed off from the role,
-// and a fresh report from its current process must show that it can write to PostgreSQL and run the role.
+// eligible reports whether member m may be assigned the role. It must be an Active Voter, and not in backoff for the
+// role. A fresh report from its current process must also show that it can write to PostgreSQL and run the role.
 func (p *planner) eligible(m fsm.Member, role fsm.Role) bool {
 	r, ok := p.report(m)
 	return ok && m.Role == fsm.Voter && m.State == fsm.Active &&
@@ -241,8 +240,8 @@ func runs(r cluster.NodeReport, role fsm.Role) bool {
 	return false
 }
 
-// silence returns the time since the owner's last ping. A new leader starts to count when it begins to lead; it needs
-// no ping from itself.
+// silence returns the time since the role owner's last ping. A new leader counts from the start of its
+// leadership. The leader needs no ping from itself.
 func (p *planner) silence(g fsm.RoleGrant) time.Duration {
 	if g.Owner == p.Self {
 		return 0

@@ -79,8 +79,8 @@ func checkPlan(t *rapid.T, s *sim) []fsm.Command {
 	return cmds
 }
 
-// requireLasting checks that a plan that was reported as settled stays the same as time passes and other nodes report, as
-// long as the view does not change. The exception is an owner that fails to activate its role.
+// requireLasting checks that a settled plan stays the same while the view does, even as time passes
+// and other nodes report. The plan may change only if an owner fails to activate its role.
 func requireLasting(t *rapid.T, in Input) {
 	own := slices.DeleteFunc(slices.Clone(in.Reports), func(r cluster.NodeReport) bool { return r.Node != in.Self })
 	for _, reports := range [][]cluster.NodeReport{in.Reports, own} {
@@ -113,7 +113,7 @@ func requireEligible(t *rapid.T, in Input, c fsm.AssignRole) {
 	require.True(t, report.PGWritable)
 	require.Contains(t, report.RunnableRoles, c.Role)
 	if in.Backoff.leadership != in.View.LeaderEpoch.Epoch {
-		return // Roles that were released under another leader do not count as failures.
+		return // Roles that were given up under another leader do not count as failures.
 	}
 	for _, d := range in.Backoff.Delays(in.Now) {
 		require.False(t, d.Role == c.Role && d.Node == c.Owner, "assigned during its back-off")
@@ -167,7 +167,7 @@ func TestEveryRoleGetsAnOwnerOnceTheFleetIsHealthy(t *testing.T) {
 			require.False(t, v.Role(r).Vacant(), "%s is vacant:\n%s", r, s.history.String())
 			require.Greater(t, v.Role(r).Epoch, v.LeaderEpoch.Epoch)
 		}
-		// After that, no role may move again.
+		// Once every role has an owner, no role may move again.
 		before := v.Epoch
 		s.runEvery(time.Second, 2*time.Minute)
 		require.Equal(t, before, s.state.View().Epoch)

@@ -62,8 +62,8 @@ func (c *contact) announceLoop() {
 	}
 }
 
-// loggedAnnouncement delays the next attempt when this node has proposed its own member entry, and the proposal reached the Raft log but had no effect. A
-// rejected command is also a log entry, so it changes the view and wakes announceLoop, which would otherwise propose it again immediately.
+// loggedAnnouncement records that this node's proposal of its own member entry reached the Raft log but had no effect. It is used
+// to delay the retry. Even a rejected command changes the view and wakes announceLoop, which would otherwise retry in a tight loop.
 type loggedAnnouncement struct {
 	command fsm.Command
 	count   int
@@ -123,7 +123,7 @@ func (c *contact) announcement(v fsm.View, m fsm.Member, member bool) fsm.Comman
 // just founded activates versions automatically, up to the latest one that it supports. An upgraded cluster never does,
 // because activation makes a downgrade impossible.
 func (c *contact) activation(v fsm.View) fsm.Command {
-	next := max(v.Feature+1, fsm.Feature2) // Start at version 2, so that a build that supports only version 1 activates nothing.
+	next := max(v.Feature+1, fsm.Feature2) // Start at version 2, so that a binary that supports only version 1 activates nothing.
 	if _, leads := c.leadership.established(); !leads || !c.founded || next > fsm.LatestFeature() || len(v.Members) > 1 || len(v.Unsupporting(next)) > 0 {
 		return nil
 	}

@@ -16,8 +16,7 @@ func (n *Node) Self() cluster.Identity { return n.cfg.Self }
 
 func (n *Node) String() string { return fmt.Sprintf("raft node %s", n.cfg.Self.Node) }
 
-// Failure returns the fatal error after which this node stopped leading and confirming its view, or nil if there has
-// been none.
+// Failure returns this node's fatal error, or nil if there has been none. After such an error, the node no longer leads or confirms its view.
 func (n *Node) Failure() error {
 	if e := n.life.failure.Load(); e != nil {
 		return e
@@ -91,8 +90,8 @@ func (n *Node) Reports() []cluster.NodeReport { return n.contact.allReports() }
 // Suffrage returns the voters and nonvoters of the newest Raft configuration in this node's log. It does not block.
 func (n *Node) Suffrage() Suffrage { return n.lib.suffrage() }
 
-// CommittedSuffrage returns the newest configuration that this node knows to be committed, or an empty one if it knows
-// none. The log may hold a newer configuration.
+// CommittedSuffrage returns the newest Raft membership that this node knows to be committed, or an
+// empty one if it knows none. The log may hold a newer membership.
 func (n *Node) CommittedSuffrage() Suffrage { return n.membership.committed() }
 
 // AddNonvoter lets an admitted member receive the log. This node must be the leader. If the log already lists the
@@ -107,17 +106,16 @@ func (n *Node) AddVoter(ctx context.Context, node fsm.NodeID) error {
 	return n.membership.addVoter(ctx, node)
 }
 
-// RemoveServer removes a node from the Raft configuration, whether or not that node is reachable. The caller removes
-// the member entry afterwards. This node must be the leader, and cannot remove itself. If the log no longer lists the
-// node, RemoveServer waits until that entry is committed. It returns a MembershipConflict error if a remaining voter has
-// not stored the previous change.
+// RemoveServer removes a node from the Raft configuration, even if that node is unreachable. The caller removes the member entry
+// afterwards. Only the leader may call it, and it cannot remove itself. If the removal is already in the log, RemoveServer waits
+// until it is committed. It returns a MembershipConflict error if a remaining voter has not stored the previous configuration change.
 func (n *Node) RemoveServer(ctx context.Context, node fsm.NodeID) error {
 	return n.membership.removeServer(ctx, node)
 }
 
-// Settled returns nil if Raft's list of members may change now, which requires that the previous change is known and that every
-// voter has stored it. Two changes in flight could create two majorities. Otherwise Settled returns a MembershipConflict error
-// that names a voter that has not stored the change, or has not replied to this leader yet.
+// Settled returns nil if Raft's membership may change now. The previous change must be known, and stored by
+// every voter, because two concurrent changes could create two majorities. If a voter has not stored it, or
+// has not replied to this leader yet, Settled returns a MembershipConflict error that names the voter.
 func (n *Node) Settled() error { return n.membership.settled(fsm.NodeID{}) }
 
 // SettledWithout is like Settled, but for the removal of a node. It ignores that node and other voters that are leaving.

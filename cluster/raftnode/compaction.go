@@ -57,8 +57,8 @@ func (v *logGrowth) wrote(entries []*raft.Log) {
 
 func (v *logGrowth) reset() { v.bytes.Store(0) }
 
-// compaction takes the snapshots that are due by time or by the size of the log. The library itself takes those that
-// are due by the number of entries. No other component of the node refers to compaction.
+// compaction triggers Raft snapshots based on elapsed time and on the log's size in bytes. The Raft library
+// itself triggers them based on the number of entries. No other component of the node refers to compaction.
 type compaction struct {
 	replica *replica
 	lib     *library

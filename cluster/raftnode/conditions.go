@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/vitals"
 )
 
-// conditions is a summary of the node's health, which the monitor computes periodically. It is immutable once
-// published. Decisions must be based on its typed fields, and never on the human-readable messages in the field public.
+// conditions is a summary of the node's health, which the monitor computes periodically. It is immutable
+// once published. Base decisions on its typed fields, and never on the human-readable messages in `public`.
 type conditions struct {
 	// measurements are this node's own health measurements, which it sends to the leader with each ping.
 	measurements reports.Measurements
@@ -29,8 +29,7 @@ type conditions struct {
 	// sick names the daemon, if any, that the leader has found to be much slower than the others.
 	sick vitals.Diagnosis
 
-	// public holds the same information as a cluster.Condition, for inclusion in views. It is set by
-	// conditionBoard.publish.
+	// public is this struct converted to a cluster.Condition, for inclusion in views. It is set by conditionBoard.publish.
 	public cluster.Condition
 }
 

@@ -49,10 +49,9 @@ func (c *confirmation) raise(t time.Time) {
 	}
 }
 
-// answered records a reply that will confirm the view once this node has applied the log up to the reply's index. The
-// applied argument is the applied index that the caller read before the call. When the queue is full, only its last
-// slot is replaced. The oldest answers are kept because their index is applied first; otherwise a steady load could
-// evict every answer before its index was applied.
+// answered records a reply from the leader. The reply confirms this node's view once the node has applied the log up to a.index,
+// and is queued until then. `applied` is the applied index as last read by the caller. If the queue is full, the reply replaces
+// the newest entry. Evicting the oldest instead could, under steady load, drop every reply before its index was applied.
 func (c *confirmation) answered(a answer, applied uint64) {
 	if a.index <= applied || a.at.IsZero() {
 		c.raise(a.at)

@@ -28,7 +28,7 @@ func TestFollowerConfirmsItsViewOnlyAfterCatchingUp(t *testing.T) {
 	c.raise(at(1))
 	c.raise(time.Time{})
 	require.Equal(t, at(3), c.at())
-	// Under steady load, the oldest answers are kept no matter how many more arrive.
+	// When the queue of waiting replies is full, it keeps the oldest ones, however many more arrive.
 	for i := range 3 * pingsInFlight {
 		c.answered(answer{at: at(10 + i), index: uint64(100 + i)}, 14)
 	}
@@ -38,7 +38,7 @@ func TestFollowerConfirmsItsViewOnlyAfterCatchingUp(t *testing.T) {
 	c.answered(answer{at: at(50), index: 101}, 100)
 	c.appliedTo(101)
 	require.Equal(t, at(50), c.at(), "the newest of an index counts")
-	// The index may be applied after the caller has read the applied index, but before this call.
+	// Simulate a race: the caller read the applied index as 100, but entry 101 was applied before this call.
 	c.answered(answer{at: at(60), index: 101}, 100)
 	require.Equal(t, at(60), c.at())
 }

@@ -99,8 +99,7 @@ func (c *contact) report() cluster.HealthReport {
 	r.AppliedIndex = view.Index
 	r.DiskFault = c.conditions.current().public.DiskFault
 	if view.Feature < fsm.LatestFeature() {
-		// Leave out roles whose feature version is not active yet, because a leader with an older build could not
-		// decode them.
+		// Leave out roles whose feature version is not active yet, because a leader with an older binary could not decode them.
 		inactive := func(role fsm.Role) bool { return role.Feature() > view.Feature }
 		r.RunnableRoles = slices.DeleteFunc(slices.Clone(r.RunnableRoles), inactive)
 		r.Roles = slices.DeleteFunc(slices.Clone(r.Roles), func(s cluster.RoleStatus) bool { return inactive(s.Role) })

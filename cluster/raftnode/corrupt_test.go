@@ -43,7 +43,7 @@ const (
 	equal           // the state is intact, and the node then ran until it had caught up with the others
 )
 
-// past is what a node had acknowledged before its files were damaged.
+// past is the Raft state that a node had acknowledged before its files were damaged.
 type past struct {
 	terms    map[uint64]uint64 // the term of each entry, by index
 	term     uint64
@@ -101,9 +101,9 @@ func (p past) forgotten(st *storage.Store) error {
 	return nil
 }
 
-// damageOne damages one of m's files and opens its store. The file is restored afterwards, whether or not the store was refused. If the store was accepted
-// and rejoin is true, the node runs until it has caught up with the others. The parameter "was" records what m had acknowledged. If it is still empty,
-// damageOne fills it in first.
+// damageOne damages one of m's files, tries to open m's Raft store, and always restores the file
+// afterwards. If the store opens and rejoin is true, the node runs until it has caught up with the others.
+// The parameter "was" records what m had acknowledged before the damage, and is filled in on first use.
 func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern string, damage func(b []byte) ([]byte, string)) verdict {
 	f.t.Helper()
 	if was.terms == nil {
@@ -158,8 +158,8 @@ func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern 
 	return refused
 }
 
-// runDamage flips bits in, and truncates, each given class of file on one of three nodes. If the store is accepted, the node is restarted in only one of
-// every n cases, where n is the parameter "rejoins". A restart takes a hundred times as long as reading the files.
+// runDamage damages each given class of file on one of three nodes, by flipping bits and by truncating. If the damaged store still opens, the
+// node is restarted, but only in one of every "rejoins" cases. That is because a restart takes a hundred times as long as reading the files.
 func runDamage(t *testing.T, seed uint64, flips, cuts, rejoins int, classes ...string) {
 	t.Helper()
 	withDisks(t, func(t *testing.T, f *fleet, _ map[fsm.NodeID]*badDisk, l *ledger) {

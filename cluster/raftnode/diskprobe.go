@@ -15,7 +15,7 @@ const probeInterval = 2 * time.Second
 
 // diskProbe makes a small synced write at regular intervals, and records how long it takes.
 type diskProbe struct {
-	// running times the probe that is in progress.
+	// running measures the duration of the probe that is in progress.
 	running timer
 	last    atomic.Pointer[vitals.Probe]
 }

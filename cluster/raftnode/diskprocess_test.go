@@ -171,14 +171,14 @@ func requireEntryIn(t *testing.T, dir string, last step) {
 type diskCase struct {
 	fault  disk.Fault
 	ends   int // the expected exit status, or 0 if the node must keep running
-	spread int // the number of operations, after the skipped ones, among which the fault may occur
+	spread int // the fault hits one of this many operations after the first fault.Skip
 }
 
-// creationOps is the largest number of operations of one kind that creating a store takes.
+// creationOps is an upper bound on the disk operations of any one kind, such as writes or syncs, that are needed to create a Raft store.
 const creationOps = 30
 
-// diskCases lists the disk faults to inject. If the node must survive a fault in the file that records its applied index (the high-water mark), the fault
-// starts only after eight syncs. The first syncs may record a new term, and their failure is fatal.
+// diskCases lists the disk faults to inject. A node must survive some faults in the file that records its applied index (the high-water
+// mark). Those faults start only after eight syncs, because the first syncs may record a new term, and a failure there is fatal.
 var diskCases = map[string]diskCase{
 	"log: a sync fails once":          {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: creationOps, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
 	"log: a sync finds no space":      {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: creationOps, Times: 1, Errno: unix.ENOSPC}, ExitStorage, 200},

@@ -59,15 +59,16 @@ func (e *election) RefusesPreVote(term uint64) bool {
 	}
 	age, current := e.cfg.Now().Sub(*stored), e.conditions.current()
 	if current.trouble.Patient() && e.replica.view().Feature < fsm.Feature8 {
-		// A candidate that runs a Forgeyard version before 0.9.0 times out before a slow disk has stored the vote, so it cannot win. Yet each vote for it
-		// postpones this node's own campaign. So refuse pre-votes for three heartbeat timeouts, by which time this node has started its own campaign.
+		// A Raft candidate older than Forgeyard 0.9.0 cannot win here, because it times out before a slow disk
+		// has stored the vote. Each vote for it would still postpone this node's own campaign. So refuse
+		// pre-votes for three heartbeat timeouts, which gives this node time to start campaigning.
 		return age < 3*current.timers.Heartbeat
 	}
 	return age < e.cfg.Timers.HeartbeatTimeout && e.lib.term() == term
 }
 
-// Standing implements early.Engine. It reads the term before and after the other fields, so that Follows is true only
-// if they all belong to one term.
+// Standing implements early.Engine. It reads the Raft term both before and after the other fields. If
+// the term changed in between, Follows is false in the result.
 func (e *election) Standing() early.Standing {
 	term := e.lib.term()
 	s := early.Standing{Term: term, Voters: e.lib.suffrage().Voters, Position: e.lib.lastPosition()}
@@ -105,8 +106,8 @@ func (e *election) Ask(ctx context.Context, voter fsm.NodeID) (early.Testimony, 
 
 var errLeaderBack = errors.New("the leader is sending entries again, or a newer term has begun")
 
-// Campaign implements early.Engine. It checks the leader once more, but cannot see an append that arrives between that
-// check and the moment at which the library's main loop takes the request. The deadline of ctx limits that window.
+// Campaign implements early.Engine. It starts an election unless the leader has changed or been heard from again. A message from
+// the leader can still arrive after that check, before the Raft library handles the request. The deadline of ctx bounds this race.
 func (e *election) Campaign(ctx context.Context, was early.Standing) error {
 	s := e.Standing()
 	if !s.Follows || s.Term != was.Term || s.Leader != was.Leader || s.Appended.After(was.Appended) {

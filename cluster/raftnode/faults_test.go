@@ -229,7 +229,7 @@ func TestNewLeaderAppliesAllEarlierEntriesBeforeItLeads(t *testing.T) {
 			}
 			return heir != nil
 		})
-		// Wait long enough that a leader which did not wait to apply the earlier entries would already report itself as leading.
+		// Give a faulty leader time to report itself as leading before it has applied the earlier entries.
 		<-time.After(5 * leadershipPoll)
 		_, leads := heir.Leadership()
 		require.False(t, leads, "it leads without its barrier")
@@ -290,8 +290,8 @@ func TestViewsBecomeStaleWhileTheLeadersStateMachineHangs(t *testing.T) {
 	}
 }
 
-// When a node meets an entry that its build does not know, it must stop applying permanently, give up its roles and
-// transfer leadership. It must not skip the entry.
+// When a node meets a log entry that its binary cannot decode, it must stop applying entries
+// permanently, give up its roles and transfer leadership. It must not skip the entry.
 func TestNodeStopsApplyingTheLogAtAnUndecodableEntry(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
@@ -308,7 +308,7 @@ func TestNodeStopsApplyingTheLogAtAnUndecodableEntry(t *testing.T) {
 		_, err := m.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})
 		require.ErrorIs(t, err, cluster.ErrNewerBuild)
 
-		// A later entry of a known kind is not applied either, and no snapshot may hide the gap.
+		// The node must not apply a later entry either, even one that it can decode. Nor may a snapshot hide the missing entry.
 		data, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})
 		require.NoError(t, err)
 		require.NoError(t, m.node.lib.raft.Apply(data, time.Second).Error())

@@ -284,8 +284,8 @@ func (f *fleet) propose(n *Node, c fsm.Command) cluster.Commit {
 	return commit
 }
 
-// eventually waits until the callback "ok" returns true. In virtual time it first lets the nodes finish the work of the current instant. Otherwise the
-// function could see half of a step, such as a snapshot that has been restored while the old log still exists.
+// eventually waits until ok returns true. In virtual time, it calls synctest.Wait before each check. Otherwise ok
+// could see a half-finished step, such as a Raft snapshot that has been restored while the old log still exists.
 func (f *fleet) eventually(ok func() bool) {
 	f.t.Helper()
 	require.Eventually(f.t, func() bool {

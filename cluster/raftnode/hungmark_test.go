@@ -49,8 +49,8 @@ func maintenance(leader *member, to fsm.Maintenance) fsm.Command {
 	return fsm.SetMaintenance{ExpectedEpoch: leader.node.View().MaintenanceEpoch, State: to}
 }
 
-// begin returns once a write of the node's high-water mark hangs. Applying entries must not wait for that write. This is
-// checked directly and not with a timeout, because virtual time stops while a goroutine waits for a mutex.
+// begin makes the node's write of its high-water mark hang, and checks that entries are still applied. It
+// cannot use a timeout to detect blocking, because virtual time stops while a goroutine waits for a mutex.
 func (h *hungMark) begin(t *testing.T, f *fleet, m *member) {
 	t.Helper()
 	h.on.Store(true)
@@ -130,8 +130,8 @@ func TestCloseDoesNotHangOnAStuckAppliedIndexWrite(t *testing.T) {
 	})
 }
 
-// A node that restarts without a leader replays its log only up to the applied index that it has recorded on disk. A token's revocation must therefore not
-// take effect until that index includes it, or a restart could undo the revocation.
+// A token's revocation must not take effect until the applied index on disk includes it. Otherwise a restart
+// could undo the revocation, because a node that restarts without a leader replays its log only up to that index.
 func TestTokenRevocationIsOnDiskBeforeItBecomesVisible(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m, h := f.add(), newHungMark()

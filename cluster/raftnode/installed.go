@@ -12,16 +12,15 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 )
 
-// installedLog is the log store that the library uses. By default the library keeps old entries after it installs a
-// snapshot, including ones that were never committed. If this node later leads, it would send those to a lagging
-// follower as if they were committed.
+// installedLog wraps the log store to discard stale entries when a snapshot is installed. By default the Raft library keeps them, including
+// ones that were never committed. If this node later became leader, it would send those to a lagging follower as if they were committed.
 type installedLog struct {
 	*logStore
 	snapshots *storage.Snapshots
 	stuck     func(*cluster.Error)
 
-	// before holds the index and term of the last entry of an installed snapshot, if the log begins right after that
-	// entry. It is nil if there is no such snapshot on disk.
+	// before holds the index and term of the entry just before the start of the log. They come from an
+	// installed Raft snapshot. It is nil if no snapshot on disk ends at that entry.
 	before atomic.Pointer[raft.Log]
 	empty  atomic.Bool // whether the log is empty; if so, the next append updates the field "before"
 
@@ -30,7 +29,7 @@ type installedLog struct {
 	undeleted atomic.Pointer[span]
 	// kept is set when a snapshot was installed that covers only a prefix of the log, and the log was kept.
 	kept atomic.Bool
-	// shortened is set from the deletion of the log's last entries until their replacements are stored.
+	// shortened is true while the log's last entries have been deleted and their replacements are not stored yet.
 	shortened atomic.Bool
 }
 
@@ -48,8 +47,7 @@ func newInstalledLog(log *logStore, snapshots *storage.Snapshots, stuck func(*cl
 	return l, l.begin(first)
 }
 
-// begin looks for a snapshot whose last entry has the index first-1, and stores that entry's index and term in
-// l.before.
+// begin looks for the Raft snapshot that ends just before the log's first index. It stores that snapshot's index and term in l.before.
 func (l *installedLog) begin(first uint64) error {
 	if first <= 2 {
 		return nil // No snapshot ends at entry 1, so none can precede this log.
@@ -69,10 +67,9 @@ func (l *installedLog) begin(first uint64) error {
 // IsMonotonic implements raft.MonotonicLogStore. It makes the library delete the whole log after installing a snapshot.
 func (*installedLog) IsMonotonic() bool { return true }
 
-// GetLog implements raft.LogStore. A follower checks the entry that precedes each append, and the library looks for it
-// only in the log. After a snapshot is installed, that entry is not in the log, so GetLog answers from l.before.
-// Otherwise one lost reply would make the leader send the snapshot again. This can be removed when the library also
-// compares that entry with its last snapshot.
+// GetLog implements raft.LogStore. Before each append, the Raft library looks up the preceding entry in the follower's
+// log. Just after a snapshot is installed, that entry is missing, so GetLog supplies it from l.before. Otherwise one lost
+// reply would make the leader resend the snapshot. This workaround can go once the library also checks its last snapshot.
 func (l *installedLog) GetLog(index uint64, entry *raft.Log) error {
 	if l.kept.Swap(false) {
 		l.stuck(cluster.ErrStoreFailed.Because("an installed snapshot covers only part of the log; a restart is needed to reread the voters from the log"))
@@ -116,10 +113,9 @@ func (l *installedLog) DeleteRange(low, high uint64) error {
 	return err
 }
 
-// deleteAfterSnapshot deletes the log after a snapshot was installed, unless the log contains the snapshot's last
-// entry. If conflicting entries reached the snapshot's index, the process must exit. The library still caches the last
-// of them, so it would reject every append and be sent the snapshot again forever. A restart rereads the log. The exit
-// can be removed when hashicorp/raft#697 is fixed.
+// deleteAfterSnapshot deletes the log after a snapshot is installed, unless the log contains the snapshot's last entry. If the log had conflicting
+// entries up to the snapshot's index, the process must exit, so that a restart rereads the log. Otherwise the Raft library would keep the last
+// conflicting entry cached, reject every append, and receive the snapshot again forever. The exit can be removed when hashicorp/raft#697 is fixed.
 func (l *installedLog) deleteAfterSnapshot(snapshot *raft.SnapshotMeta, low, high uint64) error {
 	var same raft.Log
 	if high >= snapshot.Index {
@@ -128,9 +124,8 @@ func (l *installedLog) deleteAfterSnapshot(snapshot *raft.SnapshotMeta, low, hig
 			return err
 		}
 		if same.Term == snapshot.Term {
-			// The entries that were kept after the snapshot may change the voters, and the library rereads them only on
-			// a restart. So make the process exit, but at the next GetLog and not now: the leader must first get the
-			// reply, or it would send the snapshot again.
+			// The log entries after the snapshot may change the set of voters, and the Raft library rereads them only on a restart. So the
+			// process must exit. Delay that until the next GetLog: the leader must get the reply first, or it would send the snapshot again.
 			l.kept.Store(high > snapshot.Index)
 			return nil
 		}

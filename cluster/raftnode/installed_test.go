@@ -279,8 +279,8 @@ func TestOpenDeletesEntriesThatASnapshotReplaced(t *testing.T) {
 	}
 }
 
-// This test installs a snapshot over every kind of log that a running node can have. The process must exit wherever the
-// library's cached idea of the log would be wrong.
+// This test installs a Raft snapshot over every kind of log that a running node can have. The process
+// must exit whenever the Raft library's cached state would no longer match the log.
 func TestInstallingASnapshotKeepsTheLogOnlyIfItMatchesTheSnapshot(t *testing.T) {
 	const snapshot, snapshotTerm = uint64(20), 2
 	for name, c := range map[string]struct {
@@ -308,7 +308,7 @@ func TestInstallingASnapshotKeepsTheLogOnlyIfItMatchesTheSnapshot(t *testing.T) 
 			l := &installedLog{logStore: log, snapshots: st.Snapshots, stuck: func(*cluster.Error) { ended = true }}
 			require.NoError(t, l.DeleteRange(1, c.last))
 			require.False(t, ended && c.stays, "its leader is to hear first that the snapshot is there")
-			// The library reads this entry for the next append, or for a follower when it leads.
+			// Read the entry at the snapshot's index, as the Raft library does before the next append or when it replicates to a follower.
 			_ = l.GetLog(snapshot, &raft.Log{})
 			require.Equal(t, c.ends, ended)
 			first, err := l.FirstIndex()

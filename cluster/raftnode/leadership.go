@@ -22,15 +22,15 @@ import (
 const (
 	// leadershipPoll is the polling interval while this node is the Raft leader but may not act as the leader yet.
 	leadershipPoll = 100 * time.Millisecond
-	// leadershipIdlePoll is the polling interval at all other times. It can be long, because leadership.established
-	// checks the library's state itself.
+	// leadershipIdlePoll is the polling interval whenever leadershipPoll does not apply. It can be long,
+	// because leadership.established checks the Raft library's state itself.
 	leadershipIdlePoll = time.Second
 	// maxTransferBackoff is the longest pause between a failed node's attempts to transfer leadership.
 	maxTransferBackoff = 2 * time.Second
 )
 
-// leadership tracks whether this node may act as the leader. The library reports leadership as soon as an election is won, when entries of earlier terms may
-// not be applied yet, so a node acts as the leader only after a Raft barrier has shown that they are.
+// leadership tracks whether this node may act as the leader. The Raft library reports leadership as soon as an
+// election is won, but entries of earlier terms may not be applied yet. So the node first waits for a Raft barrier.
 type leadership struct {
 	cfg        *Config
 	life       *lifecycle
@@ -41,7 +41,7 @@ type leadership struct {
 
 	// state is the current phase of leadership. Only the method run writes it.
 	state atomic.Pointer[leadershipState]
-	// changed wakes run when the library reports a change of leadership.
+	// changed wakes the run method when the Raft library reports a change of leadership.
 	changed chan struct{}
 	// transferTimeout is the election timeout, in nanoseconds, that applied when the last transfer began.
 	transferTimeout atomic.Int64
@@ -65,8 +65,8 @@ func (l *leadership) established() (term uint64, leads bool) {
 	return s.term, s.phase == leading && l.life.active() && l.lib.leadsIn(s.term)
 }
 
-// current reports whether this node leads and has applied all earlier entries, as established does. It also requires
-// that InitCluster has been applied.
+// current is like the method established: it reports whether this node leads and has applied all
+// earlier entries. In addition, it requires that InitCluster has been applied.
 func (l *leadership) current() (cluster.Leadership, bool) {
 	term, leads := l.established()
 	if !leads || !l.replica.view().Initialised() {
@@ -198,8 +198,8 @@ func (l *leadership) establish(term uint64) {
 	l.advance(facts)
 }
 
-// resign transfers leadership away from a failed node. Such a node has a valid log, so it can win elections, but its
-// state machine has stopped or hangs. If there is no other voter, resign does nothing.
+// resign transfers leadership away from a node whose state machine has stopped or hangs. Such a node
+// can still win elections, because its log is valid. If there is no other voter, resign does nothing.
 func (l *leadership) resign() {
 	if !l.hasOtherVoter() {
 		return
@@ -233,9 +233,8 @@ func (l *leadership) transferTo(ctx context.Context, target fsm.NodeID) error {
 
 func (l *leadership) hasOtherVoter() bool { return len(l.lib.suffrage().Voters) > 1 }
 
-// transferTarget returns the voter with the longest log among those that are healthy enough to lead. If there is none,
-// it returns zero, which leaves the choice to the library. The library's choice is only a fallback, because it compares
-// only the logs, and those are equal in an idle fleet even if a disk hangs.
+// transferTarget returns the voter with the longest log among those that are healthy enough to lead. If there is none, it returns zero, and the Raft
+// library chooses. That is only a fallback, because the library ignores health: in an idle fleet, even a node with a hung disk has a complete log.
 func (l *leadership) transferTarget() fsm.NodeID {
 	view, sick := l.replica.view(), l.conditions.current().sick.Node
 	suitable := map[fsm.NodeID]bool{}
@@ -268,8 +267,8 @@ func (l *leadership) transfer(ctx context.Context, target fsm.NodeID) error {
 	return l.lib.transferLeadership(ctx, target)
 }
 
-// transferLimit returns the time after which a transfer counts as stuck. It is far longer than a healthy transfer, which
-// takes at most one election timeout for the target to catch up and one more for its election.
+// transferLimit returns the time after which a leadership transfer counts as stuck. A healthy transfer is far
+// quicker: it takes at most one election timeout for the target to catch up, and one more for the election.
 func (l *leadership) transferLimit() time.Duration {
 	return max(10*l.cfg.Timers.ElectionTimeout, 4*time.Duration(l.transferTimeout.Load()))
 }

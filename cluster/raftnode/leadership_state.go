@@ -12,7 +12,7 @@ const (
 	establishing
 	// leading means that this node is the Raft leader and has applied every entry of earlier terms, as a Raft barrier has shown.
 	leading
-	// failed means that this node has had a fatal error. It transfers any leadership that it has or wins.
+	// failed means that this node has had a fatal error. If the node is or becomes the leader, it transfers leadership.
 	failed
 )
 
@@ -22,7 +22,7 @@ type leadershipState struct {
 	term  uint64
 }
 
-// leadershipFacts are the inputs of a transition.
+// leadershipFacts holds the facts that determine the next leadership state.
 type leadershipFacts struct {
 	term           uint64 // the library's current term
 	raftLeader     bool   // this node is the Raft leader of that term

@@ -31,8 +31,7 @@ type library struct {
 	stopped chan struct{}
 	// refusals measures how long the Raft library has been refusing new entries because of a leadership transfer.
 	refusals timer
-	// campaignTimeout is an upper bound on the election timeout that was in effect when this candidate's election timer
-	// started. Only setTimers uses it.
+	// campaignTimeout is an upper bound on the timeout with which the current Raft election timer was started. Only setTimers uses it.
 	campaignTimeout time.Duration
 }
 
@@ -91,9 +90,8 @@ func serverID(n fsm.NodeID) raft.ServerID { return raft.ServerID(n.String()) }
 
 func serverAddress(n fsm.NodeID) raft.ServerAddress { return raft.ServerAddress(n.String()) }
 
-// noteAppending tells the transport the log's last index. Until the log grows, the transport may delay AppendEntries
-// requests that carry no entries and only repeat the commit index. An index of 0 sends the delayed requests and turns
-// the delay off.
+// noteAppending tells the transport the log's last index. Until the log grows, the transport may delay empty AppendEntries
+// requests, which only repeat the commit index. Passing 0 sends the delayed requests and turns the delay off.
 func noteAppending(t RaftTransport, last uint64) {
 	if t, ok := t.(interface{ Appending(uint64) }); ok {
 		t.Appending(last)
@@ -244,8 +242,8 @@ const (
 	removeServer
 )
 
-// changeSuffrage makes one change to the Raft configuration, provided that the entry at index previous is still the
-// newest configuration. Otherwise it returns ErrConfigurationMoved.
+// changeSuffrage adds a voter or non-voter to the Raft configuration, or removes a node. It returns
+// ErrConfigurationMoved unless the newest configuration is still the one at the given log index.
 func (l *library) changeSuffrage(ctx context.Context, change suffrageChange, node fsm.NodeID, previous uint64) error {
 	err := l.await(ctx, func() error {
 		switch change {

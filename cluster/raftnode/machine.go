@@ -52,8 +52,8 @@ type applied struct {
 	err    error
 }
 
-// newMachine returns a machine whose first view shows the restored state, which is known to be committed. Otherwise the view would
-// be out of date after a restart, because the library learns the commit index only from the next leader.
+// newMachine returns a state machine whose first view is the restored state, which is known to be committed. Otherwise
+// the view would be stale after a restart, because the Raft library learns the commit index only from the next leader.
 func newMachine(restored *fsm.State, now func() time.Time) *machine {
 	m := &machine{state: fsm.NewState(), now: now}
 	v := restored.View()

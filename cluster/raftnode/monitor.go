@@ -149,9 +149,9 @@ func (m *monitor) update() {
 	}
 }
 
-// relayGrace returns how much longer than the leader a follower may trust its view. A follower learns of each
-// confirmation up to one ping late, both before and after a pause of the leader. Without the extra time, it would lose
-// its roles in a pause that the leader's own roles survive.
+// relayGrace returns the extra time for which a Raft follower may trust its view, compared with the leader. A
+// follower learns of each quorum confirmation up to one ping late, both before and after the leader pauses. Without
+// the extra time, a short pause of the leader would cost the follower its roles while the leader kept its own.
 func (m *monitor) relayGrace() time.Duration {
 	if m.replica.view().Leader == m.cfg.Self.Node || !m.contact.ownsRole() {
 		return 0

@@ -18,8 +18,8 @@ import (
 type Node struct {
 	cfg Config
 
-	// These are the components that the exported methods delegate to. A part refers only to parts that are listed before it, and never to the Node. The
-	// monitor and compaction only run in the background, so they are not listed.
+	// These are the components that the exported methods delegate to. Each refers only to the components listed before
+	// it, and never to the Node. The monitor and compaction run only in the background, so they are not listed.
 	life       *lifecycle
 	conditions *conditionBoard
 	replica    *replica
@@ -57,8 +57,7 @@ func Open(cfg Config) (*Node, error) {
 
 // start builds the node's components in dependency order, and then starts their goroutines. If it fails, no goroutine has been started.
 func (n *Node) start(store *storage.Store) error {
-	// Each of these values is shared by two components of the node, so that the one that is built first needs no
-	// reference to the other.
+	// Each of these values is shared by two components of the node. Creating them here avoids circular references between the components.
 	confirmed := new(confirmation)
 	growth := newLogGrowth(n.cfg.Snapshots.Bytes)
 	memberReports := reports.NewStore()

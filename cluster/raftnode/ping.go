@@ -33,8 +33,8 @@ type pingReply struct {
 	Assessment reports.Assessment `cbor:"3,keyasint,omitzero"`
 }
 
-// proof returns the latest time at which the leader's view was certainly current, given when the ping was sent. A negative Age is
-// ignored, so that time is never later than the ping, and no guard outlives this node's last contact with the leader.
+// proof returns the latest time at which the leader's view is known to have been current: the ping's send time
+// minus r.Age. A negative Age counts as zero, so that no guard outlives this node's last contact with the leader.
 func (r pingReply) proof(sent time.Time) answer {
 	return answer{at: sent.Add(-max(0, r.Age)), index: r.Index}
 }
@@ -81,9 +81,9 @@ func (c *contact) pingLoop() {
 	}
 }
 
-// pingInterval returns the time between pings. It is short while this node owns a role, because its guards expire
-// without pings. It is also short while there is no leader, so that a new leader gets a report immediately. On the
-// leader it is long, because there is nobody to ping and losing leadership wakes the loop.
+// pingInterval returns the time between this node's pings to the leader. It is short while this node owns a role,
+// because guards expire without pings. It is also short while there is no leader, so that a new one gets a report
+// at once. On the leader itself it is long: there is nobody to ping, and losing leadership wakes the loop.
 func (c *contact) pingInterval(leader fsm.NodeID, known bool) time.Duration {
 	switch {
 	case known && leader == c.cfg.Self.Node:

@@ -61,7 +61,7 @@ func driverConfig(dir string) Config {
 	}
 }
 
-// driver holds the state that the library would keep in memory.
+// driver holds the state that the Raft library would keep in memory.
 type driver struct {
 	cfg     Config
 	rng     *rand.Rand

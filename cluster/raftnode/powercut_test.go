@@ -36,7 +36,7 @@ func startDriver(t *testing.T, dir string, seed uint64, steps int, faults ...dis
 	return p, &out
 }
 
-// promise is what the store had acknowledged when the power failed.
+// promise is the Raft state that the store had reported as durable when the power failed.
 type promise struct {
 	term, voteTerm uint64
 	candidate      string
@@ -46,7 +46,7 @@ type promise struct {
 	open           step // the step that was started but not acknowledged, which may or may not have taken effect
 }
 
-// promises returns what the store had acknowledged, according to the journal lines among the events before the power cut.
+// promises replays the journal writes among the disk events, and returns what the Raft store had acknowledged before the power cut.
 func promises(events []disk.Event) (promise, error) {
 	p := promise{first: 1, terms: map[uint64]uint64{}}
 	for _, e := range events {
@@ -82,7 +82,7 @@ func promises(events []disk.Event) (promise, error) {
 	return p, nil
 }
 
-// kept returns an error if the directory lacks anything that was acknowledged.
+// kept returns an error if the Raft store in dir has lost a write that was acknowledged.
 func (p promise) kept(dir string) error {
 	cfg := driverConfig(dir)
 	if err := cfg.setDefaults(); err != nil {

@@ -38,7 +38,7 @@ func TestTemporaryRejectionOfARetryLeavesTheOutcomeUnknown(t *testing.T) {
 		{verdict(fsm.RejectMember), false},
 		{verdict(fsm.RejectBound), false},
 		{verdict(fsm.RejectUnsupported), false},
-		// The second attempt reaches a leader that does not know this node yet, or that runs an older build.
+		// The second attempt reaches a leader that does not know this node yet, or that runs an older Forgeyard version.
 		{transported(cluster.JoinRejected, "FY-NET-012"), false},
 		{transported(cluster.IncompatibleVersion, "FY-NET-026"), false},
 		{transported(cluster.TransportFailure, "FY-NET-015"), false},

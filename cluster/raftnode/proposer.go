@@ -71,8 +71,8 @@ func (p *proposer) propose(ctx context.Context, proposal fsm.Proposal) (commit c
 	}
 }
 
-// admits returns an error for a command whose feature version is not active. Such a command must stay out of the log, because replicas with older builds
-// could not decode it and would stop applying entries.
+// admits returns an error for a command whose feature version is not active. Such a command must stay out of
+// the Raft log, because replicas with older binaries could not decode it and would stop applying entries.
 func (p *proposer) admits(c fsm.Command) error {
 	var rejection *fsm.Rejection
 	if errors.As(p.replica.view().Admits(c), &rejection) {

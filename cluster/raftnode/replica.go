@@ -74,8 +74,8 @@ func wrapped[S any](store S, wrap func(S) S) S {
 	return wrap(store)
 }
 
-// libraryStores returns the stores to start the library with. Their writes are timed for the watchdog, and the parameter "growth" counts the bytes that are
-// appended after each snapshot.
+// libraryStores returns the stores to pass to hashicorp/raft. They time their writes for the watchdog.
+// They also count the bytes appended since the last Raft snapshot in the given logGrowth.
 func (r *replica) libraryStores(growth *logGrowth) (libraryStores, error) {
 	r.log.wrote = growth.wrote
 	r.store.Snapshots.Completed = func(index uint64, c raft.Configuration) {
@@ -117,9 +117,8 @@ func (r *replica) writeFailed(err error) {
 	r.life.exit(ExitStorage, e)
 }
 
-// watermarkLoop writes the applied index to disk (the high-water mark) once per markInterval, and immediately after a
-// membership change. A restart replays the log up to the mark, and the node can dial and admit only the members that it
-// finds there.
+// watermarkLoop writes the applied index (the high-water mark) to disk every markInterval, and immediately after a membership change.
+// After a restart, the node replays the log only up to the mark. It can connect only with the members that the replayed entries contain.
 func (r *replica) watermarkLoop() {
 	tick := tasks.NewTicker(markInterval)
 	defer tick.Stop()
@@ -139,17 +138,16 @@ func (r *replica) watermarkLoop() {
 	}
 }
 
-// persistRevocation writes the applied index to disk (the high-water mark) before the revocation of a credential
-// becomes visible. It is the only write of the mark that an apply waits for. A restart replays the log only up to the
-// mark, so a node that has refused a credential would otherwise accept it again if it were killed and then started
-// without a leader.
+// persistRevocation writes the applied index to disk before a credential's revocation becomes visible. This is the
+// only case in which applying an entry waits for that write. A restart replays the log only up to the stored index.
+// Without the write, a node that was killed and restarted without a leader would accept the revoked credential again.
 func (r *replica) persistRevocation(index uint64) {
 	r.store.High.RaiseApplied(index)
 	r.flushWatermark()
 }
 
-// flushWatermark writes the applied index to disk (the high-water mark), and lets the watchdog time the write. A disk
-// that hangs here would also hang when a term is saved, and an idle node may have no append that would reveal it.
+// flushWatermark writes the applied index (the high-water mark) to disk, and lets the watchdog time the write. This
+// detects a hung disk on an idle node, which may append nothing. Such a disk would also hang when Raft saves a term.
 func (r *replica) flushWatermark() {
 	finished := r.log.otherWrites.start(r.cfg.Now())
 	err := r.store.High.Flush()

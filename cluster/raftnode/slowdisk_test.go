@@ -88,8 +88,8 @@ func TestShortHeartbeatTimeoutIsAcceptedWithTheDefaultLeaderLease(t *testing.T) 
 	require.NoError(t, c.setDefaults())
 }
 
-// Two followers lose their leader while their disks are so slow that an election may take 16 s, and their first
-// campaigns fail. Once the disks have recovered, they must not wait for the timers of those campaigns.
+// Two followers lose their leader while their disks are so slow that an election may take 16 s. Their first
+// election attempts fail. Once the disks recover, the followers must retry without waiting for those long timeouts.
 func TestElectionTimerShrinksWhenTheDiskRecovers(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()

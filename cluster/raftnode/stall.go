@@ -25,8 +25,8 @@ func (t *timer) elapsed(now time.Time) time.Duration {
 	return 0
 }
 
-// stall accumulates the running time of a timer's operation over repeated checks. Each check adds at most a fixed
-// amount, so that a process that was paused or starved of CPU does not mistake that time for a hung disk.
+// stall measures how long the current operation of a timer has been running, by adding up the time between checks. Each
+// check adds at most a fixed amount. Otherwise a pause of the process, or a lack of CPU, would look like a hung disk.
 type stall struct {
 	timer     *timer
 	operation *time.Time // the operation seen at the last check, identified by its pointer

@@ -319,7 +319,7 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 		refuse  int                      // the snapshot of which one file is made unreadable
 		file    string
 		refused bool
-		from    int // the snapshot that the node starts from, if it is not refused or once the file is readable again
+		from    int // The snapshot from which the node must start. If the first start is refused, this applies once the file is readable again.
 	}{
 		"newest, its state":                      {nil, newest, storage.StateFile, true, newest},
 		"newest, its seal":                       {nil, newest, storage.SealFile, true, newest},

@@ -20,10 +20,9 @@ type Timers struct {
 	CommitTimeout      time.Duration // an idle follower learns of a commit within one to two times this
 }
 
-// DefaultTimers returns the default timers, with which a failover takes at most about 1.5 s. The leader repeats its
-// commit index to every follower once per CommitTimeout, even when idle, but the transport suppresses those repeats. A
-// follower's confirmation waits for the commit index, and 100 ms is the longest CommitTimeout that keeps it well within
-// ConfirmationBound.
+// DefaultTimers returns the default timers, with which a failover takes at most about 1.5 s. CommitTimeout is 100 ms. It cannot
+// be longer, because a follower needs the commit index to confirm its view, and must do so well within ConfirmationBound. An
+// idle leader also repeats the index to every follower once per CommitTimeout, but the transport suppresses those repeats.
 func DefaultTimers() Timers {
 	return Timers{
 		HeartbeatTimeout:   500 * time.Millisecond,
@@ -37,9 +36,9 @@ const (
 	minTimer = 20 * time.Millisecond
 	maxTimer = 10 * time.Second
 
-	// snapshotEntries and snapshotBytes are the defaults of SnapshotPolicy. The state is small, and 2 MiB is a quarter
-	// of 1024 entries of the largest size. The entry count is checked every snapshotInterval and the byte count at
-	// every write. Any change is compacted within snapshotPeriod.
+	// snapshotEntries and snapshotBytes are the defaults of SnapshotPolicy. They are low because the state
+	// is small: 2 MiB is a quarter of what 1024 maximum-size entries take. The entry count is checked every
+	// snapshotInterval, and the byte count at every write. Any change is compacted within snapshotPeriod.
 	snapshotEntries  = 1024
 	snapshotBytes    = 2 << 20
 	snapshotInterval = 2 * time.Second
@@ -60,8 +59,7 @@ const (
 	// announceBackoffMin and announceBackoffMax limit the pause between attempts to register this process with the cluster after a start.
 	announceBackoffMin = 100 * time.Millisecond
 	announceBackoffMax = 2 * time.Second
-	// announceRefusedMax is the longest pause before this process tries again to register itself after the state machine has rejected that. Each attempt
-	// costs a log entry.
+	// announceRefusedMax is the maximum backoff after the state machine rejects this process's registration. Each retry costs a Raft log entry.
 	announceRefusedMax = time.Minute
 	// announceWarnAfter is the number of rejections after which a warning is logged. The first few can be caused by a
 	// view that is out of date.

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// ErrMalformed means that this build cannot decode a request from another node.
+// ErrMalformed means that this Forgeyard version cannot decode a request from another node.
 var ErrMalformed = &cluster.Error{Kind: cluster.IncompatibleVersion, Code: "FY-RAFT-010", Message: "the request cannot be read",
 	Hint: "upgrade the older build"}
 

@@ -154,9 +154,8 @@ func (w *wires) term() (highest uint64) {
 	return highest
 }
 
-// awaitTimedElection waits for the successor of a leader that died at the given time and term, and requires that the
-// ordinary timers elected it. Two timers may expire together and split the vote, which costs one more term and a whole
-// election timeout.
+// awaitTimedElection waits for a new leader, after the old one died at the given time and term. It requires that the ordinary election
+// timers triggered the election. Two timers may expire together and split the vote, which costs one more term and a whole election timeout.
 func (w *wires) awaitTimedElection(died time.Time, term uint64, among ...*member) (next *member, led uint64) {
 	w.t.Helper()
 	const oldestAppend = 110 * time.Millisecond // the longest possible time between a leader's last append and its death

@@ -88,14 +88,14 @@ func (l *library) storedSettings() *atomic.Value {
 	return (*atomic.Value)(field.Addr().UnsafePointer())
 }
 
-// isStaleConfiguration reports whether the library refused a membership change because another change came first. It
-// matches the error's text, which can be replaced by errors.Is when the library exports an error for this case.
+// isStaleConfiguration reports whether the Raft library refused a membership change because another change
+// came first. It matches the error's text. Use errors.Is instead if the library ever exports this error.
 func isStaleConfiguration(err error) bool {
 	return strings.Contains(err.Error(), "configuration changed since")
 }
 
-// lastPosition returns the term and index of the last entry, which is in the log or in a snapshot. It parses the
-// library's statistics, which can be avoided when the library has an accessor for the last entry's term.
+// lastPosition returns the term and index of the last entry, which is in the log or in a snapshot. It
+// has to parse the Raft library's statistics, because the library has no accessor for that term.
 func (l *library) lastPosition() early.Position {
 	stats := l.raft.Stats()
 	number := func(key string) uint64 {
@@ -136,8 +136,8 @@ func (l *library) transferStall(s *stall, now time.Time, maxStep time.Duration) 
 		return 0
 	}
 	if d > maxStep {
-		// Submit a barrier to see whether entries are still refused. An idle leader proposes nothing, so it would
-		// otherwise never learn that the transfer is over.
+		// Submit a Raft barrier to find out whether the leadership transfer still blocks new entries. An idle
+		// leader proposes nothing, so it would otherwise never notice that the transfer is over.
 		l.calls.Go(func() { _ = l.barrier() })
 	}
 	return d

@@ -20,8 +20,7 @@ type Facts struct {
 	Locks []HeldLock
 	// StaleDispatches counts the undelivered job dispatches that were written under an older epoch than the scheduler's current one.
 	StaleDispatches int
-	// Maintenance is what the database records of the maintenance state;
-	// nil when it records none.
+	// Maintenance is the maintenance state stored in the database, or nil if there is none.
 	Maintenance *RecordedMaintenance
 }
 
@@ -42,8 +41,8 @@ type RecordedMaintenance struct {
 // one round trip.
 const LockGrace = 5 * time.Second
 
-// Compare runs every check once. The parameter "stored" holds the state that was read from the database, or is nil if the database did not answer. The view
-// must have been read after that state.
+// Compare runs every consistency check once. `stored` is the state read from the database, or nil if
+// the database did not answer. The caller must read the database first and the view second.
 func Compare(v fsm.View, stored *Facts) []Finding {
 	found := checkView(v)
 	if stored != nil {
@@ -95,8 +94,8 @@ func (f Facts) raised(v fsm.View, r fsm.Role) bool {
 	return f.Epochs[r].Fence == health.Stamp{Generation: v.Generation, Epoch: v.Role(r).Epoch}
 }
 
-// checkLocks finds database sessions that have held a role's lock for a long time, although the role has no
-// owner or its fence row is outdated. Such a session blocks the role's next owner.
+// checkLocks finds database sessions that would block a role's next owner. Such a session has held the
+// role's lock for a long time, although the role has no owner or its fence row is outdated.
 func checkLocks(v fsm.View, f Facts) []Finding {
 	byRole := map[fsm.Role][]HeldLock{}
 	for _, l := range f.Locks {

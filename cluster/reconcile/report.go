@@ -13,7 +13,7 @@ import (
 // Check names one of the consistency checks. The set of names is fixed, so they are safe to use as metric labels.
 type Check string
 
-// The consistency checks.
+// These are the consistency checks.
 const (
 	RoleOwner   Check = "role_owner"  // a role's owner is not a current process of the cluster
 	Exclusive   Check = "exclusive"   // an exclusive operation was abandoned
@@ -26,18 +26,18 @@ const (
 // Checks returns all checks, in the order in which they run.
 func Checks() []Check { return []Check{RoleOwner, Exclusive, Lock, Dispatch, Maintenance, Epochs} }
 
-// Finding is one disagreement. Two sweeps that find the same one give it the same Check and Subject.
+// Finding is one inconsistency that a sweep has found. Check and Subject identify it across sweeps.
 type Finding struct {
 	Check   Check     `json:"check"`
-	Subject string    `json:"subject"` // the role or scope
+	Subject string    `json:"subject"` // the role, or the scope of an exclusive operation
 	Code    string    `json:"code"`    // FY-…, see `forgeyard explain`
 	Message string    `json:"message"`
 	Since   time.Time `json:"since"` // the time of the first sweep that found it
-	// Confirmed is true once two consecutive sweeps have found it. A single sweep may have run while a role was moving.
+	// Confirmed is true once two consecutive sweeps have reported this finding. A single sweep may have run while a role was moving.
 	Confirmed bool `json:"confirmed"`
 }
 
-// The codes of findings.
+// These codes identify the kinds of finding.
 const (
 	CodeRoleOwner   = "FY-REC-001"
 	CodeExclusive   = "FY-REC-002"
@@ -55,7 +55,7 @@ type Report struct {
 	Skipped string `json:"skipped,omitempty"`
 }
 
-// String is one line for an operator.
+// String returns a one-line summary for an operator.
 func (r Report) String() string {
 	s := fmt.Sprintf("term %d: %d findings", r.Term, len(r.Findings))
 	if len(r.Findings) == 1 {

@@ -19,8 +19,9 @@ func Sum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 // Add returns the file content for line, followed by its checksum. line must not contain a newline.
 func Add(line []byte) []byte { return fmt.Appendf(nil, "%s\n%08x\n", line, Sum(line)) }
 
-// Open verifies a file's content and returns its line. Builds before 0.1.0 wrote no second line. For such a file, Open returns its only line with sealed set
-// to false, and the caller decides whether to accept it. A file that has lost only its checksum line still yields the original line.
+// Open verifies a file that holds a line of data and a checksum line, and returns the data. If the
+// checksum line is missing, Open returns the data with sealed set to false, and the caller decides whether
+// to accept it. That happens if the line was lost, or if a Forgeyard version before 0.1.0 wrote the file.
 func Open(content []byte) (line []byte, sealed bool, err error) {
 	line, rest, _ := bytes.Cut(content, []byte{'\n'})
 	if len(rest) == 0 {

@@ -7,9 +7,9 @@ import "github.com/forgeyard/forgeyard/fsm"
 // Kind names a traced step.
 type Kind string
 
-// These are the kinds of traced event. cluster.Service writes those from Grant to Release, and Exit. The actor system writes those from Poison
-// (a role instance is asked to stop) to LoopEnd. Each of the two writes its lines in order. A loop notices a cancelled context at once, however,
-// so its LoopEnd line may precede the Service's three lines about the revocation. Event.Mono gives the true order.
+// These are the kinds of traced event. cluster.Service writes Grant through Release, and Exit. The actor system writes Poison
+// (a role instance is asked to stop) through LoopEnd. Each writer's own lines are in order. But a loop notices a cancelled
+// context at once, so its LoopEnd may precede the Service's three lines about the revocation. Event.Mono gives the true order.
 const (
 	Grant        Kind = "grant"         // a guard was created
 	Fenced       Kind = "fenced"        // the role's epoch is recorded in the database's fence row, so it may write

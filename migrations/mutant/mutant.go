@@ -25,8 +25,8 @@ const (
 	CancelBeforeInactive   Name = "cancel-before-inactive"   // a revocation cancels the context of a guard that is still active
 	InvalidateBeforeCancel Name = "invalidate-before-cancel" // a revocation invalidates the epoch before it cancels the context
 
-	// PointerNotFenced makes a new release coordinator read which version a channel has published, without first locking its predecessor out of
-	// the publisher.
+	// PointerNotFenced makes a new release coordinator read a channel's published version without first
+	// fencing the previous coordinator at the publisher.
 	PointerNotFenced Name = "pointer-not-fenced"
 	ContractUngated  Name = "contract-ungated" // a requested schema cleanup (contract step) runs although its preconditions are not met
 
@@ -53,7 +53,7 @@ const (
 	HungVoterCounts Name = "hung-voter-counts" // a voter whose disk hangs counts as available
 )
 
-// Names lists all faults.
+// Names lists all the bugs that tests can inject on purpose.
 func Names() []Name {
 	return []Name{
 		CommittedTokenExpires,

@@ -61,7 +61,7 @@ func Rename(from, to string) error {
 	return SyncDir(filepath.Dir(to))
 }
 
-// SyncDir makes what was created, renamed and removed in a directory durable.
+// SyncDir syncs a directory, so that the creation, renaming and removal of its entries are durable.
 func SyncDir(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {

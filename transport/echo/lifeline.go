@@ -101,9 +101,9 @@ func reset(conn net.Conn) {
 	_ = conn.Close()
 }
 
-// HoldLifeline reads the peer's incarnation from a TCP connection, passes it to the callback "held", and waits until the connection closes or ctx is done.
-// It closes conn. It returns nil only after an orderly close, which is what the kernel does when that process dies. A reset or a timeout is an error,
-// because a firewall can cause either.
+// HoldLifeline detects a peer's exit through a TCP connection. It reads the peer's incarnation, passes it to the callback "held",
+// and waits until the connection closes or ctx is done. It returns nil only for an orderly close, which the kernel performs when
+// the peer's process dies. A reset or a timeout is an error, because a firewall can cause either. HoldLifeline closes conn.
 func HoldLifeline(ctx context.Context, conn net.Conn, held func(fsm.IncarnationID)) error {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()

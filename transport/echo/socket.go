@@ -62,7 +62,7 @@ func (s *Socket) Ask(wait time.Duration) (Reply, error) {
 		n, err := s.conn.Read(s.buf[:])
 		switch {
 		case err != nil && s.now().Sub(reply.Sent) > 2*wait:
-			return reply, ignoreLoss(err) // This process was paused, so the refusal may be old. Count it as no answer.
+			return reply, ignoreLoss(err) // This process was paused, so a "connection refused" error may be stale. Count it as no answer.
 		case errors.Is(err, syscall.ECONNREFUSED):
 			reply.Outcome = Refused
 			return reply, nil

@@ -49,8 +49,8 @@ func mountedDevice(mounts, path string) (device uint64, found bool) {
 	return device, found
 }
 
-// ID returns a text that identifies a device of this machine among those of all machines, until the next boot. It returns "" if the
-// system does not identify its boots.
+// ID returns an identifier for a local device that is unique across machines, and valid until the next
+// boot. It returns "" if the system has no boot id.
 func ID(device uint64) string {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {

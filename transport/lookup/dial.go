@@ -12,8 +12,8 @@ import (
 // nextAfter is how long one connection attempt runs before the next address is tried in parallel, as in RFC 8305.
 const nextAfter = 300 * time.Millisecond
 
-// Dial resolves the host of a host:port, and returns the first connection that the callback "dial" makes to one of its addresses. The lookup does not count
-// toward that function's timeout. If all attempts fail, Dial returns the error of the first that failed.
+// Dial resolves the host of a host:port, tries its addresses with the given dial function, and returns the first connection that
+// succeeds. The lookup does not count toward the dial function's timeout. If all attempts fail, Dial returns the first error.
 func (c *Cache) Dial(ctx context.Context, address string, dial func(ctx context.Context, address string) (net.Conn, error)) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || host == "" {
@@ -68,7 +68,7 @@ func race(ctx context.Context, ips []string, dial func(context.Context, string) 
 	return nil, err
 }
 
-// alternate interleaves IPv4 and IPv6 addresses, so that if one IP version has no route, it delays the other only once.
+// alternate interleaves IPv4 and IPv6 addresses. If one address family has no route, the other is then tried after only one failed attempt.
 func alternate(ips []string) (mixed []string) {
 	var preferred, others []string
 	for _, ip := range ips {

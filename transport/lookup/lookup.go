@@ -67,8 +67,8 @@ func (c *Cache) Host(ctx context.Context, host string) ([]string, error) {
 	}
 }
 
-// refresh starts a lookup unless one is in progress or the answer is recent. It returns a channel that is closed when
-// the lookup finishes, and one that fires when the caller should use the last answer. Either may be nil.
+// refresh starts a DNS lookup, unless one is in progress or the cached answer is recent. The first channel is closed when
+// the lookup finishes. The second fires when the caller should stop waiting and use the cached answer. Either may be nil.
 func (c *Cache) refresh(ctx context.Context, host string) (running <-chan struct{}, fallBack <-chan time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

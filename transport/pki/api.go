@@ -11,10 +11,9 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ServerTLS returns the API listener's configuration: TLS 1.3 with this node's newest certificate or its API
-// certificate, and without session resumption. If a client presents a certificate, the handshake proves only that it
-// holds the key. VerifyClient checks the certificate on every request, because a failed handshake could not report the
-// reason, and a certificate can expire while its connection is open.
+// ServerTLS returns the TLS configuration of the API listener. It uses TLS 1.3 without session resumption, and serves this node's newest certificate
+// or its API certificate. The handshake proves only that a client holds its certificate's key, so VerifyClient must check the certificate on every
+// request. That is because a failed handshake cannot tell the client why, and a certificate can expire while its connection is open.
 func (i *Identity) ServerTLS() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, GetCertificate: i.serverCertificate, ClientAuth: tls.RequestClientCert,

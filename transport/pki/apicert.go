@@ -28,8 +28,8 @@ const (
 	apiCAKeyFile = "api-ca.key"
 )
 
-// wantsNode is the ALPN protocol name with which a client asks for the node certificate, because it does not verify a host name. The server
-// never selects it as the protocol.
+// wantsNode is an ALPN protocol name that asks the server for its node certificate. It is sent by
+// clients that do not verify a host name. The server never selects it as the protocol.
 const wantsNode = "forgeyard-node/1"
 
 // apiCertificate is a certificate and key that are reloaded when their files change.
@@ -41,8 +41,8 @@ type apiCertificate struct {
 	cert  *tls.Certificate
 }
 
-// ServeAPICertificate makes ServerTLS present this certificate to every client but
-// Forgeyard's own, and returns its DNS names. Errors match ErrFiles.
+// ServeAPICertificate makes ServerTLS present the given certificate to all clients except Forgeyard's
+// own. It returns the certificate's DNS names. Errors match ErrFiles.
 func (i *Identity) ServeAPICertificate(certFile, keyFile string) ([]string, error) {
 	api := &apiCertificate{certFile: certFile, keyFile: keyFile}
 	if err := api.reload(); err != nil {

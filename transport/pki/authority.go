@@ -51,7 +51,7 @@ func (v Validity) or(life time.Duration) Validity {
 	return v
 }
 
-// Authority signs the certificates of one cluster. Its key never leaves the operator's machine.
+// Authority is the certificate authority of one cluster. Its key never leaves the operator's machine.
 type Authority struct {
 	cluster fsm.ClusterID
 	cert    *x509.Certificate

@@ -9,7 +9,7 @@ type Error struct {
 	Code    string // FY-CERT-NNN; see `forgeyard explain`
 	Message string
 	Hint    string
-	Err     error // local cause
+	Err     error // the underlying error on this machine
 }
 
 func (e *Error) Error() string {
@@ -20,7 +20,7 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap gives the local cause.
+// Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }
 
 // Is reports whether the target is an Error with the same code.
@@ -32,7 +32,7 @@ func (e *Error) Is(target error) bool {
 // Because returns a copy of e with a specific message.
 func (e *Error) Because(format string, args ...any) *Error { return e.Wrap(nil, format, args...) }
 
-// Hinted returns a copy of e that says what to do now.
+// Hinted returns a copy of e with a hint that tells the user what to do.
 func (e *Error) Hinted(format string, args ...any) *Error {
 	c := *e
 	c.Hint = fmt.Sprintf(format, args...)

@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
-// Identity holds a process's certificate, its key and the authorities that it trusts. New handshakes see replaced files
-// at once; a replacement that cannot be used, or that names another subject, is ignored and LastError tells why.
+// Identity holds a process's certificate, its key and the authorities that it trusts. If the files are replaced, the next handshake uses
+// the new ones. A replacement is ignored if it is unusable or has a different certificate subject, and LastError then returns the reason.
 type Identity struct {
 	certFile, keyFile, caFile string // empty when made from memory
 
@@ -54,7 +54,7 @@ func Load(certFile, keyFile, caFile string) (*Identity, error) {
 	return i, nil
 }
 
-// NewIdentity makes an identity from PEM texts; it is never re-read.
+// NewIdentity makes an identity from PEM data. Unlike an identity from files, it is never reloaded.
 func NewIdentity(certPEM, keyPEM, caPEM []byte) (*Identity, error) {
 	m, err := parse(certPEM, keyPEM, caPEM)
 	if err != nil {
@@ -101,7 +101,7 @@ func (i *Identity) ResetKey(label string) [32]byte {
 	return [32]byte(mac.Sum(nil))
 }
 
-// LastError returns why the files on disk are not in use, or nil.
+// LastError returns the error that prevents the certificate files on disk from being used, or nil.
 func (i *Identity) LastError() error {
 	if e := i.lastErr.Load(); e != nil {
 		return e

@@ -69,10 +69,9 @@ func KeyFileOf(certFile string) string {
 	return strings.TrimSuffix(certFile, filepath.Ext(certFile)) + ".key"
 }
 
-// Renew replaces a certificate and its key by new ones for the same holder, and
-// brings the ca.crt beside them up to date. dir is the authority's directory. The
-// old certificate may have expired, but one of dir's authorities must have signed it.
-// If that authority was retired since, dir must have the copy that Record has made.
+// Renew replaces a certificate and its key with new ones for the same holder, and updates the ca.crt next
+// to them. The old certificate may have expired, but it must be signed by one of the CAs in the directory
+// dir. If that CA has been retired, dir must also hold the copy of the certificate that Record made.
 func Renew(dir, certFile string, v Validity) (*Issued, error) {
 	old, err := ReadCertificate(certFile)
 	if err != nil {
@@ -101,7 +100,7 @@ func Renew(dir, certFile string, v Validity) (*Issued, error) {
 		return nil, ErrExpired.Because("%s cannot be renewed, because its certificate authority expired on %s", certFile, end.Format(time.DateOnly)).
 			Hinted("run forgeyard pki extend --dir %s, and then renew every certificate", dir)
 	}
-	// Replace ca.crt first, so that the holder already trusts its own new certificate when it loads it.
+	// Replace ca.crt first, so that a process that loads the new certificate already trusts its issuer.
 	return issued, replaceFiles(append(files, replacement{KeyFileOf(certFile), issued.KeyPEM}, replacement{certFile, issued.CertPEM})...)
 }
 
@@ -136,8 +135,8 @@ type replacement struct {
 	data []byte
 }
 
-// replaceFiles writes every new file completely before it renames the first, so
-// that a failure changes nothing and a reader never sees half a file.
+// replaceFiles writes all new files completely before it renames any of them. A failed write therefore
+// changes nothing, and a reader never sees a partial file.
 func replaceFiles(files ...replacement) error {
 	for _, f := range files {
 		defer os.Remove(f.path + ".new") // Clean up after a failure. After a successful rename the file no longer exists.

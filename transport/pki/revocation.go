@@ -112,7 +112,7 @@ type Expiry struct {
 	At   time.Time
 }
 
-// The values of Expiry.What for the API.
+// These are the values of Expiry.What for the API's certificate and its certificate authority.
 const (
 	APICertificate = "API certificate"
 	APIAuthority   = "API authority"
@@ -133,8 +133,8 @@ func (i *Identity) Expiries() []Expiry {
 		chain := api.current()
 		out = append(out, Expiry{APICertificate, chain.Leaf.NotAfter})
 		for _, der := range chain.Certificate[1:] {
-			// Leave out a public authority's intermediate certificate, because it is replaced
-			// together with the API certificate and the user cannot extend it.
+			// Report only a self-signed issuer. A public CA's intermediate certificate is replaced together with
+			// the API certificate, and the user cannot renew it.
 			if ca, err := x509.ParseCertificate(der); err == nil && ca.CheckSignatureFrom(ca) == nil && chain.Leaf.CheckSignatureFrom(ca) == nil {
 				out = append(out, Expiry{APIAuthority, ca.NotAfter})
 			}

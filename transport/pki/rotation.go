@@ -25,8 +25,8 @@ type Rotation struct {
 	dir      string
 }
 
-// StartRotation creates a second authority for the same cluster and adds it to
-// ca.crt. The old one keeps signing. A rotation that was started is returned as it is.
+// StartRotation creates a second certificate authority for the same cluster, and adds it to ca.crt. The
+// old authority keeps signing. If a rotation is already in progress, StartRotation returns it unchanged.
 func StartRotation(dir string, v Validity) (*Rotation, error) {
 	ca, err := LoadAuthority(dir)
 	if err != nil {

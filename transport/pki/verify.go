@@ -13,7 +13,7 @@ import (
 // Purpose is what the peer uses its certificate for.
 type Purpose uint8
 
-// These are the purposes. The client is the side that dials, and the server the side that accepts.
+// These are the purposes for which a certificate can be verified. The client is the side that dials, and the server is the side that accepts.
 const (
 	AsClient Purpose = 1
 	AsServer Purpose = 2

@@ -1,5 +1,5 @@
-// Raft over QUIC compared with the library's own transport over TLS and TCP: the same three nodes, bolt with fsync,
-// interleaved rounds.
+// This file benchmarks Raft over QUIC against the Raft library's own transport over TLS and TCP. Both
+// use the same three nodes and bolt with fsync, in interleaved rounds.
 
 package rafttransport_test
 

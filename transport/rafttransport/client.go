@@ -41,7 +41,7 @@ type streamKey struct {
 	kind streamKind
 }
 
-// peerStream is the stream to one node for one kind of traffic. The channel turn is a lock, which the request in progress holds.
+// peerStream is the stream to one node for one kind of traffic. Its channel "turn" acts as a mutex, which is held for the duration of a request.
 type peerStream struct {
 	turn   chan struct{}
 	stream *transport.Stream // nil until the stream is opened; guarded by the lock "turn"

@@ -22,7 +22,7 @@ const (
 	msgSnapshot   message = 5
 )
 
-// The first byte of an answer.
+// These are the values of a response's first byte.
 const (
 	answerOK    byte = 0
 	answerError byte = 1 // the text of raft's error follows

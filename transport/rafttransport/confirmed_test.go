@@ -134,7 +134,7 @@ func TestQuorumConfirmationUsesTheSendTimeOfTheAppend(t *testing.T) {
 		// The leader does not count its own acknowledgement if it is not a voter.
 		require.True(t, before.Equal(l.trans.Confirmed(1, []fsm.NodeID{quick.id})))
 
-		// A paused follower answers ten seconds late: that confirms leadership only as of the send time.
+		// A paused follower answers ten seconds late. Its answer confirms leadership only as of the time when the append was sent.
 		sent := time.Now()
 		late := make(chan error, 1)
 		go func() { late <- l.append(paused.id, 1, 0, 0) }()

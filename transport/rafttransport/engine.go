@@ -33,9 +33,9 @@ func (t *Transport) needsMainLoop(heartbeatTerm uint64) bool {
 	return e != nil && !(*e).Follows(heartbeatTerm)
 }
 
-// refuseLatePreVote turns Raft's answer into a refusal if an election has just begun. Raft grants a
-// pre-vote even for the term in which it has voted, so a node that asks while a candidate writes to its disk would
-// campaign too, and split the votes. Later requests are granted, because they are how that node learns the term.
+// refuseLatePreVote turns a granted pre-vote into a refusal if an election has just begun. The Raft library grants a
+// pre-vote even for a term in which it has already voted. A second node could then campaign while the first candidate writes
+// to its disk, and split the vote. Later pre-votes are granted, because the second node learns the new term through them.
 func (t *Transport) refuseLatePreVote(answer raft.RPCResponse) {
 	preVote, isPreVote := answer.Response.(*raft.RequestPreVoteResponse)
 	if e := t.engine.Load(); isPreVote && e != nil && (*e).RefusesPreVote(preVote.Term) {

@@ -24,7 +24,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// early returns a validity that starts before the clock of a synctest bubble does.
+// early returns a certificate validity period that starts in 1970, so that certificates are valid under synctest's fake clock.
 func early() pki.Validity { return pki.Validity{NotBefore: time.Unix(0, 0)} }
 
 func newID() fsm.NodeID { return fsm.NodeID(ulid.Make()) }

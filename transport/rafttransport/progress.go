@@ -19,7 +19,7 @@ type progress struct {
 	by   map[fsm.NodeID]ack
 }
 
-// ack is what one follower acknowledged in the term.
+// ack records what one Raft follower has acknowledged in the current term.
 type ack struct {
 	match uint64
 	sent  time.Time // when the newest acknowledged append was sent
@@ -51,9 +51,9 @@ func (p *progress) acknowledged(n fsm.NodeID, req *raft.AppendEntriesRequest, se
 	p.by[n] = a
 }
 
-// confirmed returns the latest time at which a majority of the voters certainly followed this node. It uses the
-// send times of the acknowledged appends. With the times at which the responses were read, responses that were
-// buffered during a process pause could renew a leadership that ended long ago.
+// confirmed returns the latest time at which a majority of the voters is known to have followed this
+// node. It uses the times when the acknowledged appends were sent, not when the responses were read.
+// Otherwise responses buffered during a process pause could renew a leadership that ended long ago.
 func (p *progress) confirmed(term uint64, voters []fsm.NodeID, self fsm.NodeID, now time.Time) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -19,7 +19,7 @@ const repeatEvery = 2 * time.Second
 // only delayed, and never answered locally, because the library counts every response as contact with the follower.
 type repeats struct {
 	mu      sync.Mutex
-	last    uint64                  // the index of this node's newest log entry; 0 turns the delay off
+	last    uint64                  // the index of this node's newest log entry; if 0, no append is delayed
 	changed chan struct{}           // closed whenever the field "last" is set
 	settled map[raft.ServerID]point // what each follower has stored and knows to be committed
 }
@@ -27,8 +27,9 @@ type repeats struct {
 // point is a position in the Raft log, together with the term of the leader that sent it.
 type point struct{ term, index uint64 }
 
-// Appending tells the transport that this node's log is about to end at index. From then on, an empty append that a follower has already
-// acknowledged is delayed until the next call, or for two seconds. Index 0 turns the delay off; use it when leadership ends.
+// Appending tells the transport that this node's log is about to grow to the given index. From then on, the
+// transport delays empty AppendEntries requests that only repeat what a follower has acknowledged. The delay
+// lasts until the next call, or at most two seconds. Pass 0 when leadership ends, to turn the delay off.
 func (t *Transport) Appending(index uint64) {
 	r := &t.repeats
 	r.mu.Lock()
@@ -40,7 +41,8 @@ func (t *Transport) Appending(index uint64) {
 	}
 }
 
-// settles returns the log position that a request declares committed, provided that the request has no entries and leaves none uncommitted.
+// settles returns the term and commit index of req, if req has no entries and says that the whole log
+// is committed. Otherwise it returns the zero point.
 func settles(req *raft.AppendEntriesRequest) point {
 	if len(req.Entries) > 0 || req.PrevLogEntry != req.LeaderCommitIndex {
 		return point{}

@@ -83,7 +83,7 @@ func within(ctx context.Context, d time.Duration, f func(context.Context) error)
 	return f(ctx)
 }
 
-// chunks reads the snapshot's bytes from a stream, exactly as many as announced.
+// chunks reads a Raft snapshot from a stream. It reads exactly the number of bytes that the sender announced.
 type chunks struct {
 	ctx  context.Context
 	s    *transport.Stream

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Endpoint is what the Raft transport needs of a transport.Endpoint.
+// Endpoint is the subset of transport.Endpoint that the Raft transport uses.
 type Endpoint interface {
 	OpenStream(ctx context.Context, to fsm.NodeID, fam transport.Family) (*transport.Stream, error)
 	HandleStream(fam transport.Family, h transport.StreamHandler)
@@ -121,8 +121,8 @@ func (t *Transport) SetHeartbeatHandler(cb func(raft.RPC)) {
 	t.mu.Unlock()
 }
 
-// AppendEntriesPipeline reports that pipelining is not supported. With the library's defaults a pipeline can deadlock after a follower's disk
-// stalls, and then replicates nothing while heartbeats continue. One request at a time costs a round trip per batch.
+// AppendEntriesPipeline reports that pipelining is not supported. With the Raft library's defaults, a pipeline can deadlock after a
+// follower's disk stalls. Heartbeats then continue, but nothing is replicated. The price of not pipelining is one round trip per batch.
 func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
@@ -158,9 +158,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *r
 	return nil
 }
 
-// errNotStored replaces a refusal from a follower whose log matches but whose disk failed to store the entries. The
-// library would treat that refusal as a log conflict, and step back one entry each time. It would finally send a
-// snapshot, which would make the follower discard all its later entries.
+// errNotStored is returned instead of a rejection when a follower's log matches but its disk write
+// failed. The Raft library would treat a rejection as a log conflict, and retry one entry earlier each
+// time. It would finally send a snapshot, which would make the follower discard all its later entries.
 var errNotStored = errors.New("the follower could not store the entries; see that daemon's log output for the reason")
 
 // RequestVote asks for a vote.

@@ -27,7 +27,7 @@ const (
 	maxPermissions = 2560 // the maximum size in bytes of the permissions claim, so that the token stays within MaxSize
 )
 
-// The prefixes of the other kinds of bearer token. Secret scanners can look for them.
+// These are the prefixes of the other kinds of bearer token. Secret scanners can look for them.
 const (
 	ServicePrefix = "fyt_" // tokens from forgeyard token create
 	LoginPrefix   = "fyl_" // tokens from forgeyard login

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// auditTimeout is the timeout for writing a grant's audit record.
+// auditTimeout is the timeout for writing the audit record of an issued token.
 const auditTimeout = 2 * time.Second
 
 // Granter answers requests for tokens.

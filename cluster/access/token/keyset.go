@@ -79,7 +79,7 @@ func (k *Keys) refresh() {
 	k.failed = text
 }
 
-// read returns the keys that can be read, and an error for the others.
+// read returns all readable keys, and an error if some could not be read.
 func (k *Keys) read() (map[string]ed25519.PublicKey, error) {
 	keys := map[string]ed25519.PublicKey{}
 	var faults []error

@@ -17,7 +17,7 @@ import (
 
 const renew = "get a new one on a daemon's machine: forgeyard token issue"
 
-// The reasons for which a token is refused; all are 401.
+// These errors are the reasons for refusing a token. All of them have HTTP status 401.
 var (
 	ErrMalformed = &access.Fault{
 		Status: http.StatusUnauthorized, Code: "FY-AUTH-002", Message: "the token is malformed, or not signed by EdDSA with a known key", Hint: renew,
@@ -85,8 +85,8 @@ func (v *Verifier) key(t *jwt.Token) (any, error) {
 	return key, nil
 }
 
-// checkClaims checks what the library does not: the token has exactly one audience, a subject and an id, and its
-// lifetime does not exceed what this build grants.
+// checkClaims makes the checks that the library omits. The token must have exactly one audience, a
+// subject and an id. Its lifetime must not exceed the longest that this Forgeyard version issues.
 func checkClaims(c Claims) error {
 	switch {
 	case len(c.Audience) != 1:
@@ -99,7 +99,7 @@ func checkClaims(c Claims) error {
 	return nil
 }
 
-// reason converts the library's error to one of this package. It quotes claims only if the signature was valid.
+// reason converts an error of the JWT library to one of this package's errors. The message quotes the token's claims only if the signature was valid.
 func (v *Verifier) reason(err error, c Claims) error {
 	var own *access.Fault
 	switch {

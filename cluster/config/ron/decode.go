@@ -34,9 +34,8 @@ func Decode(v Value, dst any) (Places, error) {
 	return places, d.value(v, reflect.ValueOf(dst).Elem(), "", "")
 }
 
-// DecodeText decodes one setting given as plain text outside a document, as an
-// environment variable or a flag gives it: a list is separated by commas, a text
-// that starts with `[`, `(` or `{` is RON. source names the setting in errors.
+// DecodeText decodes one setting from plain text, such as the value of an environment variable or a flag. Lists are
+// comma-separated. Text that starts with `[`, `(` or `{` is parsed as RON. The parameter source names the setting in errors.
 func DecodeText(source, text string, dst any, choices string) error {
 	rv := reflect.ValueOf(dst).Elem()
 	doc := &Document{File: source}
@@ -279,8 +278,8 @@ func unknownField(name, path string, names []string) string {
 	return fmt.Sprintf("unknown field `%s` in %s; it has %s", clip(name, 40), where, strings.Join(names, ", "))
 }
 
-// fieldsOf lists the fields of a struct that have a `ron` tag, else a `json`
-// tag, in order, with their indexes and choices.
+// fieldsOf returns the names of a struct's tagged fields in order, and each field's index and allowed
+// values. A name comes from the `ron` tag, or else from the `json` tag.
 func fieldsOf(t reflect.Type) (names []string, index map[string]int, choices map[string]string) {
 	index, choices = map[string]int{}, map[string]string{}
 	for i := range t.NumField() {

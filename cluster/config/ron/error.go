@@ -1,4 +1,4 @@
-// Errors that show the line and point at the place, and suggestions for misspelt names.
+// This file formats errors that quote the line and mark the position. It also suggests corrections for misspelt names.
 
 package ron
 
@@ -86,7 +86,8 @@ func (d *Document) errorAt(s Span, format string, args ...any) error {
 
 var urlSetting = regexp.MustCompile(`(url"?\s*:\s*"https?://[^/?"]*[/?])([^"]*)`)
 
-// hideURLPaths masks what follows the host of a webhook's URL, which may hold a token. It keeps the columns.
+// hideURLPaths masks everything after the host in a webhook's URL, because it may contain a token. The
+// line keeps its length, so column numbers stay valid.
 func hideURLPaths(line string) string {
 	return urlSetting.ReplaceAllStringFunc(line, func(setting string) string {
 		m := urlSetting.FindStringSubmatch(setting)

@@ -23,7 +23,7 @@ type token struct {
 	kind tokenKind
 	text string // content of a string, else the source text
 	span Span
-	off  int // offset of its first byte
+	off  int // the offset of the token's first byte
 }
 
 func (t token) is(punct string) bool { return t.kind == tokPunct && t.text == punct }

@@ -6,7 +6,7 @@ package ron
 
 import "fmt"
 
-// Limits of a document. Both are checked before anything is allocated for it.
+// These are the limits of a document. Both are checked before any memory is allocated for it.
 const (
 	MaxSize  = 1 << 20 // the maximum size of a document, in bytes
 	MaxDepth = 64      // the maximum nesting depth of values
@@ -15,7 +15,7 @@ const (
 // Kind is what a value looks like in the source.
 type Kind uint8
 
-// The kinds of values.
+// These are the kinds of values.
 const (
 	Bool    Kind = 1 // true, false
 	Number  Kind = 2 // 1, -1_000, 0xff, 1.5e3, inf, NaN; Text holds the literal
@@ -72,7 +72,7 @@ type Field struct {
 	Value Value
 }
 
-// name is the entry's key as text, "" when it is not one.
+// name returns the field's key as text, or "" if the key has no simple text form.
 func (f Field) name() string {
 	switch f.Key.Kind {
 	case String, Number, Bool:

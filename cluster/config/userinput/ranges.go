@@ -23,7 +23,7 @@ func ParseRange(entry string) (netip.Prefix, error) {
 	return prefix, nil
 }
 
-// CheckPrefixLengths rejects an entry that names a single address, but has a prefix length so short that /32 or /128 must have been meant.
+// CheckPrefixLengths rejects an entry such as 203.0.113.7/0, where the very short prefix must be a mistake for /32 or /128.
 func CheckPrefixLengths(ranges []netip.Prefix) error {
 	const shortestPlausible = 8
 	for _, r := range ranges {

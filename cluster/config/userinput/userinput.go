@@ -66,8 +66,8 @@ var passwords = []*regexp.Regexp{
 	regexp.MustCompile(`(?i)(?:password|pwd)\s*=\s*('(?:[^'\\]|\\.)*'?|(?:[^\s\\"]|\\.)+)`),
 }
 
-// HidePasswords replaces the passwords in URLs and connection strings with as many stars,
-// so that a caret under the text still points at the right place.
+// HidePasswords replaces each character of the passwords in URLs and connection strings with a star.
+// The length is unchanged, so a caret printed under the text still points at the right place.
 func HidePasswords(text string) string {
 	for _, pattern := range passwords {
 		text = pattern.ReplaceAllStringFunc(text, func(match string) string {

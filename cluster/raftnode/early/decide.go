@@ -19,18 +19,18 @@ const (
 	// Silence is how long a voter waits after the leader's last append before it suspects that the leader has
 	// died. The leader sends heartbeats at least every fifth of the heartbeat timeout.
 	Silence = 120 * time.Millisecond
-	// AskAfter is how long a voter waits after the last append before it probes the leader's port and counts a refused
-	// probe. It is shorter than Silence for the reason given at refusalLife. An idle leader appends every 50 to 100 ms, so
-	// without a TCP connection to it (the lifeline), it is probed a few times a second.
+	// AskAfter is how long a voter waits after the leader's last append before it probes the leader's port, and treats a refusal as
+	// evidence. It is shorter than Silence, so that the probe goes out before QUIC's retransmissions exhaust the kernel's ICMP rate limit
+	// (see refusalLife). An idle leader appends every 50 to 100 ms, so a voter with no TCP connection to it probes a few times a second.
 	AskAfter = 75 * time.Millisecond
 	// EchoAge is how recently the leader must have answered a probe for a refused probe to count. Without a
 	// recent answer on the same socket, a refusal does not prove that the process has died.
 	EchoAge = 2 * time.Second
 	// Rest is the minimum time between two early campaigns, in any term.
 	Rest = 10 * time.Second
-	// refusalLife is how long a refused probe (ICMP port unreachable) counts as evidence while nothing arrives from that
-	// leader. A new probe may get no answer, because the kernel limits refusals to a burst of six for each host and then
-	// one a second. QUIC's retransmissions can use up that burst within Silence.
+	// refusalLife is how long a refused probe (ICMP port unreachable) counts as evidence that a silent leader has
+	// died. The refusal is remembered because the next probe may get no answer: the kernel sends each host a burst of
+	// six refusals, and then one per second. QUIC's retransmissions can use up that burst within the Silence period.
 	refusalLife = time.Second
 	// inFlight is how long a buffered append may still arrive after the TCP connection to the
 	// leader has closed. A later append proves that the leader is alive.
@@ -69,11 +69,11 @@ func (p Position) better(q Position, node, other fsm.NodeID) bool {
 // Sight is the result of probing the leader's port from one socket.
 type Sight struct {
 	Echoed  time.Time         // send time of the newest probe that the leader answered
-	EchoOf  fsm.IncarnationID // the process that answered that probe
+	EchoOf  fsm.IncarnationID // the leader process that answered the probe sent at Echoed
 	Refused time.Time         // send time of the newest refused probe; cleared when a later probe is answered
 
-	Closed   time.Time         // when the leader's end closed the TCP connection; cleared when a later probe is answered
-	ClosedBy fsm.IncarnationID // the process at the other end of that connection
+	Closed   time.Time         // when the leader closed the TCP connection; cleared when a later probe is answered
+	ClosedBy fsm.IncarnationID // the leader process that closed the TCP connection
 }
 
 // closedFor reports whether the TCP connection to the leader's process has closed, and nothing has arrived from that process since.
@@ -119,7 +119,8 @@ const (
 
 // assess decides from this node's own observations whether the leader has died.
 func assess(self fsm.NodeID, s Standing, sight Sight, rest Rested, now time.Time) Finding {
-	// If the TCP connection to the leader closed and its port then refused a probe, there is no need to wait for Silence.
+	// There is no need to wait for the silence timeout if the TCP connection to the leader has closed, and
+	// the leader's port has since refused a probe.
 	closed := sight.closedFor(s) && sight.Refused.After(sight.Closed) && sight.Refused.After(s.Appended)
 	switch {
 	case !s.Follows || s.Leader.IsZero() || s.Leader == self:
@@ -139,8 +140,8 @@ func assess(self fsm.NodeID, s Standing, sight Sight, rest Rested, now time.Time
 	return Gone
 }
 
-// decide determines from all voters' opinions on the leader whether this node should start an
-// election. The votes must all be replies to this node's latest request.
+// decide determines whether this node should start an election, based on what all voters report about
+// the leader. All votes must be replies to this node's latest request.
 func decide(self fsm.NodeID, s Standing, sight Sight, votes map[fsm.NodeID]Testimony, rest Rested, now time.Time) Finding {
 	if own := assess(self, s, sight, rest, now); own != Gone {
 		return own
@@ -177,9 +178,9 @@ func (r Rested) campaigned(now time.Time) bool {
 	return !r.Campaigned.IsZero() && now.Sub(r.Campaigned) < Rest
 }
 
-// forbids reports whether it is too soon to suspect the leader in c. That is so if this node took part in an early election against a different leader
-// within the duration Rest. The leader that this node has already reported dead may still be suspected, because other voters may not have noticed its death
-// yet.
+// forbids reports whether it is too soon to suspect that the leader in c has died. After this node takes
+// part in an early election, it must wait for the duration Rest before suspecting a different leader.
+// The wait does not apply to the same leader, because other voters may not have noticed its death yet.
 func (r Rested) forbids(c Case, now time.Time) bool {
 	return c != r.Case && (r.campaigned(now) || !r.Testified.IsZero() && now.Sub(r.Testified) < Rest)
 }

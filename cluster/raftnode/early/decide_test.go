@@ -25,8 +25,8 @@ func process(i int) fsm.IncarnationID { return fsm.IncarnationID(ulid.ULID{15: b
 
 var zero = time.Unix(1_000_000, 0)
 
-// scene holds the inputs of the decision to start an early election. In the scene that the function gone returns, all
-// conditions hold: node 1 follows node 3, whose process has died, and the third voter, node 2, agrees.
+// scene holds the inputs of the decision to start an early election. The helper gone() returns a scene
+// that meets all conditions: node 1 follows node 3, node 3's process has died, and node 2 agrees.
 type scene struct {
 	self  fsm.NodeID
 	s     Standing
@@ -129,7 +129,7 @@ func (c scene) tell(i int, change func(*Testimony)) {
 	c.votes[node(i)] = t
 }
 
-// draw generates a scene from a small set of values, so that boundary cases are frequent.
+// draw generates a random test case. It draws from a small set of values, so that boundary cases are frequent.
 func draw(t *rapid.T) scene {
 	c := gone()
 	moment := func(name string) time.Time {

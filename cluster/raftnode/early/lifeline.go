@@ -79,8 +79,8 @@ func (w *Watch) lifeline(s Standing) (held bool, closed time.Time) {
 	return !w.held.IsZero() && w.held == s.Incarnation, closed
 }
 
-// hurry checks whether the leader has died right after the TCP connection to it has closed, and returns the delay until the next check. The
-// other voters notice the death at about the same time, so the check is repeated soon if only a minority agrees.
+// hurry runs right after the TCP connection to the leader has closed. It checks whether the leader has died, and returns the delay until
+// the next check. If only a minority agrees, the delay is short, because the other voters notice a dead leader at about the same time.
 func (w *Watch) hurry(ctx context.Context, s Standing, closed time.Time) time.Duration {
 	begun := w.now()
 	pace := max(hurryPause, begun.Sub(closed)/4) // Back off, to leave the CPU to the election.
@@ -91,7 +91,8 @@ func (w *Watch) hurry(ctx context.Context, s Standing, closed time.Time) time.Du
 		// Use a short timeout: the kernel may close the dead leader's TCP connection before the UDP port, and a probe in between gets no answer.
 		w.probePort(min(echoWait, max(pace, 2*w.roundTrip)))
 	}
-	// Act only on the result Campaign. Any other result may still change, so it is too early to log it as the reason why no early election took place.
+	// Record the result only if it is Campaign. Any other result may still change, so it must not be
+	// logged yet as the reason for not holding an early election.
 	if w.judge(ctx) == Campaign {
 		w.doubt = doubt{s.about(), Campaign}
 	}

@@ -102,7 +102,8 @@ func TestClosedTCPConnectionDoesNotDeposeALiveLeader(t *testing.T) {
 	}
 }
 
-// A firewall, or a leader with an older build, may not accept the TCP connection that detects its death.
+// Followers normally detect the leader's death through a TCP connection. A firewall, or a leader with
+// an older Forgeyard version, may refuse that connection.
 func TestEarlyElectionWorksWithoutATCPConnectionToTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dials atomic.Int32

@@ -19,8 +19,8 @@ type Engine interface {
 	Standing() Standing
 	// Ask asks another voter whether it also believes that the leader has died. An error counts as no answer.
 	Ask(ctx context.Context, voter fsm.NodeID) (Testimony, error)
-	// Campaign starts an election at once, unless the term or the leader has changed since s, or an append has
-	// arrived.
+	// Campaign starts an election at once. It does nothing if the term or the leader differs from s, or if
+	// a Raft append has arrived since s was read.
 	Campaign(ctx context.Context, s Standing) error
 }
 
@@ -38,11 +38,11 @@ type Outside struct {
 const (
 	idlePause  = 500 * time.Millisecond // used when there is no leader to watch, and while the TCP connection to it is open
 	echoEvery  = time.Second
-	echoAgain  = 200 * time.Millisecond // used after a probe that got no answer
+	echoAgain  = 200 * time.Millisecond // the delay before repeating an unanswered probe
 	echoWait   = 30 * time.Millisecond
 	doubtPause = 15 * time.Millisecond
-	// hurryPause is the pause between checks just after the TCP connection to the leader has closed. It replaces doubtPause for the duration of
-	// Silence.
+	// hurryPause is the shorter pause between checks that applies just after the TCP connection to the
+	// leader closes. Once [Silence] has elapsed, doubtPause applies again.
 	hurryPause = 2 * time.Millisecond
 	askWait    = 40 * time.Millisecond // the timeout for asking the other voters whether the leader has died
 	orderWait  = 10 * time.Millisecond // the timeout for the Raft node to accept the request to start an election
@@ -60,7 +60,7 @@ type Watch struct {
 	mu    sync.Mutex
 	sight Sight
 	rest  Rested
-	held  fsm.IncarnationID // the leader's process while a TCP connection to it is open, or zero
+	held  fsm.IncarnationID // the leader's incarnation if a TCP connection to it is open, and otherwise zero
 	wake  chan struct{}     // signalled when the TCP connection to the leader has closed
 
 	// These fields are used only by Run's goroutine.
@@ -91,7 +91,7 @@ func New(self fsm.NodeID, engine Engine, out Outside, log *slog.Logger, now func
 	return &Watch{self: self, engine: engine, out: out, log: log, now: now, wake: make(chan struct{}, 1)}
 }
 
-// Run watches until ctx ends.
+// Run monitors the Raft leader until ctx is done.
 func (w *Watch) Run(ctx context.Context) {
 	defer w.switchTarget(target{})
 	for {
@@ -107,7 +107,7 @@ func (w *Watch) Run(ctx context.Context) {
 	}
 }
 
-// check performs one check and returns the delay until the next.
+// check checks once whether the Raft leader is alive, and returns the delay until the next check.
 func (w *Watch) check(ctx context.Context) time.Duration {
 	s := w.engine.Standing()
 	w.conclude(s)
@@ -141,8 +141,8 @@ func (w *Watch) check(ctx context.Context) time.Duration {
 	return time.Millisecond
 }
 
-// conclude clears a suspicion once the leader appends again or is replaced. If it was replaced without an early
-// campaign by this node, conclude logs the last finding, so that an operator can see why a failover was slow.
+// conclude stops suspecting the leader once it sends appends again or is replaced. If it was replaced without this
+// node starting an early election, conclude logs the last Finding. That shows an operator why the failover was slow.
 func (w *Watch) conclude(s Standing) {
 	was := w.doubt
 	switch {
@@ -261,8 +261,8 @@ func (w *Watch) requestCampaign(ctx context.Context, s Standing) (err error) {
 	return err
 }
 
-// finding decides from this node's own observations whether the leader has died. After finding
-// one leader dead, this node suspects no other for the duration Rest.
+// finding decides from this node's own observations whether the leader has died. After it declares one
+// leader dead, it suspects no other leader until the cooldown (Rest) has passed.
 func (w *Watch) finding(s Standing) (Finding, Position) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

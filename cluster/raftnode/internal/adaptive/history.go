@@ -13,7 +13,7 @@ const (
 	// longestLapse is the longest loss of contact with the quorum that counts as a pause, including the election
 	// that it causes. Anything longer is an outage, which longer timers would not prevent.
 	longestLapse = 5 * time.Second
-	// electionMemory is how long a term must have had a leader before the failed elections are forgotten.
+	// electionMemory is how long a Raft term must have had a leader before earlier failed elections stop counting.
 	electionMemory = time.Minute
 )
 
@@ -22,7 +22,7 @@ type Observation struct {
 	Now         time.Time
 	Term        uint64
 	AppliedTerm uint64    // the term of the newest applied entry
-	Confirmed   time.Time // the newest confirmation of the view
+	Confirmed   time.Time // when a quorum last confirmed that the view is current
 	Overdue     bool      // whether the view's last confirmation by a quorum is too old under the configured timers
 	OwnsRole    bool
 }
@@ -46,8 +46,8 @@ func (h *History) Observe(o Observation) {
 	h.observeLapse(o)
 }
 
-// observeTerm counts terms and not timeouts. A term begins only after a majority has answered a pre-vote, so a
-// partitioned node does not lengthen its election timeout and become slow to campaign when it returns.
+// observeTerm counts elections by new Raft terms, and not by timeouts. A term begins only after a majority has answered a
+// pre-vote. So a partitioned node does not lengthen its election timeout, which would make it slow to campaign when it reconnects.
 func (h *History) observeTerm(o Observation) {
 	hadLeader := o.AppliedTerm >= h.term || o.Confirmed.After(h.termBegan)
 	if h.electing && hadLeader {
@@ -82,8 +82,8 @@ func (h *History) observeLapse(o Observation) {
 	}
 }
 
-// FailedElections returns the number of recent terms without a leader. It includes an election that is in progress,
-// because Raft reads the timeout of the next campaign before that campaign raises the term.
+// FailedElections returns the number of recent terms without a leader. An election still in progress
+// counts too, because the Raft library reads the next election's timeout before it increments the term.
 func (h *History) FailedElections() int {
 	if h.electing {
 		return h.failed + 1
@@ -91,6 +91,6 @@ func (h *History) FailedElections() int {
 	return h.failed
 }
 
-// Lapses returns how often, within LapseMemory, this process has owned a role, lost contact with the quorum and soon regained it. A process that has died
-// reports none. A lapse counts even if lengthened timers have made it harmless, so the timers stay long for as long as lapses keep occurring.
+// Lapses returns the number of lapses within the last LapseMemory. A lapse is a brief loss of contact with the quorum while this process owns a
+// role, so a crash is not one. Lapses count even when longer timeouts made them harmless, which keeps the timeouts long until the lapses stop.
 func (h *History) Lapses() int { return len(h.lapses) }

@@ -13,10 +13,10 @@ const (
 	// syncsPerElection is an upper bound on the synced writes of one election, which are six on the candidate and then
 	// six on a voter.
 	syncsPerElection = 16
-	// syncsPerCommit is an upper bound on the synced writes by which a follower can lag behind a commit: those of the
-	// entry and of the next one.
+	// syncsPerCommit is an upper bound on the number of fsyncs by which a follower can lag behind a
+	// commit. It covers writing the committed entry and the next one.
 	syncsPerCommit = 6
-	// syncStep is the unit to which a disk's fsync latency is rounded. Disks that are faster than this change no timer.
+	// syncStep is the granularity to which a disk's fsync latency is rounded. A latency below it does not lengthen any timeout.
 	syncStep = 25 * time.Millisecond
 
 	// troubleLimit is the number of brief losses of quorum, or of failed elections, at which a node lengthens its timers.
@@ -34,7 +34,7 @@ type Timers struct {
 	Heartbeat time.Duration // how long a follower waits for the leader before it campaigns
 	Election  time.Duration // how long a campaign, and each of its votes, may take
 	Lease     time.Duration // how long a leader waits for a majority before it steps down
-	// Confirmation is how long a node may go without a quorum confirming its view before its roles stop.
+	// Confirmation is how long a node's roles may keep running after a quorum last confirmed that the node's view is current.
 	Confirmation time.Duration
 }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// smallPage keeps the inputs short. Bolt handles it like the machine's own page size.
+// smallPage is a small Bolt page size that keeps the fuzz inputs short. Bolt behaves as it does with the OS page size.
 const smallPage = 512
 
 var boltOptions = bbolt.Options{NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, PageSize: smallPage, NoSync: true, NoGrowSync: true}

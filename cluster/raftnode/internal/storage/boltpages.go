@@ -68,7 +68,7 @@ func (w *boltWalk) read(id uint64, depth int) ([]byte, error) {
 	return page, nil
 }
 
-// page checks one page, or a bucket that is written inside its parent's value.
+// page checks one page of a Bolt database, or an inline bucket, which Bolt stores inside its parent's value.
 func (w *boltWalk) page(page []byte, name string, low, high []byte, depth int) error {
 	flags, count := binary.NativeEndian.Uint16(page[8:]), int(binary.NativeEndian.Uint16(page[10:]))
 	if flags != boltBranchPage && flags != boltLeafPage || flags == boltBranchPage && count == 0 {
@@ -104,7 +104,7 @@ func (w *boltWalk) page(page []byte, name string, low, high []byte, depth int) e
 	return nil
 }
 
-// bucket checks the bucket that is stored in a value.
+// bucket validates the Bolt bucket that is encoded in value.
 func (w *boltWalk) bucket(value []byte, name string, depth int) error {
 	if len(value) < boltBucketHeader {
 		return fmt.Errorf("%w: %s has no header", errBoltPage, name)

@@ -115,9 +115,8 @@ func entrySum(entry *raft.Log) uint32 {
 // keyStable is the one key under which sealedStable keeps everything.
 const keyStable = "stable"
 
-// keyOwner is the key, within the stable store's record, whose value names the node that cast the votes. If
-// another node's store is copied under this node's marker, it may pass the checks of the term and the entries. It
-// lacks this node's vote, however, so this node could vote twice in one term.
+// keyOwner is the stable store's key for the node that cast the stored votes. It detects a Raft store copied from another node,
+// which may pass the term and log checks. Such a store lacks this node's vote, so this node could vote twice in one term.
 const keyOwner = "Owner"
 
 func ownerOf(self cluster.Identity) string {
@@ -131,7 +130,7 @@ type sealedStable struct {
 
 	mu     sync.Mutex
 	values map[string][]byte
-	// voteTerm is the term of a vote whose candidate has not been set yet; nil if there is none.
+	// voteTerm holds the term of a half-written vote, until Raft also sets the vote's candidate. Otherwise it is nil.
 	voteTerm []byte
 }
 
@@ -141,7 +140,7 @@ const (
 	keyVoteCandidate = "LastVoteCand"
 )
 
-// openStable reads the record. A store without one is empty.
+// openStable loads Raft's stable store, which is kept as a single record in Bolt. If the record is missing, the result is empty.
 func openStable(bolt *raftboltdb.BoltStore) (*sealedStable, error) {
 	s := &sealedStable{bolt: bolt, values: map[string][]byte{}}
 	b, err := bolt.Get([]byte(keyStable))

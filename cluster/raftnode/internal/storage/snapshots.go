@@ -45,14 +45,14 @@ var (
 	crcTable            = crc64.MakeTable(crc64.ECMA) // the same table that the file store uses
 )
 
-// Snapshots wraps the library's file store. That store checksums only the state, and would trust a snapshot's index,
-// term and voters even if they were corrupted.
+// Snapshots wraps the Raft library's file snapshot store to protect the metadata. The library
+// checksums only the state, and would accept a corrupted index, term or list of voters.
 type Snapshots struct {
 	*raft.FileSnapshotStore
 	dir    string
 	logger *slog.Logger
-	// Completed is called with the configuration of each completed snapshot. The library does not call its
-	// StoreConfiguration hook for an installed one.
+	// Completed is called with the Raft configuration of each completed snapshot. It is needed because the
+	// Raft library does not call StoreConfiguration for a snapshot received from the leader.
 	Completed func(index uint64, c raft.Configuration)
 	Sealing   func() error // called before a snapshot's checksum is written, so that a test can simulate a disk failure
 }
@@ -108,7 +108,8 @@ func (s *Snapshots) examine(id string) foundSnapshot {
 	if err == nil {
 		state, err = s.checkSeal(&stored.SnapshotMeta)
 	}
-	// This package's checksum does not cover the file store's own checksum, which must also match for the store to open the snapshot.
+	// Also verify the checksum that Raft's file snapshot store recorded. This package's checksum does not
+	// cover it, and the store will not open the snapshot if it is wrong.
 	if err == nil && !bytes.Equal(stored.CRC, binary.BigEndian.AppendUint64(nil, crc64.Checksum(state, crcTable))) {
 		err = errUnsealed
 	}

@@ -101,7 +101,7 @@ func Open(cfg Options) (*Store, error) {
 	}
 	high, err := openHighWater(cfg.IdentityDir)
 	if err == nil && marked && !high.existed {
-		err = fs.ErrNotExist // A missing file is an error here, because this file is written before the identity marker, which exists.
+		err = fs.ErrNotExist // The high-water mark file is written before the identity marker. The marker exists, so the file must exist too.
 	}
 	if err != nil {
 		return nil, Classify(cluster.ErrStoreCorrupt, err, "the file that records the Raft term and applied index in %s cannot be read", cfg.IdentityDir)

@@ -42,8 +42,8 @@ type DiskHealth struct {
 // Faulty reports whether the daemon could not store a vote now.
 func (h DiskHealth) Faulty() bool { return h.State != DiskHealthy }
 
-// Next returns the health that follows h, given the last probe and how long the current one has been running. A faulty
-// disk recovers only after a fast probe, so that a disk that needs a minute for each write never looks healthy.
+// Next returns the disk's updated health, given the last probe's result and how long the current probe has been
+// running. A faulty disk recovers only after a fast probe, so one that takes a minute per write never looks healthy.
 func (h DiskHealth) Next(last Probe, running time.Duration) DiskHealth {
 	switch {
 	case running > probeLimit, h.Faulty() && last.Took > probeLimit:

@@ -10,8 +10,8 @@ import (
 // Permille is a share of packets, in thousandths.
 type Permille uint16
 
-// lossy is the packet loss rate from which a daemon can be declared sick, so that it gives
-// up leadership and roles. docs/reference/elections.md lists it.
+// lossy is the packet loss rate at or above which a daemon can be declared sick, and so gives up
+// leadership and roles. The value is documented in docs/reference/elections.md.
 const lossy Permille = 50
 
 // Loss is the share of packets that a daemon has lost on its best link to another voter. If even that link is bad, the
@@ -27,8 +27,8 @@ type LossSeries struct {
 	missed  int // the number of consecutive failed measurements
 }
 
-// Add appends the share of lost packets, from 0 to 1. The series starts again if that has been unknown for half a Period.
-// A shorter gap changes nothing, because a lossy link also loses connections, and each new one must first count packets.
+// Add appends a packet loss sample, from 0 to 1. If the loss stays unknown for half a Period, the series is reset. Shorter
+// gaps are ignored, because a lossy network also drops connections, and a new connection needs time to measure its loss.
 func (s *LossSeries) Add(share float64, known bool) {
 	if !known {
 		if s.missed++; s.missed >= samplesPerPeriod/2 {

@@ -78,7 +78,7 @@ func Diagnose(daemons []Daemon) Diagnosis {
 	return sick[0]
 }
 
-// symptom describes the first measure by which d is much worse than the others, if there is one.
+// symptom describes the first latency measurement in which d is much slower than the other daemons, if there is one.
 func symptom(d Daemon, all []Daemon) (reason string, found bool) {
 	for _, m := range measures() {
 		var others time.Duration
