@@ -40,8 +40,8 @@ type Store interface {
 	Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error)
 	// Stat describes a blob without reading it.
 	Stat(ctx context.Context, d Digest) (Blob, error)
-	// Delete removes the copies of a blob that were last modified at or before
-	// notAfter, and reports whether the blob is gone. A missing blob is gone.
+	// Delete removes the copies of a blob that were last modified at or before notAfter. It reports
+	// whether no copy remains, which is also true if the blob never existed.
 	Delete(ctx context.Context, d Digest, notAfter time.Time) (gone bool, err error)
 	// List calls fn for each blob whose digest is greater than "after", in order. It stops when fn returns an error.
 	List(ctx context.Context, after Digest, fn func(Blob) error) error

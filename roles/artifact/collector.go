@@ -32,7 +32,7 @@ type CollectorConfig struct {
 	Grace time.Duration // defaults to DefaultGrace; at least MinGrace
 	Every time.Duration // the interval between the runs of Loop; defaults to 6 h
 
-	SpareKept bool // if true, the part of the store that holds release files is not collected, because it has blobs that the database does not list
+	SpareKept bool // if true, garbage collection skips the release files, because that part of the store has blobs that are unknown to the database
 
 	Logger *slog.Logger // if nil, nothing is logged
 }
@@ -111,7 +111,7 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (r Report, err err
 	return run.report, err
 }
 
-// The batch sizes of a collection.
+// These are the batch sizes of garbage collection.
 const (
 	markPage  = 5000 // the number of references that are read at a time
 	sweepPage = 2000 // the number of unreferenced blobs that are rechecked and deleted at a time
@@ -126,8 +126,10 @@ type collection struct {
 	report Report
 	batch  []Blob // the blobs that appear to be garbage, and will be checked again before they are deleted
 
-	garbageSQL  string // selects those of the given digests that are garbage now
-	markedUntil string // all releases created before this time have had their files marked as needed; "" unless release files are being collected
+	garbageSQL string // selects those of the given digests that are garbage now
+	// markedUntil is the creation time up to which the releases' files have been marked as needed. It is
+	// "" unless release files are being garbage-collected.
+	markedUntil string
 }
 
 func (c *collection) run(ctx context.Context) error {
@@ -181,8 +183,8 @@ func (c *collection) sweepAll(ctx context.Context) error {
 	return err
 }
 
-// mark reads which blobs are referenced. It misses a reference that is added to a page it has already read. That is harmless,
-// because such a blob was stored at most Fresh before the reference was added, and so is too new to be deleted.
+// mark reads the set of referenced blobs from the database, page by page. It misses references that are added to a page that it has
+// already read. That is harmless: a blob must be younger than the constant Fresh when it gets a reference, so it is too new to be deleted.
 func (c *collection) mark(ctx context.Context) error {
 	for _, sql := range markSQL {
 		var a, b string

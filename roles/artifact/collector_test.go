@@ -321,7 +321,7 @@ func TestGCKeepsAReferencedBlobInEveryRaceWithPut(t *testing.T) {
 		for _, step := range rapid.SliceOfN(rapid.SampledFrom(steps), 1, 12).Draw(rt, "steps") {
 			seen[step]++
 			switch step {
-			case "put": // A row references the blob right afterwards.
+			case "put": // Store the blob, then reference it from a database row.
 				_, err := s.Put(t.Context(), bytes.NewReader(b), Want{})
 				require.NoError(rt, err)
 				named = true

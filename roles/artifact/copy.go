@@ -11,13 +11,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
-// copiesAtOnce is the number of blobs that are copied concurrently, to hide a bucket's
-// latency. Each large blob also takes its size in temporary disk space.
+// copiesAtOnce is the number of blobs that are copied concurrently, to hide a bucket's latency.
+// Copying a large blob needs temporary disk space equal to its size.
 const copiesAtOnce = 16
 
-// Copy adds the blobs of one store to another, including those of releases and deployments (the kept
-// area). Both must come from Open, and no daemon may use the source. Copy can be repeated, and skips what
-// it has copied. It leaves out damaged blobs, and returns their number.
+// Copy copies the blobs of one artifact store to another, including those of releases and deployments.
+// Both stores must come from Open, and no daemon may be using the source store. Copy can be repeated,
+// and skips blobs that are already copied. It also skips damaged blobs, and returns their number.
 func Copy(ctx context.Context, to, from Store) (damaged int, err error) {
 	keptTo, err := keptArea(to)
 	if err != nil {

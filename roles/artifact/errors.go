@@ -79,21 +79,21 @@ var (
 	ErrDestination = tarball.ErrDestination
 )
 
-// The errors of logs.
+// These are the errors of operations on logs.
 var (
 	// ErrGap (FY-LOG-001) means that a chunk starts after the log's end; see GapError.
 	ErrGap = &access.Fault{
 		Status: http.StatusConflict, Code: "FY-LOG-001", Message: "bytes before this chunk are missing",
 		Hint: "send the log again, starting at the offset where the stored part ends",
 	}
-	// ErrChunk (FY-LOG-002) means that a chunk is empty or larger than MaxChunk, or its place is out of bounds.
+	// ErrChunk (FY-LOG-002) means that a log chunk is empty, is larger than MaxChunk, or has a position that is out of range.
 	ErrChunk = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-LOG-002", Message: "the log chunk is refused"}
 	// ErrNoLease (FY-LOG-003) means that the lease does not exist or belongs to another agent.
 	ErrNoLease = &access.Fault{Status: http.StatusNotFound, Code: "FY-LOG-003", Message: "no such lease"}
 )
 
-// Retryable reports whether the same call may succeed later, because the store cannot be reached or is full, or the
-// database error is retryable. Every call of this package is safe to repeat, so an unknown outcome counts too.
+// Retryable reports whether the same call may succeed later. That is so if the artifact store is unreachable or full, or
+// if a database error is retryable. An unknown outcome is retryable too, because every call in this package is idempotent.
 func Retryable(err error) bool {
 	return errors.Is(err, ErrUnavailable) || errors.Is(err, ErrFull) ||
 		errors.Is(err, store.ErrUnavailable) || errors.Is(err, store.ErrUnknown) || errors.Is(err, store.ErrReadOnly) ||

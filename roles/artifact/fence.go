@@ -17,8 +17,8 @@ import (
 // fence is the generation and epoch of a garbage collection, which show which of two collections is newer. The generation is compared first.
 type fence struct{ generation, epoch int64 }
 
-// fenced is a cluster-wide lock that Exclusively has acquired, and so has an epoch. A
-// custom Scope has no epoch, so only its Check method protects it.
+// fenced is implemented by the cluster-wide locks that Exclusively acquires, which have an epoch. A
+// custom Scope has no epoch, and relies only on its Check method.
 type fenced interface{ fence() fence }
 
 const (
@@ -39,8 +39,8 @@ func (c *collection) raiseFence(ctx context.Context) error {
 	return err
 }
 
-// checkFence returns nil once the collection may delete. It waits while the fleet is backed up, because the backup's database dump may refer to a blob that
-// has become garbage since.
+// checkFence returns nil once garbage collection may delete blobs. It waits for a fleet backup in
+// progress, because the backup's database dump may refer to a blob that has since become garbage.
 func (c *collection) checkFence(ctx context.Context) error {
 	for {
 		if err := c.scope.Check(); err != nil {
@@ -55,8 +55,8 @@ func (c *collection) checkFence(ctx context.Context) error {
 	}
 }
 
-// askFence runs statements with the collection's generation and epoch as their arguments,
-// and returns an error unless that epoch is still the current one.
+// askFence runs SQL statements with the garbage collection's generation and epoch as arguments. It
+// returns an error if that epoch is no longer current.
 func (c *collection) askFence(ctx context.Context, statements ...string) (backingUp bool, err error) {
 	scope, ok := c.scope.(fenced)
 	if !ok {

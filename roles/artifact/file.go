@@ -50,8 +50,8 @@ func openFile(dir string, owner fsm.ClusterID) *fileStore {
 
 func (s *fileStore) tmp() string { return filepath.Join(s.dir, "tmp") }
 
-// trash returns the trash directory of this part of the store. Run blobs and release blobs have separate ones, because Tidy moves what it finds there back
-// to its own part.
+// trash returns the trash directory for this area of the artifact store. The areas for runs and for
+// releases each have their own, because Tidy moves trashed blobs back into its own area.
 func (s *fileStore) trash() string {
 	if s.area == kept {
 		return filepath.Join(s.dir, string(kept), "trash")
@@ -106,7 +106,7 @@ func (s *fileStore) write(ctx context.Context, f *os.File, r io.Reader, want Wan
 	return Blob{Digest: d, Size: in.size, Modified: info.ModTime()}, nil
 }
 
-// name gives a written file the blob's final name, unless an intact and recent copy already has that name.
+// name hard-links a newly written file to the blob's final path, unless an intact and recent copy is already there.
 func (s *fileStore) name(written string, b Blob) (Blob, error) {
 	path := s.path(b.Digest)
 	if err := s.makeShard(filepath.Dir(path)); err != nil {
@@ -138,7 +138,7 @@ func (s *fileStore) name(written string, b Blob) (Blob, error) {
 	}
 }
 
-// intact describes the copy at path, or returns nil if its content does not match the blob's digest.
+// intact verifies the file at path against b's digest. It returns the file's metadata, or nil if the content does not match.
 func (s *fileStore) intact(path string, b Blob) (*Blob, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -201,7 +201,7 @@ func (s *fileStore) find(ctx context.Context, d Digest) (*os.File, Blob, error) 
 	if errors.Is(err, fs.ErrNotExist) {
 		f, err = s.openTrashed(d)
 	}
-	// Look under the blob's own name again, because it may have been moved back from the trash just before the trash was read.
+	// Try the blob's normal path again. The blob may have been moved back from the trash between the two lookups above.
 	if errors.Is(err, fs.ErrNotExist) {
 		f, err = os.Open(s.path(d))
 	}

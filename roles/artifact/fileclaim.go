@@ -13,8 +13,8 @@ import (
 
 const markerName = "cluster"
 
-// claim checks the file that records which cluster owns the store (the marker), and creates it in an unused store. The marker appears atomically and is
-// never replaced, so if two clusters race for an empty directory, one wins and the other gets an error.
+// claim checks the marker file, which records the cluster that owns the artifact store. If the store is unused, claim creates the
+// marker. Creation is atomic and never overwrites, so if two clusters race for an empty directory, one wins and the other gets an error.
 func (s *fileStore) claim(ctx context.Context) error {
 	err := s.checkMarker()
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -35,8 +35,8 @@ func (s *fileStore) claim(ctx context.Context) error {
 	return s.checkMarker()
 }
 
-// checkMarker returns fs.ErrNotExist if the file that records the store's owner (the marker) is missing. The directories are created only after the marker.
-// If they exist without it, the marker was lost. If both are missing, the file system may not be mounted.
+// checkMarker returns fs.ErrNotExist if the marker file, which records the store's owner, is missing. The store's directories are created
+// after the marker, so directories without a marker mean that the marker was lost. If both are missing, the file system may not be mounted.
 func (s *fileStore) checkMarker() error {
 	b, err := os.ReadFile(filepath.Join(s.dir, markerName))
 	if errors.Is(err, fs.ErrNotExist) {

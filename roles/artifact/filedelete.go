@@ -34,7 +34,7 @@ func (s *fileStore) Delete(ctx context.Context, d Digest, notAfter time.Time) (b
 	return s.discard(d, notAfter)
 }
 
-// discard deletes a copy that looked old enough. It checks again, because a Put may have replaced the copy since.
+// discard deletes a blob file that was found old enough to collect. It rechecks the age, because a concurrent Put may have replaced the file.
 func (s *fileStore) discard(d Digest, notAfter time.Time) (bool, error) {
 	trashed := filepath.Join(s.trash(), d.Hex()+"."+rand.Text())
 	if err := os.Rename(s.path(d), trashed); errors.Is(err, fs.ErrNotExist) {

@@ -19,8 +19,9 @@ const (
 
 func (s *fileStore) spare(name string) string { return filepath.Join(s.dir, "spare", name) }
 
-// makeSpares creates the missing preallocated files for use on a full disk, if there is room. The one named "answer" comes first. If another running copy of
-// the cluster could not write its answer, this one would wrongly conclude that it is the store's only user.
+// makeSpares preallocates the files that the store must be able to write on a full disk, if they are missing and
+// there is room. The file "answer" matters most, so it comes first. Another running copy of the cluster reveals
+// itself by writing that file. Without it, this copy would wrongly conclude that it is the store's only user.
 func (s *fileStore) makeSpares() {
 	for _, name := range []string{"answer", "question", spareClock} {
 		if info, err := os.Stat(s.spare(name)); err == nil && info.Size() >= spareSize {

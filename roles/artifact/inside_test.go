@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// harmless unpacks an archive next to other files, and checks that only dest changed, that every link in it stays in
-// it, and that a refusal leaves nothing.
+// harmless unpacks an archive into parent/dest. It checks that nothing outside that folder changed,
+// that no link points out of it, and that a rejected archive leaves no files.
 func harmless(t require.TestingT, parent string, raw []byte) error {
 	neighbour := filepath.Join(parent, "neighbour")
 	require.NoError(t, os.MkdirAll(neighbour, 0o755))

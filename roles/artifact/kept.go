@@ -29,8 +29,8 @@ type Kept interface {
 	Stat(ctx context.Context, d Digest) (Blob, error)
 }
 
-// KeptIn returns the kept area, which holds the blobs of releases and deployments, of a
-// store that Open returned. It is usable until the store is closed.
+// KeptIn returns the area of s that holds the blobs of releases and deployments. The store must come
+// from Open. The result is usable until the store is closed.
 func KeptIn(s Store) (Kept, error) {
 	k, err := keptArea(s)
 	if err != nil {

@@ -12,18 +12,18 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
-// unneededSQL selects the blobs that nothing needs. It asks a function in the database,
-// so that references in the tables of a newer build count too.
+// unneededSQL selects the unreferenced blobs among $1. It calls forge.kept_blobs, so that it also sees
+// references in tables added by a newer Forgeyard version.
 const unneededSQL = `SELECT decode(substr(digest, length('sha256:') + 1), 'hex')
   FROM (SELECT 'sha256:' || encode(unnest($1::bytea[]), 'hex') EXCEPT SELECT forge.kept_blobs()) unneeded (digest)`
 
-// forgetImagesSQL deletes obsolete rows of pushed images. They no longer protect a blob or grant access to one, so it is harmless if a replaced collector
-// deletes them.
+// forgetImagesSQL deletes obsolete rows about pushed images. It is harmless even if a superseded
+// garbage collector runs it, because those rows no longer protect a blob or grant access to one.
 const forgetImagesSQL = `DELETE FROM forge.image_blobs b WHERE NOT forge.image_blob_needed(b)`
 
-// collectKept collects the garbage among the blobs of releases and deployments (the kept area), and adds to the report. It first marks the files of all
-// releases as needed, once. Each batch of other old blobs is checked against the current rows, except for the releases that were marked. As for any other
-// blob, nothing is deleted unless MayDelete allows it.
+// collectKept deletes the unreferenced blobs in the kept area, which holds releases and deployments, and updates
+// the report. It first marks the files of all releases as needed. It then checks the other old blobs against the
+// database in batches, skipping the releases that it has marked. Nothing is deleted unless MayDelete allows it.
 func (c *collection) collectKept(ctx context.Context) error {
 	if !c.report.DryRun {
 		if err := c.cfg.DB.Batch(ctx, func(b *pgx.Batch) { b.Queue(forgetImagesSQL) }); err != nil {
@@ -46,12 +46,12 @@ func (c *collection) collectKept(ctx context.Context) error {
 	return k.sweepAll(ctx)
 }
 
-// releasePage is how many releases are marked at a time. One release can have a thousand files.
+// releasePage is how many releases the garbage collector reads in one query of its mark phase. One release can have a thousand files.
 const releasePage = 200
 
 const (
-	// Only releases that are more than an hour old count as already scanned, because a new release can commit after the scan has passed its sequence number.
-	// An hour is far longer than a transaction may last.
+	// Treat a release as already scanned only if it is more than an hour old. A newer one may have committed
+	// after the scan passed its sequence number. An hour is far longer than any transaction may last.
 	markedUntilSQL  = `SELECT to_json(coordination.clock() - interval '1 hour') #>> '{}'`
 	skipMarkedSQL   = `SELECT set_config('forgeyard.releases_since', $1, true)`
 	markReleasesSQL = `

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// deploymentsSQL bypasses the triggers. The content of each blob is its name.
+// deploymentsSQL inserts test deployments, with the SQL triggers disabled. Each blob's digest is the hash of its name.
 const deploymentsSQL = `
 SET session_replication_role = replica;
 CREATE FUNCTION pg_temp.of(name text) RETURNS text RETURN 'sha256:' || encode(sha256(name::bytea), 'hex');
@@ -72,7 +72,8 @@ func TestUnusedReleaseBlobsAreCollected(t *testing.T) {
 	})
 }
 
-// beforeCheck is a database that calls a function each time before the collector checks whether a batch of release blobs is still needed.
+// beforeCheck wraps a database with a hook. The hook runs before each query in which the garbage
+// collector checks whether release blobs are still needed.
 type beforeCheck struct {
 	Database
 	do func(*pgx.Batch)
@@ -88,7 +89,7 @@ func (d beforeCheck) Batch(ctx context.Context, queue func(*pgx.Batch)) error {
 
 func TestIncrementalGCKeepsTheBlobsOfNewReleases(t *testing.T) {
 	p, r := newPlane(t), newFileRig(t)
-	release := func(from, to int, age string) { // the content of a release's file is its number
+	release := func(from, to int, age string) { // Each release has one file, whose content is the release's number.
 		_, err := p.super.Exec(t.Context(), `INSERT INTO forge.releases (project, version, ordinal, files, created_by, created_at) OVERRIDING SYSTEM VALUE
 			SELECT 'app', n, n, jsonb_build_array(jsonb_build_object('digest', 'sha256:' || encode(sha256(n::text::bytea), 'hex'))), 'test', now() - $3::interval
 			  FROM generate_series($1::int, $2::int) n`, from, to, age)

@@ -18,8 +18,8 @@ import (
 // recheckTimeout limits how long Stat spends rereading a blob that is noted as damaged, to see whether it has been restored from a backup.
 const recheckTimeout = 10 * time.Second
 
-// unreadable is the prefix of the note for a read that failed with EIO. A network file system also gives EIO for an
-// intact blob.
+// unreadable is the prefix of a blob's damage record if reading the blob failed with EIO. A network
+// file system can return EIO even for an intact blob.
 const unreadable = "unreadable: "
 
 const damagePrefix = "damaged-"
@@ -70,8 +70,8 @@ func (k damageNoting) Stat(ctx context.Context, d Digest) (Blob, error) {
 	rechecking, cancel := context.WithTimeout(ctx, recheckTimeout)
 	defer cancel()
 	err = readThrough(rechecking, k.Store, d)
-	// A blob noted for an I/O error (EIO) counts as damaged only if the error happens again. Otherwise a short
-	// outage would permanently hide an intact blob that is too large to reread in time.
+	// If the blob was marked as damaged after an I/O error (EIO), it stays so only if the error recurs.
+	// Otherwise a short outage would permanently hide an intact blob that is too large to reread in time.
 	timedOut := rechecking.Err() != nil && ctx.Err() == nil && !isDamage(err)
 	if timedOut && bytes.HasPrefix(note, []byte(unreadable)) {
 		err = nil
@@ -84,7 +84,7 @@ func (k damageNoting) Stat(ctx context.Context, d Digest) (Blob, error) {
 
 func (k damageNoting) Put(ctx context.Context, r io.Reader, want Want) (Blob, error) {
 	b, err := k.Store.Put(ctx, r, want)
-	// For a small blob in S3, do not remove the note that marks it as damaged. Stat can always reread such a blob in time, and removes the note then.
+	// Skip clearing the damage record of a small blob in S3. Stat always has time to reread such a blob, and clears the record then.
 	if _, remote := k.Store.(*s3Store); err != nil || remote && b.Size < spoolAbove {
 		return b, err
 	}
@@ -106,7 +106,7 @@ func (r damageReporter) Read(p []byte) (int, error) {
 	n, err := r.ReadCloser.Read(p)
 	if isDamage(err) {
 		if unreported := r.report(err); unreported != nil {
-			// Wrap only the error about the damage, so that the result is not retryable. A retry would not help the reader.
+			// Wrap only the corruption error with %w, so that the combined error is not retryable. Reading the blob again would not help.
 			err = fmt.Errorf("%w (and the damage could not be recorded: %v)", err, unreported)
 		}
 	}

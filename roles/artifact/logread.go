@@ -68,7 +68,7 @@ func (l *Logs) Read(ctx context.Context, lease string, from int64, fn func(start
 	}
 }
 
-// fetchInOrder calls the callback "deliver" with the result of each chunk as soon as it and those before it have arrived, until that function fails.
+// fetchInOrder passes each chunk's result to the deliver callback, in order and as early as possible. It stops when the callback fails.
 func (l *Logs) fetchInOrder(ctx context.Context, chunks []chunk, deliver func(chunk, []byte, error) error) error {
 	mayStart := func(awaited, i int) bool {
 		return i-awaited < aheadChunks && chunks[i].start-chunks[awaited].start < aheadBytes && (awaited > 0 || i < aheadAtFirst)

@@ -20,7 +20,7 @@ const (
 	maxLog   = math.MaxInt64 - MaxChunk
 )
 
-// Database is what logs and collection need of roles/store.
+// Database is the part of roles/store that log storage and garbage collection use.
 type Database interface {
 	// Batch runs the statements that the callback "fill" queues, as one transaction; see store.Store.
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
@@ -70,9 +70,9 @@ func (e *GapError) Unwrap() error {
 	return ErrGap.Because("bytes before this chunk are missing: the log ends at %d", e.End)
 }
 
-// Append stores raw at the given offset and returns the log's end, where the next chunk must start. Bytes that are
-// already stored are skipped, so it is safe to repeat an Append, as the caller should after a Retryable error. If bytes
-// before the chunk are missing, it returns a *GapError with the log's end. A finished log does not grow.
+// Append stores a chunk of a log at the given offset, and returns the offset at which the next chunk must start. It
+// skips bytes that are already stored, so it is safe to repeat, and the caller should repeat it after a Retryable error.
+// If bytes before the chunk are missing, it returns a *GapError with the log's end. A finished log does not grow.
 func (l *Logs) Append(ctx context.Context, at Place, raw []byte) (end int64, err error) {
 	if len(raw) == 0 || len(raw) > MaxChunk || at.Start < 0 || at.Start > maxLog {
 		return 0, ErrChunk.Because("invalid log chunk of %d bytes at offset %d; the size limit is %d bytes", len(raw), at.Start, MaxChunk)

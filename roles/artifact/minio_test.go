@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/miniotest"
 )
 
-// ages makes objects older by changing the times in the server's answers, because its clock cannot be set.
+// ages makes stored objects look older by rewriting the timestamps in the server's responses, because the server's clock cannot be set.
 type ages struct {
 	mu sync.Mutex
 	of map[string]time.Duration // the extra age of each object, by key

@@ -101,7 +101,7 @@ func open(rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 	return nil, ErrURL.Because("the artifact store's URL must be file:///directory or s3://bucket")
 }
 
-// admission checks before each call that the store belongs to this cluster, until one check has succeeded.
+// admission verifies that the artifact store belongs to this cluster. It repeats the check before each call until the check has succeeded once.
 type admission struct {
 	check func(context.Context) error
 	mu    sync.Mutex

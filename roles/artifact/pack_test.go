@@ -20,8 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact/internal/tarball"
 )
 
-// tree makes files from "path": "content"; a path that ends with a slash is a
-// directory, a content that starts with "->" a link, one with "#!" executable.
+// tree creates files from a map of path to content. A path that ends with a slash becomes a directory.
+// Content that starts with "->" makes a link, and content that starts with "#!" makes an executable.
 func tree(t require.TestingT, root string, made map[string]string) {
 	for name, text := range made {
 		path := filepath.Join(root, name)
@@ -40,7 +40,7 @@ func tree(t require.TestingT, root string, made map[string]string) {
 	}
 }
 
-// readTree is the inverse of tree.
+// readTree reads a directory into a map keyed by relative path, in the format that the helper tree accepts.
 func readTree(t require.TestingT, root string) map[string]string {
 	got := map[string]string{}
 	require.NoError(t, filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {

@@ -67,7 +67,7 @@ func (p *plane) fenced(sql string, args ...any) {
 	require.NoError(p, p.super.SendBatch(p.Context(), b).Close())
 }
 
-// run makes a run with one leased job; source may be nil. It returns the lease.
+// run inserts a run with one leased job, and returns the lease's id. The source archive's digest may be nil.
 func (p *plane) run(source *Digest) string {
 	p.Helper()
 	n := p.made.Add(1)

@@ -40,12 +40,12 @@ func TestMain(m *testing.M) {
 
 const soon = 30 * time.Second
 
-// rig is a store whose surroundings a test controls.
+// rig is a Store with test hooks to age and corrupt its contents.
 type rig struct {
 	Store
 	url  string
 	own  fsm.ClusterID
-	pass func(time.Duration) // ages everything that is stored
+	pass func(time.Duration) // simulates the passing of time by making all stored objects older
 	rot  func(Digest)        // flips a bit of a stored blob
 
 	distant bool // distant is set if requests are slow or limited.
@@ -65,7 +65,7 @@ func testCredentials() (Credentials, error) {
 	return Credentials{AccessKey: miniotest.AccessKey, SecretKey: secret}, nil
 }
 
-// eachStore runs a test of the contract against the file store, and the S3 store on a fake and on a real server.
+// eachStore runs a test against three stores: the file store, the S3 store with a fake server, and the S3 store with a real server.
 func eachStore(t *testing.T, test func(*testing.T, *rig)) {
 	t.Run("file", func(t *testing.T) { test(t, newFileRig(t)) })
 	t.Run("s3", func(t *testing.T) { test(t, newS3Rig(t).rig) })
@@ -256,7 +256,7 @@ func ctxDone() context.Context {
 	return ctx
 }
 
-// ctxOf is the context of a test or of one check of a property.
+// ctxOf returns t's context, or context.Background if t has none.
 func ctxOf(t require.TestingT) context.Context {
 	if c, ok := t.(interface{ Context() context.Context }); ok {
 		return c.Context()

@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// Routes returns GET /v1/gc, which any daemon answers for the fleet, and POST /v1/gc, which collects on this daemon and
-// answers when it is done.
+// Routes returns the garbage collection routes. Any daemon answers GET /v1/gc for the whole fleet.
+// POST /v1/gc runs a collection on this daemon, and responds when it is done.
 func (c *Collector) Routes() []access.Route {
 	return []access.Route{
 		{
@@ -41,7 +41,7 @@ func (c *Collector) serveLast(w http.ResponseWriter, r *http.Request) {
 	access.WriteJSON(w, http.StatusOK, d)
 }
 
-// Last returns the fleet's last completed collection, other than dry runs, and what retention has done so far.
+// Last returns the last completed garbage collection of the artifact store, ignoring dry runs. The result also reports the progress of retention.
 func (c *Collector) Last(ctx context.Context) (Collection, error) {
 	d := Collection{APIVersion: "forgeyard.dev/v1", Kind: "Collection"}
 	var report []byte
@@ -82,7 +82,7 @@ func (c *Collector) serveCollect(w http.ResponseWriter, r *http.Request) {
 	access.WriteJSON(w, http.StatusOK, Collection{APIVersion: "forgeyard.dev/v1", Kind: "Collection", Node: c.cfg.Node, Last: &report})
 }
 
-// note stores the report of a finished collection, so that every daemon can show it.
+// note stores the report of a finished garbage collection in the database, so that every daemon can show it.
 func (c *Collector) note(ctx context.Context, r Report) error {
 	text, err := json.Marshal(r)
 	if err != nil {

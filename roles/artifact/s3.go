@@ -60,8 +60,8 @@ func (s *s3Store) parseKey(key string) (Digest, bool) {
 	return d, err == nil
 }
 
-// attempts limits how often a read looks for a copy of a blob. It may need several tries, because the
-// copy that it has found can be a duplicate that is deleted before it is opened.
+// attempts limits how often a read looks for a copy of a blob. Retries are needed because a duplicate
+// copy may be deleted between being found and being opened.
 const attempts = 3
 
 // Get implements Store.
@@ -81,7 +81,8 @@ func (s *s3Store) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, erro
 	return nil, 0, ErrMissing.Because("the artifact store has no blob %s", d)
 }
 
-// openCopy returns a reader that verifies the copy, or the library's error.
+// openCopy opens a stored copy of a blob, and returns a reader that verifies its content. If opening
+// fails, it returns the S3 client's error unchanged.
 func (s *s3Store) openCopy(ctx context.Context, c copyOf) (io.ReadCloser, error) {
 	body, _, _, err := s.client.GetObject(ctx, s.bucket, c.key, minio.GetObjectOptions{})
 	if err != nil {

@@ -14,8 +14,7 @@ import (
 const (
 	// probeName is the object that Health writes. Forgeyard versions before 0.9.0 write it to read the server's time.
 	probeName = "clock"
-	// probeEvery is how long after a successful write Health skips its own write, because writes are the expensive
-	// requests.
+	// probeEvery is how long Health skips its test write after any successful write. Writes are the most expensive S3 requests.
 	probeEvery = 30 * time.Minute
 )
 
@@ -35,8 +34,8 @@ func (s *s3Store) Health(ctx context.Context) error {
 	return nil
 }
 
-// TryBucket makes each kind of request that a store needs at an s3 URL, on one object that it removes again. It neither reads nor writes the object that
-// records the store's owner. For a directory it checks only the URL.
+// TryBucket tests an s3 URL by sending each kind of request that the artifact store needs. It uses a temporary
+// object, and does not touch the object that records the store's owner. For a directory it only validates the URL.
 func TryBucket(ctx context.Context, rawURL string, opts Options) error {
 	opened, err := open(rawURL, fsm.ClusterID{}, opts.withDefaults())
 	if err != nil {

@@ -72,8 +72,8 @@ func chooseCredentials(opts Options, endpoint, region string) *credentials.Crede
 	return s3client.Credentials(endpoint, region)
 }
 
-// claim checks the object that records which cluster owns the store (the marker), and creates it if the prefix is unused. The write is conditional, so if
-// two clusters race for an empty prefix, one wins and the other gets an error.
+// claim checks the marker object, which records the cluster that owns the artifact store. If the bucket prefix is unused,
+// it creates the marker. The write is conditional, so if two clusters race, one wins and the other gets an error.
 func (s *s3Store) claim(ctx context.Context) error {
 	err := s.checkMarker(ctx)
 	if !errors.Is(err, errMarkerless) {
@@ -95,12 +95,12 @@ func (s *s3Store) claim(ctx context.Context) error {
 	return explainS3(written)
 }
 
-// markerSettles is how long a cluster waits after writing its ownership marker to a bucket
-// without conditional writes, to see whether another cluster overwrites it.
+// markerSettles is how long a cluster waits after writing its ownership marker, to see whether another
+// cluster overwrites it. The wait is needed only for buckets without conditional writes.
 const markerSettles = 2 * time.Second
 
-// writeMarker records this cluster as the store's owner, unless an owner is already recorded. On a bucket without conditional writes, the later of two
-// racing clusters wins. The other learns that from reading the marker after a pause, or else at its next health check.
+// writeMarker records this cluster as the artifact store's owner, unless it already has one. If two clusters race on a bucket without
+// conditional writes, the later write wins. The loser finds out when it rereads the marker after a pause, or at its next health check.
 func (s *s3Store) writeMarker(ctx context.Context) error {
 	text, opts := []byte(s.owner.String()+"\n"), s3http.PutOptions()
 	opts.SetMatchETagExcept("*")
@@ -119,8 +119,8 @@ func (s *s3Store) writeMarker(ctx context.Context) error {
 	return backoff.Sleep(ctx, markerSettles)
 }
 
-// errMarkerless tells the method "claim" that no owner is recorded under the prefix. Other callers see ErrUnavailable, because a store that has lost its
-// marker may be in the middle of a restore.
+// errMarkerless means that the S3 prefix has no ownership marker. It is checked only while claiming the artifact store.
+// Other callers see ErrUnavailable, because an artifact store without its marker may be in the middle of a restore.
 var errMarkerless = errors.New("the marker object that records which cluster owns the artifact store is missing")
 
 func (s *s3Store) checkMarker(ctx context.Context) error {

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Scope is a cluster-wide lock that a collection holds; see exclusive.Operation.
+// Scope is the cluster-wide lock that garbage collection holds. See exclusive.Operation.
 type Scope interface {
 	Check() error                   // returns nil while the lock is still held, so that the next step may be taken
 	Complete(context.Context) error // releases the lock; called once, at the end
@@ -21,9 +21,9 @@ type Scope interface {
 // Begin acquires the cluster-wide lock for garbage collection.
 type Begin func(context.Context) (Scope, error)
 
-// Exclusively returns a Begin that acquires GlobalGcCoordination. It takes over an abandoned collection at once, because each
-// deletion was correct by itself and there is nothing to inspect or undo. It also reuses a lock that this process still holds
-// after a failed Complete or Begin. Otherwise no process could collect until this one exits.
+// Exclusively returns a Begin function that acquires the cluster-wide GlobalGcCoordination lock. It takes over an abandoned
+// garbage collection at once, because each deletion is valid by itself and nothing needs undoing. It also reuses the lock if
+// this process still holds it after a failed Complete or Begin. Otherwise no process could collect garbage until this one exits.
 func Exclusively(ops *exclusive.Operations, view func() cluster.View) Begin {
 	turn := make(chan struct{}, 1) // allows one collection at a time in this process
 	return func(ctx context.Context) (Scope, error) {
@@ -57,7 +57,8 @@ func take(ctx context.Context, ops *exclusive.Operations, view func() cluster.Vi
 	return op, op.Inspect(ctx, nothing)
 }
 
-// taken is an acquired lock. Completing it lets this process's next collection start, even if the cluster-wide lock could not be released.
+// taken is the acquired garbage collection lock. Completing it lets this process start its next
+// collection, even if releasing the cluster-wide lock fails.
 type taken struct {
 	*exclusive.Operation
 	generation fsm.Generation

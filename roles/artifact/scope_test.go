@@ -49,7 +49,7 @@ func TestAbandonedGarbageCollectionLockIsTakenOver(t *testing.T) {
 	require.NoError(t, held.Complete(t.Context()))
 }
 
-// unreachable is an engine that cannot propose while down.
+// unreachable is a cluster backend whose proposals fail while its field down is true.
 type unreachable struct {
 	*local.Backend
 	down bool

@@ -23,7 +23,8 @@ type Site interface {
 	// MayClaim is called before this cluster takes ownership of a store that has no owner. If it returns an error, the call to the store fails with that
 	// error.
 	MayClaim(ctx context.Context) error
-	// MayDelete returns nil if no other running copy of the cluster uses the store, so that this copy's database alone decides which blobs are needed.
+	// MayDelete returns nil if no other running copy of the cluster uses the artifact store. Only then
+	// does this cluster's database know all the blobs that are needed.
 	MayDelete(ctx context.Context) error
 }
 
@@ -44,12 +45,12 @@ func mayClaim(ctx context.Context, site Site) error {
 	return site.MayClaim(ctx)
 }
 
-// Notes are small named files in a store, through which running copies of a cluster (sites) leave messages for each other.
+// Notes are small named files in the artifact store. Running copies of a cluster (sites) use them to leave messages for each other.
 type Notes interface {
-	// ReadNote returns nil when there is no such note.
+	// ReadNote reads a note, which is a small named file in the artifact store. It returns nil if the note does not exist.
 	ReadNote(ctx context.Context, name string) ([]byte, error)
-	// WriteNote replaces a note in one step, durably. On a full disk the notes "question" and "answer" are still written, but
-	// not in one step, and with trailing spaces.
+	// WriteNote atomically and durably replaces a note, which is a small named file in the artifact store. The notes
+	// "question" and "answer" can be written even on a full disk, but then not atomically, and padded with spaces.
 	WriteNote(ctx context.Context, name string, text []byte) error
 	RemoveNote(ctx context.Context, name string) error
 }
@@ -60,7 +61,7 @@ type builtin interface {
 	usedBy() Site
 }
 
-// NotesIn returns the notes of a store that Open returned.
+// NotesIn returns the Notes interface of s. It fails unless s was created by Open.
 func NotesIn(s Store) (Notes, error) {
 	if b, ok := s.(builtin); ok {
 		return b, nil

@@ -17,17 +17,16 @@ type Source struct {
 	Contents Contents
 }
 
-// Sources stores the trees that clients and agents upload: what a run starts
-// from, and what jobs leave as outputs.
+// Sources stores the directory trees that clients and agents upload: the source code of runs, and the outputs of jobs.
 type Sources struct {
 	Store  Store
 	Limits Limits // the limits of the unpacked tree
 	Size   int64  // the maximum stored size in bytes; defaults to 1 GiB
 }
 
-// Put stores an archive that PackZstd wrote. An archive that UnpackZstd would refuse is refused with the same error, and is not stored. The parameter "want"
-// is the expected digest, and may be zero. Within the duration Fresh after Put returns, the caller must commit a row that references the digest, or the blob
-// may be collected.
+// Put stores an archive written by PackZstd. If UnpackZstd would reject the archive, Put returns the same
+// error and stores nothing. The parameter "want" is the expected digest, and may be zero. The caller must
+// then commit a row that references the digest before [Fresh] elapses, or the blob may be garbage collected.
 func (s Sources) Put(ctx context.Context, r io.Reader, want Digest) (Source, error) {
 	limit := s.Size
 	if limit <= 0 {

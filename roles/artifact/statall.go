@@ -18,8 +18,8 @@ import (
 const (
 	// listingPage is the number of keys in one answer of a listing.
 	listingPage = 1000
-	// worthAPage is how many of the wanted blobs one page of a listing must cover for the
-	// listing to be faster than concurrent requests for each blob.
+	// worthAPage is the break-even point for listing a bucket. If a page of the listing covers this many
+	// wanted blobs, it is faster than one concurrent request per blob.
 	worthAPage = 2 * parallel.Requests
 )
 
@@ -72,8 +72,8 @@ func statEach(ctx context.Context, k Kept, digests []Digest, found map[Digest]Bl
 	})
 }
 
-// scan looks for sorted digests in one listing of the store's area. If the store is so large that a page holds mostly other
-// blobs, scan stops after that page, and returns the digests that the listing has not reached.
+// scan looks up the wanted digests, which must be sorted, in one listing of the bucket's blobs. It stops early after a page
+// that holds mostly other blobs, which happens in a large store. The digests that it has not reached are returned as unsettled.
 func (s *s3Store) scan(ctx context.Context, wanted []Digest) (found map[Digest]Blob, unsettled []Digest, err error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return nil, nil, err

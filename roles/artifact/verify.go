@@ -54,7 +54,8 @@ type sourceError struct{ err error }
 func (e *sourceError) Error() string { return e.err.Error() }
 func (e *sourceError) Unwrap() error { return e.err }
 
-// unmark tells an error from reading a Put's input apart from an error of the file system that is being written.
+// unmark returns the error for a failed Put. An error from reading the input is unwrapped from its
+// sourceError. Any other is explained as a file system error.
 func unmark(err error) error {
 	var source *sourceError
 	if errors.As(err, &source) {

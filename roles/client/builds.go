@@ -39,7 +39,7 @@ func (c *Client) NotifyRepository(ctx context.Context, name string) (source.Meta
 	return post[source.Meta](ctx, c, below("repository-hooks", name), "", noFields{})
 }
 
-// BuildFilter selects builds. Its zero fields select all.
+// BuildFilter selects builds. A zero field matches every build.
 type BuildFilter struct {
 	Repository string
 	Ref        string // a branch, a tag, pull/N or a full ref
@@ -71,7 +71,7 @@ func (c *Client) BuildChanges(ctx context.Context, id, since string) (source.Cha
 	return get[source.Changes](ctx, c, v1("builds", id, "changes"), query("since", since))
 }
 
-// WhyRef says what has become of the last push to a ref. The parameter commit, unless it is "", is the commit to which the caller expects the ref to point.
+// WhyRef explains what happened to the last push to a ref. If a commit is given, the caller expects the ref to point to it.
 func (c *Client) WhyRef(ctx context.Context, repository, ref, commit string) (source.Explanation, error) {
 	return get[source.Explanation](ctx, c, v1("refs", "why"), query("repository", repository, "ref", ref, "commit", commit))
 }

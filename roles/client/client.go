@@ -38,7 +38,7 @@ const (
 // DefaultEndpoint is where a daemon with default settings listens.
 const DefaultEndpoint = "http://127.0.0.1:7480"
 
-// The codes of failed calls.
+// These are the error codes of failed calls.
 const (
 	CodeUnreachable = "FY-CLI-002" // no endpoint answered
 	CodeLost        = "FY-CLI-003" // the request was sent, its answer was not received
@@ -80,7 +80,7 @@ func (c *Client) Others() (others []*Client) {
 	return others
 }
 
-// Prefer makes the next call start at the endpoint of other, which must be one of the clients that Others returned.
+// Prefer makes c try the given client's endpoint first in its next call. The argument must be one of the clients that c.Others returned.
 func (c *Client) Prefer(other *Client) {
 	c.answered(other.endpoints[0])
 	other.endpoints[0].insist()
@@ -109,9 +109,8 @@ func (e *endpoint) lookUp(ctx context.Context) {
 // New returns a client without credentials. See NewSecured.
 func New(endpoints []string) (*Client, error) { return NewSecured(endpoints, Security{}) }
 
-// NewSecured makes a client for endpoints such as "http://127.0.0.1:7480",
-// "https://10.0.0.11:7480", "127.0.0.1:7480" (https when an authority is given)
-// or "unix:///run/forgeyard/admin.sock", tried in this order.
+// NewSecured returns a client that tries the given endpoints in order. An endpoint looks like "http://127.0.0.1:7480",
+// "https://10.0.0.11:7480", "unix:///run/forgeyard/admin.sock" or "127.0.0.1:7480". The last form uses https if a CA is given.
 func NewSecured(endpoints []string, s Security) (*Client, error) {
 	c, dialer := &Client{}, &net.Dialer{Timeout: DialTimeout}
 	if len(endpoints) == 1 {
@@ -230,16 +229,15 @@ func (c *Client) Get(ctx context.Context, path string, query url.Values, out any
 	})
 }
 
-// Post sends the value in as JSON, and decodes the response into out. Without an idempotency key, it tries the next endpoint only if the
-// request certainly had no effect; otherwise the error has Problem.OutcomeUnknown. With a key, a retry is harmless, so
-// it also tries the next endpoint after an unknown outcome. If there are several endpoints, a request without a key is
-// sent only to one that has just answered a probe.
+// Post sends `in` as JSON, and decodes the response into `out`. With an idempotency key, a retry is harmless, so Post tries the next
+// endpoint even after an unknown outcome. Without a key, it does so only if the request certainly had no effect; otherwise the error has
+// Problem.OutcomeUnknown set. If there are several endpoints, a request without a key goes only to one that has just answered a probe.
 func (c *Client) Post(ctx context.Context, path, key string, in, out any) error {
 	return c.postTo(ctx, path, key, key != "", in, out)
 }
 
-// postTo sends the value in as JSON, and decodes the response into out. If repeatable is true, the request is safe to send twice, so it goes to the next
-// endpoint even after an unknown outcome.
+// postTo posts `in` as JSON, and decodes the response into `out`. Set repeatable if the request is safe
+// to send twice. It is then retried at the next endpoint even if the first attempt's outcome is unknown.
 func (c *Client) postTo(ctx context.Context, path, key string, repeatable bool, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -260,8 +258,8 @@ func (c *Client) postTo(ctx context.Context, path, key string, repeatable bool, 
 	})
 }
 
-// probe returns an error if the endpoint is down or hangs. The kernel accepts a request for a process that hangs, and
-// the process may carry the request out much later, so a change that was sent there cannot go to another endpoint.
+// probe returns an error if the endpoint is down or hangs. It is needed before sending a change, because a hung daemon's
+// kernel still accepts the request. The daemon could apply it much later, so the client could not safely retry it elsewhere.
 func (e *endpoint) probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
 	defer cancel()
@@ -286,9 +284,9 @@ type request struct {
 	size              int64
 }
 
-// each tries the endpoints in turn, starting with the one that answered last, and moves on while they are unreachable or unavailable. After an unknown outcome
-// it moves on only if the request is repeatable, that is, safe to send twice. A daemon that is unusually slow ("sick") declines the request, and is asked again
-// after all the others. If all fail, the returned error is an unknown outcome if there was one, or else the first HTTP error, or else a connection error.
+// each tries the endpoints in turn, starting with the one that answered last. It moves on if an endpoint is unreachable or unavailable.
+// After an unknown outcome, it moves on only if the request is safe to send twice. A sick daemon that declines the request is tried again
+// after all the others. If all fail, the error is chosen in this order: an unknown outcome, the first HTTP error, a connection error.
 func (c *Client) each(ctx context.Context, repeatable bool, call func(context.Context, *endpoint) error) error {
 	var answered, lost *Error
 	var unreached []string

@@ -132,7 +132,7 @@ func (c *Client) ExportSnapshot(ctx context.Context) (cluster.SnapshotExport, er
 	return best, err
 }
 
-// supersedes reports whether e is a better export of the same cluster than old.
+// supersedes reports whether e is an export of the same cluster as old, and is either current or newer than old.
 func supersedes(e, old cluster.SnapshotExport) bool {
 	newer := cmp.Or(cmp.Compare(e.Generation, old.Generation), cmp.Compare(e.Index, old.Index)) > 0
 	return e.ClusterID == old.ClusterID && (e.Current || newer)

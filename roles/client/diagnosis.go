@@ -40,12 +40,12 @@ func (c *Client) OpenAPI(ctx context.Context) (json.RawMessage, error) {
 	return get[json.RawMessage](ctx, c, v1("openapi.json"), nil)
 }
 
-// Version returns a daemon's build.
+// Version returns a daemon's Forgeyard version.
 func (c *Client) Version(ctx context.Context) (cluster.Version, error) {
 	return get[cluster.Version](ctx, c, v1("version"), nil)
 }
 
-// Versions returns the Forgeyard build of each member, and which builds may run together.
+// Versions returns the Forgeyard version of each member, and which versions may run together.
 func (c *Client) Versions(ctx context.Context) (cluster.Versions, error) {
 	return get[cluster.Versions](ctx, c, v1("cluster", "versions"), nil)
 }
@@ -65,7 +65,8 @@ func (c *Client) Roles(ctx context.Context) (health.RoleList, error) {
 	return get[health.RoleList](ctx, c, v1("cluster", "roles"), nil)
 }
 
-// Actors returns a daemon's actors below a path, or all for "", down to a depth. A negative depth has no limit.
+// Actors returns a daemon's actors below the given path, down to the given depth. An empty path
+// selects all actors, and a negative depth means no limit.
 func (c *Client) Actors(ctx context.Context, path string, depth int) (cluster.Forest, error) {
 	q := query("path", path)
 	if depth >= 0 {

@@ -30,7 +30,8 @@ type Log struct {
 	Run, Job string
 	Attempt  int   // 0 selects the newest attempt, and CopyLog then sets its number here
 	Offset   int64 // the position from which to read; it advances as the log is read
-	Follow   bool  // wait for the attempt to begin and for its log to end; its result may be recorded later
+	// Follow makes the read wait for the attempt to start, and continue until the log ends. The attempt's result may be recorded only after that.
+	Follow bool
 	// Short is set by CopyLog when the attempt is over but its agent has not delivered all of the log.
 	Short bool
 }
@@ -64,7 +65,7 @@ func (l *Log) read(w io.Writer, resp *http.Response, r io.Reader) error {
 	case at != strconv.FormatInt(l.Offset, 10):
 		return fmt.Errorf("the log of %s was requested from byte %d, but starts at byte %.20s", l.Job, l.Offset, strings.Trim(strconv.Quote(at), `"`))
 	}
-	if l.Attempt == 0 { // the next daemon must continue with the same attempt, also when there is a newer one by then
+	if l.Attempt == 0 { // Pin the attempt, so that after a reconnect the next daemon continues the same log even if a newer attempt exists.
 		l.Attempt, _ = strconv.Atoi(resp.Header.Get(runner.LogAttemptHeader))
 	}
 	n, err := io.Copy(w, r)

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/net/http/httpproxy"
 )
 
-// useProxy makes tr tunnel through the environment's proxy, unless the endpoint is on loopback or in NO_PROXY.
+// useProxy makes tr tunnel through the HTTP proxy that the environment variables name, unless the endpoint is on loopback or in NO_PROXY.
 func useProxy(tr *http.Transport, endpoint *url.URL) error {
 	if endpoint.Scheme != "https" {
 		return nil

@@ -18,7 +18,8 @@ func (c *Client) UploadReleaseFile(ctx context.Context, digest artifact.Digest, 
 	return upload[release.Upload](ctx, c, v1("release-files")+"?digest="+digest.String(), header, file)
 }
 
-// UploadLayer stores one blob of a container image for CreateRelease. Unlike UploadReleaseFile, it lets CreateRelease verify the image sooner.
+// UploadLayer stores one blob of a container image for CreateRelease. It is like UploadReleaseFile,
+// but marks the blob as a layer, so that CreateRelease can verify the image sooner.
 func (c *Client) UploadLayer(ctx context.Context, digest artifact.Digest, blob Content) (release.Upload, error) {
 	header := http.Header{"Content-Type": {octetStream}, "Expect": {"100-continue"}}
 	return upload[release.Upload](ctx, c, v1("release-files")+"?layer=true&digest="+digest.String(), header, blob)
@@ -38,7 +39,8 @@ func (c *Client) PlanShipment(ctx context.Context, environment, channel, commit 
 	return get[release.ShipmentPlan](ctx, c, below("shipments", environment), query("channel", channel, "commit", commit))
 }
 
-// DownloadCLI writes the program of the daemon that answered last to w. It fails unless that daemon has the given architecture.
+// DownloadCLI downloads the forgeyard binary from the daemon that answered last, and writes it to w.
+// It fails unless that daemon has the given architecture.
 func (c *Client) DownloadCLI(ctx context.Context, architecture string, w io.Writer) error {
 	_, err := Stream{
 		Quiet:   uploadPause,
@@ -73,13 +75,13 @@ func (c *Client) PruneReleases(ctx context.Context, in release.PruneRequest) (re
 	return postOnce[release.Deletion](ctx, c, v1("releases", "prune"), in)
 }
 
-// PruneReleasesAfter is like PruneReleases, but deletes only one batch of releases. The parameter after is "" at first, and then the Next of the previous
-// answer.
+// PruneReleasesAfter is like PruneReleases, but deletes only one batch of releases. For "after", pass
+// "" at first, and then the previous response's Next.
 func (c *Client) PruneReleasesAfter(ctx context.Context, in release.PruneRequest, after string) (release.Deletion, error) {
 	return postOnce[release.Deletion](ctx, c, v1("releases", "prune")+"?after="+url.QueryEscape(after), in)
 }
 
-// Channels lists the publishers, and the channels of a project, or of all for "".
+// Channels lists the publishers and a project's channels. If the project is "", it lists the channels of all projects.
 func (c *Client) Channels(ctx context.Context, project string) (release.ChannelList, error) {
 	return get[release.ChannelList](ctx, c, v1("channels"), query("project", project))
 }
@@ -124,7 +126,7 @@ func (c *Client) CancelPromotion(ctx context.Context, id string) (release.Promot
 	return post[release.Promotion](ctx, c, v1("promotions", id, "cancel"), "", noFields{})
 }
 
-// AbandonPromotion fails a promotion that is stuck.
+// AbandonPromotion marks a stuck promotion as failed.
 func (c *Client) AbandonPromotion(ctx context.Context, id string) (release.Promotion, error) {
 	return post[release.Promotion](ctx, c, v1("promotions", id, "abandon"), "", noFields{})
 }

@@ -55,7 +55,7 @@ func (c *Client) Outputs(ctx context.Context, run string) (runner.ArtifactListDo
 	return get[runner.ArtifactListDocument](ctx, c, v1("runs", run, "artifacts"), nil)
 }
 
-// UploadSource stores a source tree, a tar in zstd with this digest, for RunSpec.Source.
+// UploadSource uploads a source tree for use in RunSpec.Source. The content must be a zstd-compressed tar archive with the given digest.
 func (c *Client) UploadSource(ctx context.Context, digest artifact.Digest, archive Content) (runner.SourceDocument, error) {
 	return upload[runner.SourceDocument](ctx, c, v1("sources"), http.Header{
 		"Content-Type":   {"application/x-tar+zstd"},

@@ -13,7 +13,7 @@ func (c *Client) Secrets(ctx context.Context, of secret.Scope) (secret.List, err
 	return get[secret.List](ctx, c, v1("secrets"), query("repository", of.Repository, "environment", of.Environment))
 }
 
-// SetSecrets stores values, all of them or none. A value that is stored already keeps its version.
+// SetSecrets stores several secrets atomically. A secret whose value is unchanged keeps its version.
 func (c *Client) SetSecrets(ctx context.Context, in secret.SetRequest) (secret.Change, error) {
 	for name, value := range in.Values { // validate before encoding, because JSON would silently replace bytes that are not UTF-8
 		if err := secret.CheckValue(name, value); err != nil {
@@ -23,12 +23,12 @@ func (c *Client) SetSecrets(ctx context.Context, in secret.SetRequest) (secret.C
 	return post[secret.Change](ctx, c, v1("secrets"), "", in)
 }
 
-// RemoveSecrets removes secrets, all of them or none.
+// RemoveSecrets removes several secrets atomically.
 func (c *Client) RemoveSecrets(ctx context.Context, in secret.RemoveRequest) (secret.Change, error) {
 	return postOnce[secret.Change](ctx, c, v1("secret-removals"), in)
 }
 
-// RevertSecret stores a secret's previous value as its next version.
+// RevertSecret restores a secret's previous value, which is stored as a new version.
 func (c *Client) RevertSecret(ctx context.Context, in secret.RevertRequest) (secret.Change, error) {
 	return postOnce[secret.Change](ctx, c, v1("secret-reverts"), in)
 }

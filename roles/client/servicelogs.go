@@ -18,7 +18,7 @@ type LogSearch struct {
 	Lines       int // the number of most recent lines from each host; 0 means all
 }
 
-// LogReader reads the pages of one host. After a page whose More is false, further pages follow the newly written lines.
+// LogReader reads a service's log from one host, page by page. Once a page has More set to false, later pages contain newly written lines.
 type LogReader struct {
 	Host string
 
@@ -29,8 +29,8 @@ type LogReader struct {
 	trouble string
 }
 
-// LogReaders returns a reader for each host that has run the environment. A daemon before 0.5.0 lists only ten hosts;
-// the result omitted counts the others, which can be read by name.
+// LogReaders returns a reader for each host that has run the environment. A daemon before 0.5.0 lists
+// only ten hosts. `omitted` is the number of unlisted hosts, whose logs can still be read by host name.
 func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogReader, omitted int, err error) {
 	logs, err := c.SearchServiceLog(ctx, s.Environment, "", s.Query, 1, "")
 	for _, h := range logs.Hosts {
@@ -77,8 +77,8 @@ func (r *LogReader) Next(ctx context.Context) (service.HostLog, error) {
 	return page, nil
 }
 
-// MergeLogs merges the readers' lines by time, and calls the function each for every line, oldest first. It holds one page per host in memory.
-// Pages that have an Error or a Note are passed to the function trouble.
+// MergeLogs merges the readers' lines by time, and calls `each` for every line, oldest first. It holds
+// one page per host in memory. It calls `trouble` for every page that has an Error or a Note.
 func MergeLogs(ctx context.Context, readers []*LogReader, trouble func(service.HostLog), each func(service.LogLine) error) error {
 	hosts := make([]mergedHost, len(readers))
 	failures := make([]error, len(readers))

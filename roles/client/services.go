@@ -26,7 +26,8 @@ func (c *Client) SetEnvironment(ctx context.Context, in service.Settings) (servi
 	return post[service.Environment](ctx, c, v1("environments")+"?replace_backup_first=true", "", in)
 }
 
-// ReplaceEnvironment is like SetEnvironment, but also replaces a newer access rule that hosts kept when the database was restored.
+// ReplaceEnvironment is like SetEnvironment, but also overrides the hosts' own access rule. After a
+// database restore, hosts keep their rule if it is newer than the restored one.
 func (c *Client) ReplaceEnvironment(ctx context.Context, in service.Settings) (service.Environment, error) {
 	return post[service.Environment](ctx, c, v1("environments")+"?replace_access=true&replace_backup_first=true", "", in)
 }
@@ -41,8 +42,8 @@ func (c *Client) BeginEnvironmentMaintenance(ctx context.Context, name string, i
 	return postOnce[service.Environment](ctx, c, below("environments", name)+"/maintenance/on", in)
 }
 
-// AmendEnvironmentMaintenance is like BeginEnvironmentMaintenance, but a maintenance in progress keeps
-// some of its settings. The parameter keep lists those settings by their JSON names.
+// AmendEnvironmentMaintenance is like BeginEnvironmentMaintenance, but preserves some settings if the
+// environment is already in maintenance. The parameter "keep" lists those settings by their JSON names.
 func (c *Client) AmendEnvironmentMaintenance(ctx context.Context, name string, in service.MaintenanceRequest, keep []string) (service.Environment, error) {
 	return postOnce[service.Environment](ctx, c, below("environments", name)+"/maintenance/on?"+query("keep", strings.Join(keep, ",")).Encode(), in)
 }
@@ -81,8 +82,8 @@ func (c *Client) Rollout(ctx context.Context, id string) (service.Rollout, error
 	return get[service.Rollout](ctx, c, v1("rollouts", id), nil)
 }
 
-// AwaitRollout is like Rollout, but the daemon first waits for the rollout to finish and its hosts to switch.
-// It waits for the duration wait, and at most two seconds. A daemon before 0.7.0 answers at once.
+// AwaitRollout is a long-polling version of Rollout. The daemon responds once the rollout has finished and its hosts have
+// switched, or after the given duration, which is capped at two seconds. A daemon older than 0.7.0 responds at once.
 func (c *Client) AwaitRollout(ctx context.Context, id string, wait time.Duration) (service.Rollout, error) {
 	return get[service.Rollout](ctx, c, v1("rollouts", id), query("wait_ms", number(int(wait.Milliseconds()))))
 }
@@ -92,12 +93,12 @@ func (c *Client) AbortRollout(ctx context.Context, id string) (service.Rollout, 
 	return post[service.Rollout](ctx, c, v1("rollouts", id, "abort"), "", noFields{})
 }
 
-// ServiceLogs returns the last lines of a service's output. A host of "" means all, and 0 lines the daemon's default.
+// ServiceLogs returns the last lines of a service's output. An empty host name selects all hosts. A line count of 0 selects the daemon's default.
 func (c *Client) ServiceLogs(ctx context.Context, environment, host string, lines int) (service.Logs, error) {
 	return get[service.Logs](ctx, c, below("environments", environment)+"/logs", query("host", host, "lines", number(lines)))
 }
 
-// Hosts lists the hosts of services.
+// Hosts lists the fleet's hosts, which are the machines that run services.
 func (c *Client) Hosts(ctx context.Context) (service.HostList, error) {
 	return get[service.HostList](ctx, c, v1("hosts"), nil)
 }
@@ -112,13 +113,13 @@ func (c *Client) RemoveHost(ctx context.Context, name string) (service.Host, err
 	return postOnce[service.Host](ctx, c, v1("hosts", name, "remove"), noFields{})
 }
 
-// FollowServiceLog returns the new lines of one host's output. The parameter after is the Next of the previous response.
+// FollowServiceLog returns the new log lines of a service on one host. Pass the field Next of the previous response as the last argument.
 func (c *Client) FollowServiceLog(ctx context.Context, environment, host, after string) (service.Logs, error) {
 	return get[service.Logs](ctx, c, below("environments", environment)+"/logs", query("host", host, "after", after))
 }
 
-// SearchServiceLog returns one page of the last matching lines of one host's log, or of all matching lines if lines is 0.
-// The parameter after is "" for the first page, and then the Next of the previous page. If host is "", it only lists the hosts.
+// SearchServiceLog returns one page of matching lines from a host's log. The "lines" argument limits the search to that many of the last
+// matches; 0 means all. For "after", pass "" at first, and then the previous page's Next. If host is "", the result only lists the hosts.
 func (c *Client) SearchServiceLog(ctx context.Context, environment, host string, q service.LogQuery, lines int, after string) (service.Logs, error) {
 	in := query("paged", "true", "host", host, "lines", strconv.Itoa(lines), "after", after, "grep", q.Grep, "process", q.Process)
 	for name, at := range map[string]time.Time{"since": q.Since, "until": q.Until} {
@@ -152,7 +153,7 @@ func (c *Client) Exec(ctx context.Context, key, environment string, in service.E
 	return post[service.Command](ctx, c, below("environments", environment)+"/exec", key, in)
 }
 
-// Commands lists the runs of a task, newest first. A task of "" means all, and the commands of Exec too.
+// Commands lists the executions of a task, newest first. If task is "", it lists those of all tasks, and also the commands started with Exec.
 func (c *Client) Commands(ctx context.Context, environment, task string, p Page) (service.CommandList, error) {
 	return get[service.CommandList](ctx, c, below("environments", environment)+"/commands", p.query("task", task))
 }
@@ -162,7 +163,8 @@ func (c *Client) Command(ctx context.Context, environment, id string) (service.C
 	return get[service.Command](ctx, c, below("environments", environment+"/commands/"+id), nil)
 }
 
-// CommandOutput waits up to a second for the output of an Exec. The parameter after is 0 at first, and then the Next of the last answer.
+// CommandOutput waits up to a second for the output of an Exec. For the parameter "after", pass 0 in
+// the first call, and then the field Next of the previous response.
 func (c *Client) CommandOutput(ctx context.Context, environment, id string, after int64) (service.CommandOutput, error) {
 	return get[service.CommandOutput](ctx, c, below("environments", environment+"/commands/"+id)+"/output", query("after", number(after)))
 }

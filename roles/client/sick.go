@@ -11,7 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// insistFor is how long the client forbids a sick daemon to decline requests, after all other endpoints have failed or the caller has chosen that daemon.
+// insistFor is how long the client tells a sick daemon to serve its requests anyway. It does so after
+// all other endpoints have failed, or if the caller chose that daemon.
 const insistFor = 30 * time.Second
 
 type alternativeKey struct{}

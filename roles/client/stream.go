@@ -29,8 +29,7 @@ const maxRestarts = 10
 
 // Stream is a response that is resumed over a new connection whenever it is interrupted.
 type Stream struct {
-	// Request says what to ask for. It is called again for each connection, and
-	// so can ask for what has not been read yet.
+	// Request returns the HTTP request's path, query and headers. It is called for each new connection, so it can resume where the last one stopped.
 	Request func() (path string, query url.Values, header http.Header)
 	// Read reads the response of one connection, and returns nil when the stream is complete. After an error from the
 	// reader, or one made by Broken, the stream resumes at the next endpoint. Any other error ends it.
@@ -40,8 +39,8 @@ type Stream struct {
 	Quiet time.Duration
 	// Patience is how long the stream is retried while no daemon can serve it.
 	Patience time.Duration
-	// Restarts means that each connection reads from the beginning, so partial reads do not count as progress. The
-	// stream then fails after maxRestarts interrupted responses.
+	// Restarts is set if every reconnect reads the stream again from the beginning. A partial read is then
+	// not progress, so the stream fails after maxRestarts interrupted responses.
 	Restarts bool
 }
 
@@ -137,7 +136,7 @@ func tooManyRestarts(err error) error {
 	}}
 }
 
-// once reads the stream over one connection. The result progress is true if it read something new, or if a daemon served the stream but had nothing to send.
+// once reads the stream over one connection. It reports progress if it read new data, or if a daemon served the stream but had nothing to send.
 func (s Stream) once(ctx context.Context, e *endpoint) (progress bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -179,7 +178,7 @@ func (s Stream) once(ctx context.Context, e *endpoint) (progress bool, err error
 	return b.read > 0 || errors.Is(context.Cause(ctx), errSilent), err
 }
 
-// body is the part of an answer that comes over one connection.
+// body is the part of a streamed response that arrives over one connection.
 type body struct {
 	io.Reader
 	watch *time.Timer // cancels the connection when it has been silent for too long

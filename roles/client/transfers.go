@@ -18,8 +18,8 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ReadCommandOutput reads a command's output from the position in the parameter after, for up to a second, and passes each chunk to the function use.
-// It returns the next position, which is valid even with an error. A chunk's data is valid only during its call of use.
+// ReadCommandOutput reads a command's output for up to a second, starting at the position in `after`. It passes each chunk to the
+// callback, and the chunk's data is valid only during that call. It returns the next position, which is valid even after an error.
 func (c *Client) ReadCommandOutput(ctx context.Context, environment, id string, after int64, use func(service.Chunk) error) (int64, error) {
 	stream := Stream{
 		Quiet: ReadTimeout,

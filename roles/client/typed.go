@@ -17,10 +17,10 @@ import (
 // Page selects a part of a list.
 type Page struct {
 	Limit int    // the maximum number of rows; 0 selects the daemon's default
-	After string // the Next of the page before; "" for the first
+	After string // the field Next of the previous page; "" for the first page
 }
 
-// query returns the page's query parameters plus pairs, which alternates names and values.
+// query returns the pagination parameters together with the given extra parameters, which are passed as alternating names and values.
 func (p Page) query(pairs ...string) url.Values {
 	return query(append(pairs, "limit", number(p.Limit), "after", p.After)...)
 }

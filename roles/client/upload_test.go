@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// A daemon gets more time to store a large source than a small one, so the source is sent only once. A daemon that
-// hangs is skipped, and one that accepts no bytes is skipped sooner.
+// The timeout for storing a source archive grows with its size, so that a large one is sent only once.
+// The client skips a daemon that hangs, and skips it sooner if it accepts no bytes at all.
 func TestUploadTimeoutGrowsWithTheUploadSize(t *testing.T) {
 	const size = 64 << 20
 	most := uploadPause + access.StoreTime(size)

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
-// The documents of the API.
+// These are the request and response bodies of the API.
 type (
 	TargetDocument  = model.TargetDocument  // POST /v1/deployments, GET /v1/deployments/{id}, abort and rollback
 	ListDocument    = model.ListDocument    // GET /v1/deployments

@@ -157,7 +157,7 @@ func (f faults) once(name string) bool {
 	return os.Rename(f.path("armed ", name), f.path("hit ", name)) == nil
 }
 
-// always reports whether the named fault is turned on, and leaves it on until the test turns it off.
+// always reports whether the named fault is enabled. The fault stays enabled until the test disables it.
 func (f faults) always(name string) bool {
 	_, err := os.Stat(f.path("armed ", name))
 	return err == nil && os.WriteFile(f.path("hit ", name), nil, 0o600) == nil

@@ -56,8 +56,8 @@ func runningImage() bundle.Digest {
 	return digest
 }
 
-// describeProcess adds the fields that a rolling deployment needs to a report. A daemon without a provider
-// (the program that restarts it on a new binary) does not hash its executable.
+// describeProcess fills in the fields of a node's report that a rolling deployment needs. The daemon
+// hashes its executable only if it has a provider, which is the program that restarts it on a new binary.
 func (s *System) describeProcess(ctx context.Context, r *model.Report) {
 	if s.cfg.Settings.Provider == "" {
 		return

@@ -9,8 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/module"
 )
 
-// Module opens the subsystem, filling cfg with the dependencies that the daemon provides. It makes the first
-// attempt to load the live revision, so that this happens before the API starts.
+// Module opens the deployment subsystem, filling cfg with the dependencies that the daemon provides.
+// It tries once to load the live policy modules before the API starts.
 func Module(ctx context.Context, host module.Host, cfg Config) (_ module.Module, _ *System, err error) {
 	cfg.DataDir, cfg.Store, cfg.Coordination, cfg.Scopes = host.DataDir, host.Store, host.Coordination, host.Scopes
 	cfg.Endpoint, cfg.Bus, cfg.Logger, cfg.Now = host.Endpoint, host.Bus, host.Logger, host.Now

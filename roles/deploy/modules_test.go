@@ -28,7 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// withVector packs code as hook.a with a test vector that expects {}.
+// withVector returns a bundle that contains the code as the module "hook.a", with one test vector whose expected output is {}.
 func withVector(t *testing.T, code []byte) []byte {
 	a, err := deploy.ReadArtifact(deploytest.Pack(map[string][]byte{"hook.a": code}))
 	require.NoError(t, err)

@@ -42,7 +42,7 @@ const (
 	neverReady  = "image: unready"
 )
 
-// actOnTrailer makes a test daemon behave as the trailer of its executable specifies.
+// actOnTrailer reads the text that a test has appended to this executable, and makes the daemon behave accordingly, for example by crashing.
 func actOnTrailer(out *daemon.Outside) {
 	self, err := os.Open("/proc/self/exe")
 	if err != nil {
@@ -61,7 +61,7 @@ func actOnTrailer(out *daemon.Outside) {
 	}
 }
 
-// image copies a binary with a trailer, and returns the copy and its hash.
+// image makes a distinct daemon image by appending trailer to a copy of binary. It returns the copy's path and SHA-256.
 func image(t testing.TB, binary, trailer string) (path, digest string) {
 	content, err := os.ReadFile(binary)
 	require.NoError(t, err)
@@ -136,7 +136,8 @@ func (f rollingFleet) armAll(actions ...string) {
 	}
 }
 
-// stoppedAt waits until a coordinator has stored the action and is blocked, and then turns the fault off on the other nodes.
+// stoppedAt waits until an injected fault blocks the coordinator just after it has stored the given
+// action. It disables that fault on the other nodes, and returns the blocked node.
 func (f rollingFleet) stoppedAt(action string) (owner *processes.Node) {
 	f.t.Helper()
 	await(f.t, "the coordinator stores "+action, func() bool {

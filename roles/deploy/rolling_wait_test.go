@@ -20,7 +20,8 @@ import (
 	processes "github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// holdAt starts a rolling deployment of the given file, and returns once the coordinator has stored the action and is blocked.
+// holdAt starts a rolling deployment of the given file. An injected fault blocks the coordinator right
+// after it stores the given action, and holdAt returns at that point.
 func (f rollingFleet) holdAt(action, file string) (owner *processes.Node, target deploy.Target) {
 	owner, _, _ = f.settled()
 	f.faults(owner).arm(f.t, "hold "+action)
@@ -29,7 +30,7 @@ func (f rollingFleet) holdAt(action, file string) (owner *processes.Node, target
 	return owner, f.newest()
 }
 
-// waits requires that the coordinator has chosen to wait, and that deploy status gives the reason.
+// waits asserts that the rolling deployment is waiting, and that `deploy status` shows the given reason.
 func (f rollingFleet) waits(owner *processes.Node, reason string) {
 	f.t.Helper()
 	await(f.t, "the coordinator waits: "+reason, func() bool {
@@ -85,7 +86,7 @@ func (f rollingFleet) leavesAnUnknownStepAlone(t *testing.T, file string) {
 	f.faults(owner).disarm(t, "hold stage")
 	f.waits(owner, "does not know the step")
 	require.Equal(t, []string{"stage", "warm-up"}, actions(f.newest(), target.RollingSteps[0].Name))
-	// The abort cannot restore the node, because this build does not know the step that it is in.
+	// The abort cannot roll the node back, because this Forgeyard version does not know the node's current step.
 	require.Contains(t, f.cli("deploy abort").exited(1), "rollback was not confirmed")
 	require.Contains(t, f.conclude(owner, target, deploy.Failed, "aborted").Cause, "warm-up")
 }

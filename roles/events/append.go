@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Append queues an event in the batch, so that it commits with what it reports. data must encode as a JSON object, or
-// be nil; the subject is stored in it under "subject". After the commit, the caller should call Bus.Notify with the topic Happens.
+// Append adds an event to the batch, so that the event commits together with the change that it reports. data must be nil or encode as
+// a JSON object, to which Append adds the key "subject". After the commit, the caller should call Bus.Notify with the topic Happens.
 func Append[T any](b *pgx.Batch, kind, subject string, data T) {
 	text, err := json.Marshal(data)
 	if err != nil || string(text) == "null" {

@@ -18,9 +18,9 @@ func NewBus() *Bus {
 	return &Bus{subs: map[string][]func(){}, pending: map[string]bool{}, more: make(chan struct{}, 1)}
 }
 
-// Subscribe calls wake after each Notify of the topic, on any daemon of the fleet, and after a disconnection during
-// which one may have been lost. Calls coalesce and come from other goroutines; wake must not block. There is no way to
-// unsubscribe, because subscribers live as long as the daemon.
+// Subscribe registers a callback for a topic. It is called after each Notify of the topic on any daemon, and
+// after a disconnection that may have lost a notification. Calls may be coalesced. They come from other
+// goroutines, and must not block. There is no way to unsubscribe, because subscribers live as long as the daemon.
 func (b *Bus) Subscribe(topic string, wake func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -56,7 +56,7 @@ func privateDatabase(t *testing.T) *pgtest.Database {
 	return &pgtest.Database{Owner: srv.DSN("forgeyard_owner", name), App: srv.DSN("forgeyard_app", name), Super: srv.DSN(postgres.Superuser, name)}
 }
 
-// wasteID rolls a transaction back, as a refused write does, and returns its id.
+// wasteID uses up a transaction ID by rolling a transaction back, as a rejected write does. It returns the ID.
 func (p *plane) wasteID() (xid uint64) {
 	p.Helper()
 	tx, err := p.super.Begin(p.Context())

@@ -24,7 +24,7 @@ const cursorVersion, cursorSize = 1, 1 + 8 + 4 + 8 + 8
 // ErrCursor is returned for a malformed cursor.
 var ErrCursor = errors.New("the cursor is malformed")
 
-// String is the form that clients keep: letters, digits, '-' and '_'.
+// String encodes the cursor for clients, using only letters, digits, '-' and '_'.
 func (c Cursor) String() string {
 	b := make([]byte, 0, cursorSize)
 	b = append(b, cursorVersion)
@@ -54,7 +54,7 @@ func ParseCursor(s string) (Cursor, error) {
 	return c, nil
 }
 
-// before reports whether c lies before o in the same history.
+// before reports whether c precedes o. Both cursors must come from the same history of the database.
 func (c Cursor) before(o Cursor) bool {
 	return c.XID < o.XID || c.XID == o.XID && c.Seq < o.Seq
 }

@@ -30,7 +30,8 @@ func (c deafConn) Read(p []byte) (int, error) {
 	}
 }
 
-// deafSessions opens database sessions. The listening one, which is the first of each pair, can be made to stop receiving without an error.
+// deafSessions opens database sessions in pairs. The first of each pair listens for notifications, and
+// a test can make it silently stop receiving them.
 type deafSessions struct {
 	dsn string
 

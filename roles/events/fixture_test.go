@@ -89,7 +89,7 @@ type database func(ctx context.Context, fill func(*pgx.Batch)) error
 
 func (d database) Batch(ctx context.Context, fill func(*pgx.Batch)) error { return d(ctx, fill) }
 
-// daemon is a hub with its bus behind an HTTP server.
+// daemon is a test HTTP server with an events.Hub and its events.Bus.
 type daemon struct {
 	*httptest.Server
 	hub *events.Hub

@@ -36,8 +36,8 @@ type Hub struct {
 	mu      sync.Mutex
 	clients int
 	ring    []Event // the recent events, oldest first
-	from    Cursor  // the ring holds all events after this cursor, up to the cursor in the field upto
-	upto    Cursor  // the cursor at which the ring ends
+	from    Cursor  // the ring holds all events in the range (from, upto]
+	upto    Cursor  // the cursor at the end of the ring buffer
 	grown   chan struct{}
 }
 
@@ -102,7 +102,7 @@ func (h *Hub) look(ctx context.Context) time.Duration {
 		}
 		h.mu.Lock()
 		switch {
-		case h.upto != after: // The ring was reset meanwhile, so this page does not continue it.
+		case h.upto != after: // The ring buffer was reset during the read, so these events do not follow its last entry.
 			h.mu.Unlock()
 			continue
 		case page.Gap: // The database was restored, or the events were pruned. Each client detects that itself.
@@ -152,8 +152,8 @@ func (h *Hub) follow() (leave func(), ok bool) {
 	}, true
 }
 
-// recent returns what the ring holds after a cursor, and a channel that closes
-// when there is more. ok is false when the ring does not reach back that far.
+// recent returns the events in the ring buffer that follow a cursor, and a channel that is closed when
+// more arrive. The result ok is false if the buffer does not reach back to the cursor.
 func (h *Hub) recent(after Cursor, run string, limit int) (page Page, grown <-chan struct{}, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -185,8 +185,8 @@ func (h *Hub) recent(after Cursor, run string, limit int) (page Page, grown <-ch
 	return page, h.grown, true
 }
 
-// next returns the next events for a client, waiting for them until ctx is done, which is not an error. An empty page
-// without a gap means that the cursor advanced past events that were filtered out.
+// next waits for a client's next events and returns them. If ctx is done first, it returns no error.
+// If the page is empty and reports no gap, the cursor has advanced past events that were filtered out.
 func (h *Hub) next(ctx context.Context, after Cursor, run string, limit int) (Page, error) {
 	for {
 		page, grown, recent := h.recent(after, run, limit)
@@ -196,7 +196,7 @@ func (h *Hub) next(ctx context.Context, after Cursor, run string, limit int) (Pa
 			if page, err = Read(ctx, h.db, after, run, limit); err != nil {
 				return page, err
 			}
-			again = time.After(pendingIn) // the cursor is at about the start of the ring, or soon will be, so poll again shortly
+			again = time.After(pendingIn) // The reader has reached the hub's in-memory events, or soon will, so poll again shortly.
 		}
 		if len(page.Events) > 0 || page.Gap {
 			return page, nil

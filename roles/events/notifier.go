@@ -48,7 +48,7 @@ type Notifier struct {
 	db    Sessions
 	self  string // this process's id, by which it recognizes its own notifications
 	log   *slog.Logger
-	heard atomic.Int64 // when the listening session last proved alive, in nanoseconds since the time in the field born
+	heard atomic.Int64 // when the LISTEN session was last known to be alive, in nanoseconds since Notifier.born
 	born  time.Time
 	probe time.Duration // probeEvery, except in tests
 }
@@ -86,8 +86,8 @@ func (n *Notifier) Run(ctx context.Context) error {
 	return nil
 }
 
-// session listens on one connection and sends on another until either fails or the listening one falls silent. A
-// half-open connection never reports an error.
+// session listens on one connection and sends on another. It returns when either fails, or when the
+// listening connection goes silent, because a half-open connection never reports an error.
 func (n *Notifier) session(ctx context.Context) error {
 	in, err := n.open(ctx)
 	if err != nil {

@@ -32,9 +32,9 @@ type Views interface {
 	Leadership() (cluster.Leadership, bool)
 }
 
-// Projector writes one event for each fact in the cluster's committed view: a leadership, a role's grant or release, a member's state or
-// removal, an exclusive operation, a maintenance state. The event's id is made from the fact, so a fact is emitted once, by whichever leader
-// sees it first. Changes in quick succession can be missed: a grant that was replaced before any leader saw it is not emitted.
+// Projector turns the cluster's committed view into events. It writes one for each leadership, role granted or given up, member
+// state or removal, exclusive operation, and maintenance state. An event's id is derived from what it reports, so only the first
+// leader to see a change emits it. Short-lived states can be missed, such as a grant that was replaced before any leader saw it.
 type Projector struct {
 	views Views
 	db    Database
@@ -78,9 +78,9 @@ func (p *Projector) Run(ctx context.Context) error {
 	}
 }
 
-// projectSQL writes both the fact and its event, or neither if the fact's id already exists. A member can return to an
-// earlier state, so its fact is compared with its last emitted one, and a repeated state gets the view's index ($2) in
-// its id.
+// projectSQL stores facts about the cluster's state, and an event for each. It skips a fact whose id already
+// exists. Facts about members are an exception, because a member can return to an earlier state. Such a fact is
+// compared only with the member's last one. If its id exists, the view's index ($2) is appended to make it unique.
 const projectSQL = `
 WITH fresh AS (
   INSERT INTO coordination.events (id, kind, data)
@@ -93,7 +93,8 @@ WITH fresh AS (
   ON CONFLICT (id) DO NOTHING RETURNING id, kind, data)
 INSERT INTO forge.outbox (kind, data) SELECT kind, data FROM fresh ORDER BY id`
 
-// seenSQL gives all current facts the same seen_at, so that exactly these rows have the table's newest value.
+// seenSQL sets seen_at to the same time in the rows of all facts that are still true. Those rows can
+// then be recognized by having the table's newest seen_at.
 const seenSQL = `UPDATE coordination.events SET seen_at = (SELECT coordination.clock()) WHERE id = ANY ($1)`
 
 // fact is one piece of cluster state, such as a leadership or a grant, that becomes one event.
@@ -101,7 +102,7 @@ type fact struct {
 	ID     string         `json:"id"`
 	Kind   string         `json:"kind"`
 	Data   map[string]any `json:"data"`
-	Member string         `json:"member,omitempty"` // the prefix of the ids of this member's states
+	Member string         `json:"member,omitempty"` // for a fact about a member's state, the ID prefix that all such facts of that member share
 }
 
 func (p *Projector) project(ctx context.Context, v cluster.View) error {
@@ -145,7 +146,7 @@ func (p *Projector) project(ctx context.Context, v cluster.View) error {
 	return nil
 }
 
-// facts lists what a view shows, each under an id that no other fact can have.
+// facts converts a view into cluster events, such as the current leader and role owners. Each has a unique, deterministic id.
 func facts(v cluster.View) []fact {
 	if !v.Initialised() {
 		return nil

@@ -84,8 +84,8 @@ func TestEachClusterFactBecomesExactlyOneEvent(t *testing.T) {
 	require.Equal(t, n, outbox, "one event for each fact")
 }
 
-// A new leader marks all facts of its view as seen at the same instant, so that retention never deletes them. It leaves
-// other facts unchanged.
+// A new leader gives the same last-seen time to all stored facts that are still true in its view, such
+// as role grants, so that retention never deletes them. It leaves other facts unchanged.
 func TestProjectorMarksCurrentFactsAsSeen(t *testing.T) {
 	p := newPlane(t)
 	node := cluster.NewNodeID()

@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// Database is the part of roles/store that the reader needs. One batch is one implicit transaction.
-// What its callbacks read is valid only after Batch has returned nil.
+// Database is the part of roles/store that the reader needs. Each batch runs as one implicit
+// transaction. Rows read by a batch's callbacks are valid only if Batch returns nil.
 type Database interface {
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 }
@@ -31,7 +31,7 @@ type Event struct {
 	Data   json.RawMessage
 }
 
-// Page is a piece of the outbox.
+// Page is one page of events that were read from the outbox table.
 type Page struct {
 	Events []Event
 	Next   Cursor // the cursor from which to continue; it also skips the events that the filter left out
@@ -65,8 +65,8 @@ SELECT coordination.system_identifier(),
        least(h.xid::text::bigint - 1, ` + topSQL + `::text::bigint), EXISTS (SELECT FROM forge.outbox o WHERE o.xid >= h.xid)
   FROM (SELECT forge.outbox_horizon() AS xid OFFSET 0) h`
 
-// floorSQL selects the floor, up to which events may have been pruned.
-// It also detects rows that were restored from another server: only those can have a transaction id at or above the snapshot's xmax.
+// floorSQL selects the position up to which events may have been pruned. It also reports whether rows were restored from
+// another server. Only restored rows can have a transaction id at or above the xmax of PostgreSQL's current snapshot.
 const floorSQL = `
 SELECT f.xid::text::bigint, f.seq, ` + topSQL + ` >= pg_snapshot_xmax(pg_current_snapshot()) FROM forge.outbox_floor f`
 
@@ -81,7 +81,7 @@ var ErrRestored = &access.Fault{
 type place struct {
 	head    Cursor // the newest readable position; no more events can appear before it
 	floor   Cursor // the events up to this position may have been pruned
-	pending bool   // there are rows beyond the head
+	pending bool   // there are events after the head cursor, which cannot be read yet
 	foreign bool   // some rows, or the floor, have transaction ids that this server has not reached yet
 }
 
@@ -92,7 +92,7 @@ func queueHead(b *pgx.Batch, p *place) {
 	})
 }
 
-// queueFloor queues the read of the floor. It must be called after queueHead.
+// queueFloor adds a query for p.floor, the cursor before the oldest retained event, to the batch. It must be called after queueHead.
 func queueFloor(b *pgx.Batch, p *place) {
 	b.Queue(floorSQL).QueryRow(func(row pgx.Row) error {
 		var xid int64
@@ -136,8 +136,8 @@ SELECT e.xid::text::bigint, e.seq FROM (
   UNION ALL (SELECT xid, seq FROM forge.outbox WHERE run_id = $1 ORDER BY xid DESC, seq DESC LIMIT 1)) e
  ORDER BY e.xid DESC, e.seq DESC LIMIT 1`
 
-// newest returns the position of the last committed event of a run, or of any event if run is "". That includes events
-// that an open transaction still holds back. The returned cursor has no System or Timeline, and is only for comparisons.
+// newest returns the position of the last committed event of a run, or of any event if run is "". It includes events that readers
+// cannot get yet because another transaction is still open. The returned cursor has no System or Timeline, and is only for comparisons.
 func newest(ctx context.Context, db Database, run string) (c Cursor, err error) {
 	err = db.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(newestSQL, run).QueryRow(func(row pgx.Row) error { return row.Scan(&c.XID, &c.Seq) })
@@ -148,9 +148,9 @@ func newest(ctx context.Context, db Database, run string) (c Cursor, err error) 
 	return c, nil
 }
 
-// Read returns at most limit events after a cursor, for one run or, if run is "", for all. It reads the head first, so
-// that a row that appears meanwhile is left for the next call. It reads the floor last, so that rows pruned meanwhile
-// are reported as a gap.
+// Read returns at most limit events after a cursor. If run is not "", it returns only that run's events. It
+// reads the newest readable position first, so that a row that appears meanwhile is left for the next call. It
+// reads the position up to which events were pruned last, so that rows pruned meanwhile are reported as a gap.
 func Read(ctx context.Context, db Database, after Cursor, run string, limit int) (Page, error) {
 	var at place
 	var found []Event
@@ -179,7 +179,8 @@ func Read(ctx context.Context, db Database, after Cursor, run string, limit int)
 		return Page{}, ErrRestored
 	case !after.follows(at.head), after.before(at.floor) && !at.head.before(at.floor):
 		return Page{Next: at.head, Gap: true}, nil
-	case after.before(at.floor): // Do not report the gap yet: the head is inside it too, so a reader that resumed there would get it again.
+	case after.before(at.floor):
+		// Do not report the gap yet. The reader would resume at the head, which is also below the floor, and would get the same gap again.
 		return Page{Next: after, More: true}, nil
 	}
 	for i := range found {

@@ -161,8 +161,8 @@ func TestPrunedEventsAreReportedAsAGap(t *testing.T) {
 	require.True(t, page.Gap, "a cursor of another history says nothing about this one")
 }
 
-// The outbox is pruned beyond its head, which an open transaction holds back. A reader that resumed at the head would
-// get the same gap repeatedly, and one that resumed at the floor would miss that transaction's events.
+// An open transaction holds back the outbox's head, and pruning moves the floor past it. A reader that resumed at
+// the head would get the same gap repeatedly. One that resumed at the floor would miss the transaction's events.
 func TestPruningDuringAnOpenTransactionYieldsOneGap(t *testing.T) {
 	p := newPlane(t)
 	start, err := events.Head(t.Context(), p.store)

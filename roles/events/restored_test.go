@@ -14,7 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 )
 
-// No kind of stream waits for the server's transaction ids to catch up, and the fix in the error's hint works.
+// After a restore into another server, stored events can have transaction ids that the server has not reached yet.
+// Every kind of event stream must fail instead of waiting for those ids. The fix that the error suggests must work.
 func TestEventStreamsAreRefusedAfterARestoreIntoAnotherServer(t *testing.T) {
 	for name, restore := range map[string]string{
 		"its events": `INSERT INTO forge.outbox (xid, kind) VALUES ('9000000000', 'test')`,

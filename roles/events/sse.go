@@ -48,7 +48,7 @@ type message struct {
 	Data json.RawMessage `json:"data,omitempty"`
 }
 
-// The parameters of the routes, for their descriptions.
+// These describe the routes' parameters in the API reference.
 var (
 	cursorParameter    = access.Query[string]("after", "Resume after the event with this id.")
 	pastParameter      = access.Query[bool]("follow", "If false, send only the events so far, and then an event of kind end.")
@@ -122,8 +122,8 @@ func handler(h *Hub, start func(context.Context, Database) (Cursor, error)) http
 	}
 }
 
-// restored reports whether an earlier ErrRestored still applies. It ignores other errors, because a client with a
-// cursor gets its stream even while PostgreSQL is unavailable.
+// restored reports whether an earlier read failed with ErrRestored and a new read still does. Other errors
+// are ignored, so that a client with a cursor can open its event stream while PostgreSQL is unavailable.
 func (h *Hub) restored(ctx context.Context) bool {
 	if !h.foreign.Load() { // Avoid a query in the usual case, since many clients may reconnect at once.
 		return false
@@ -199,8 +199,7 @@ func (s stream) serve(ctx context.Context, h *Hub, after Cursor, run string) {
 	}
 }
 
-// serveUpTo sends all events up to the cursor in the parameter last, even if it must wait for an open transaction that holds them back. It then sends the "end"
-// event.
+// serveUpTo sends all events up to the given cursor, followed by the "end" event. If an open transaction delays some of those events, it waits.
 func (s stream) serveUpTo(ctx context.Context, h *Hub, after, last Cursor, run string) {
 	for {
 		page, err := Read(ctx, h.db, after, run, batch)

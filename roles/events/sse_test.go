@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// writeUntil makes numbered events until the channel stop is closed, and then sends their count.
+// writeUntil writes numbered events until the `stop` channel is closed, and then sends the number written.
 func (p *plane) writeUntil(stop <-chan struct{}, daemons ...*daemon) <-chan int {
 	made := make(chan int, 1)
 	c := p.session()
@@ -158,8 +158,8 @@ func TestClientGetsAResyncEventIfItsEventsWerePruned(t *testing.T) {
 	require.Equal(t, 2, c.next().N)
 }
 
-// The hub may still be reading for its last client, who has left, when the next client connects.
-// The result of that stale read must not make the reset ring buffer look complete.
+// A new client may connect while the hub is still reading for a client that has left. The ring buffer
+// has been reset by then, and the stale read must not make it look complete.
 func TestNewClientMissesNoEventDuringAStaleHubRead(t *testing.T) {
 	p := newPlane(t)
 	reading, read := make(chan struct{}), make(chan struct{})
@@ -170,7 +170,7 @@ func TestNewClientMissesNoEventDuringAStaleHubRead(t *testing.T) {
 		var whole pgx.Batch
 		fill(&whole)
 		if !slices.ContainsFunc(whole.QueuedQueries, func(q *pgx.QueuedQuery) bool { return slices.Contains(q.Arguments, any(512)) }) {
-			return err // This is a client's read.
+			return err // This query comes from a client, not from the hub.
 		}
 		readings.Add(1)
 		if hold.CompareAndSwap(true, false) {

@@ -3,8 +3,8 @@
 // was written by the transaction that caused it.
 package events
 
-// The topics of wake-ups. They carry no data, and subscribers read the database. Each comment gives the cause, and then
-// the subscribers.
+// These are the topics of wake-up notifications. A notification carries no data, so subscribers read
+// the database. Each topic's comment says what triggers it and who subscribes.
 const (
 	Work       = "work"        // a job may be ready to lease, due, or ready to be settled; wakes the scheduler
 	Orders     = "orders"      // dispatch rows were created; wakes the daemons to which agents are connected

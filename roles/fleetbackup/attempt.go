@@ -89,7 +89,8 @@ func (a *attempt) continueHistory(ctx context.Context, repo restic.Repository) (
 	return origin, a.table.storeOrigin(ctx, a.row.Attempt, origin)
 }
 
-// nextOrigin fills in the new snapshot's position in the backup history. If the parameter accept is true, that history overrules all others in the repository.
+// nextOrigin completes origin with the new backup's position in the backup history. If accept is true,
+// this fleet's history takes precedence over any other history in the restic repository.
 func (r results) nextOrigin(ctx context.Context, repo restic.Repository, origin restic.Origin, accept bool) (_ restic.Origin, err error) {
 	past := restic.Past{Recorded: r.Origin}
 	byEarlierRelease := r.Origin.Fleet == "" && len(r.Snapshots) > 0
@@ -126,7 +127,8 @@ func (a *attempt) measure(ctx context.Context, m manifest) (size measures, err e
 	return size, err
 }
 
-// conclude confirms a snapshot, checks the repository if that is due, and deletes old snapshots unless there is any sign of damage or data loss.
+// conclude completes a backup after restic has taken it. It confirms the new backup, and checks the restic
+// repository if a check is due. It then deletes old backups, unless there is any sign of damage or data loss.
 func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed row, taken restic.Snapshot, size measures) error {
 	unchecked := r.check(ctx, repo, claimed)
 	doubt := cmp.Or(r.Damage, r.loss(size))
@@ -162,7 +164,7 @@ func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed 
 	return nil
 }
 
-// check verifies the repository when that is due, and records the verdict. It returns an error if there is no verdict.
+// check verifies the restic repository if a check is due, and records the result. It returns an error if the check could not produce a result.
 func (r *results) check(ctx context.Context, repo restic.Repository, claimed row) error {
 	r.CheckedAt = cmp.Or(r.CheckedAt, claimed.Now)
 	if !claimed.Options.Check && !r.checkDue(claimed.Now) {

@@ -133,8 +133,8 @@ func (a *attempt) gather(ctx context.Context) (m manifest, paths []string, err e
 	return m, append(paths, stateDir), nil
 }
 
-// copyBinary copies the running Forgeyard binary, even after an upgrade has replaced its file. It keeps a copy that this process has
-// made, so that restic need not read it again.
+// copyBinary copies the running Forgeyard binary to path, even if an upgrade has replaced the original file.
+// If this process has already made the copy, it is left untouched, so that restic need not read it again.
 func (s *service) copyBinary(path string) (fileInfo, error) {
 	if have, err := os.Stat(path); err == nil && have.Size() > 0 && have.Size() == s.binary.Size {
 		return s.binary, nil
@@ -148,8 +148,8 @@ func (s *service) copyBinary(path string) (fileInfo, error) {
 	return s.binary, err
 }
 
-// secretKeys returns the daemon's keys for stored secrets.
-// They suffice for the dump, because a rotation gives a new key to every daemon before using it, and deletes no key.
+// secretKeys returns this daemon's encryption keys for stored secrets. They can decrypt every secret in the
+// database dump, because a key rotation gives the new key to all daemons before using it, and deletes no key.
 func (s *service) secretKeys(ctx context.Context) (keys []byte, err error) {
 	usage, err := s.vault.Usage(ctx)
 	if err != nil {

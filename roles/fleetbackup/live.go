@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// IncompleteReleases checks the releases that are live in an environment or current in a channel of the snapshot. It returns
-// their number, and the names of those that have a file missing from the artifact store.
+// IncompleteReleases checks the releases that were in use when the backup was taken: those live in an environment
+// or current in a channel. It returns how many it checked, and the names of those with a file missing from store.
 func (s Snapshot) IncompleteReleases(ctx context.Context, store artifact.Kept) (checked int, incomplete []string, err error) {
 	tools, err := s.loader(max(s.PostgreSQL, transactionTimeouts)) // No server is involved, so any new enough pg_restore will do.
 	if err != nil {
@@ -66,7 +66,7 @@ func liveReleases(read func(table string, each func(dumpRow)) error) (live []rel
 	return live, nil
 }
 
-// readTable calls the function each for every row that a dump has for a table of the schema forge.
+// readTable reads one table of the schema "forge" from a dump, and calls the callback for every row.
 func (t clientTools) readTable(ctx context.Context, dump, table string, each func(dumpRow)) error {
 	script, writing := io.Pipe()
 	restored := tasks.Async(func() error {
@@ -78,7 +78,7 @@ func (t clientTools) readTable(ctx context.Context, dump, table string, each fun
 	return errors.Join(err, <-restored)
 }
 
-// readCopy calls the function each for every row of the COPY statements in an SQL script.
+// readCopy calls the given function for every row of the COPY statements in an SQL script.
 func readCopy(script io.Reader, each func(dumpRow)) error {
 	lines := bufio.NewScanner(script)
 	lines.Buffer(nil, 1<<30)

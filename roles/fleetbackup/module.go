@@ -72,7 +72,8 @@ type service struct {
 	binary fileInfo                  // binary describes the copy in the work folder. Only the loop uses it.
 }
 
-// Module makes the module. The returned function lastBackup returns the time of the newest snapshot, or the zero time, without waiting.
+// Module creates the daemon module for fleet backups. The returned lastBackup function gives the time
+// of the newest backup, or the zero time, without blocking.
 func Module(host module.Host, cfg Config) (m module.Module, lastBackup func() time.Time) {
 	s := &service{host: host, cfg: cfg, table: table{host.Store}, vault: &vault.Vault{Store: host.Store, Refs: cfg.Keys}, wake: make(chan struct{}, 1)}
 	s.last.Store(new(time.Time))

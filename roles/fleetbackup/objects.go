@@ -42,7 +42,8 @@ var (
 	serverEntry    = regexp.MustCompile(`^\d+; \d+ \d+ (EXTENSION|EVENT TRIGGER|PUBLICATION|SUBSCRIPTION) `)
 )
 
-// ownEntries selects the fleet's part of a dump's table of contents. Dumps by Forgeyard before 0.8.0 have the objects of all roles.
+// ownEntries filters the table of contents of a PostgreSQL dump down to the fleet's own objects and
+// grants. Before Forgeyard 0.8.0, dumps included the objects of all database roles.
 func ownEntries(contents string) (objects, grants []byte, err error) {
 	owner := forgeEntry.FindStringSubmatch(contents)
 	if owner == nil {

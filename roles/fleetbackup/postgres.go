@@ -58,7 +58,8 @@ func (f *toolFinder) find(least, server int) (clientTools, error) {
 	return chooseTools(installed, least, server)
 }
 
-// chooseTools returns the version closest to the server's, because newer programs write statements that the server may not know.
+// chooseTools picks the installed pg_dump and pg_restore whose major version is closest to the
+// server's, because newer tools write statements that the server may not support.
 func chooseTools(installed []clientTools, least, server int) (clientTools, error) {
 	usable := slices.DeleteFunc(slices.Clone(installed), func(t clientTools) bool { return t.major < least })
 	if len(usable) > 0 {
@@ -95,8 +96,8 @@ func (f *toolFinder) onPath() []clientTools {
 
 var libpqOption = regexp.MustCompile(`(?:[?&\s]|^)(sslmode|sslrootcert|sslcert|sslkey|sslsni|channel_binding|options)\s*=\s*('[^']*'|[^\s&]+)`)
 
-// libpqVariables translates a connection string into libpq's environment variables.
-// As an argument, the string would show its password in the list of processes, and libpq would refuse the options that only pgx knows.
+// libpqVariables translates a connection string into libpq's environment variables. Passing the string as an
+// argument would expose its password in the process list, and libpq would reject the options that only pgx knows.
 func libpqVariables(dsn string) (map[string]string, error) {
 	cfg, err := pgconn.ParseConfig(dsn)
 	if err != nil {
@@ -119,7 +120,7 @@ func libpqVariables(dsn string) (map[string]string, error) {
 		}
 		env["PG"+strings.ToUpper(strings.ReplaceAll(m[1], "_", ""))] = value
 	}
-	// pgx trusts the system's authorities by default, and libpq before version 16 needs their file.
+	// pgx trusts the system's CAs by default, but libpq before version 16 must be given the path of the CA file.
 	if root := cmp.Or(env["PGSSLROOTCERT"], os.Getenv("PGSSLROOTCERT")); root == "system" || root == "" && strings.HasPrefix(env["PGSSLMODE"], "verify") {
 		env["PGSSLMODE"] = cmp.Or(env["PGSSLMODE"], "verify-full")
 		for _, bundle := range []string{"/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/certs/ca-certificates.crt"} {
@@ -149,8 +150,8 @@ func (t clientTools) run(ctx context.Context, dsn string, in io.Reader, out io.W
 	return nil
 }
 
-// dump writes an uncompressed dump, so that restic stores only what has changed. pg_restore reads the dump at the same time, and
-// must find the attempt's token in it. That proves that the dump is whole, new, and of the right database.
+// dump writes a database dump. It is uncompressed, so that restic stores only what has changed. Meanwhile pg_restore reads the
+// dump, and must find this backup attempt's token in it. That proves that the dump is complete, new, and from the right database.
 func (t clientTools) dump(ctx context.Context, dsn, token string, exclusions []string, w io.Writer) error {
 	copied, copying := io.Pipe()
 	script := &finder{want: []byte(token)}

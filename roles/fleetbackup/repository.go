@@ -39,7 +39,8 @@ type Repository struct {
 	Secrets map[string]string `json:"secrets"` // restic's variables, such as RESTIC_PASSWORD
 }
 
-// Check validates the repository with the same rules as an environment's backup repository. They prevent a caller from making restic run a command on a daemon.
+// Check validates the repository with the same rules as an environment's backup repository. Those
+// rules prevent a caller from making restic run a command on a daemon's machine.
 func (r Repository) Check() error {
 	backup := services.Backup{Repository: r.Address, Secrets: slices.Sorted(maps.Keys(r.Secrets))}
 	err := services.Settings{Name: "fleet/backup", Hosts: []string{"any"}, Backup: &backup}.Validate()

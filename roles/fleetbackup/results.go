@@ -26,8 +26,8 @@ const (
 	checkInterval = 7 * day
 	overdueAfter  = 3 * interval
 	maxListed     = 100
-	// smallDump is the size below which a dump may halve without suggesting data loss, as it does when old events and
-	// runs are pruned.
+	// smallDump is the size below which a database dump may shrink by half without a warning of data loss.
+	// Pruning old events and runs can halve a small dump.
 	smallDump = 32 << 20
 )
 
@@ -47,8 +47,8 @@ type results struct {
 	Damage    string                `json:"damage,omitempty"` // what the last check of the repository has found
 
 	// The following are stored from feature version 8 on.
-	Origin restic.Origin `json:"origin,omitzero"` // Origin is the origin of the last attempt.
-	Fork   string        `json:"fork,omitempty"`  // describes the rival backup histories in the repository
+	Origin restic.Origin `json:"origin,omitzero"` // Origin identifies the fleet and the backup history of the last backup attempt.
+	Fork   string        `json:"fork,omitempty"`  // describes the diverging backup histories in the repository, if any
 }
 
 // measures are the statistics of a snapshot that can indicate a loss of data.
@@ -70,8 +70,8 @@ func (r results) lastTime() time.Time {
 	return r.Snapshots[0].Time
 }
 
-// before returns the results with which a backup attempt begins. It clears the last problem and, if the request accepts the present state,
-// the size baseline and the recorded damage.
+// before returns r reset for a new backup attempt. It always clears Problem. If request.Accept is set,
+// it also clears the size baseline and the recorded damage.
 func (r results) before(request model.FleetBackupRequest) results {
 	r.Problem = ""
 	if request.Accept {
@@ -86,7 +86,7 @@ func (r results) checkDue(now time.Time) bool {
 	return age < 0 || age >= checkInterval || r.Damage != "" && age >= day
 }
 
-// loss describes the data that a snapshot with these measures seems to have lost, or returns "".
+// loss compares a new backup's measurements with the baseline. It describes the data that seems to be missing, or returns "".
 func (r results) loss(now measures) string {
 	was := r.Baseline
 	if was == nil {

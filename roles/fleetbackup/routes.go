@@ -16,7 +16,7 @@ import (
 
 const apiVersion = "forgeyard.dev/v1"
 
-// maxFolderRequest bounds a request with the archive of a folder, in bytes.
+// maxFolderRequest is the maximum size in bytes of a request that uploads an archive of the fleet folder.
 const maxFolderRequest = 16 << 20
 
 var (
@@ -72,7 +72,7 @@ func (s *service) routes() []access.Route {
 	}
 }
 
-// changing returns a handler for a request that makes a new backup due.
+// changing returns an HTTP handler that decodes the request and passes it to change. It then wakes the backup service, because a new backup is due.
 func changing[In any](s *service, change func(context.Context, In) (row, error)) http.Handler {
 	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, model.FleetBackup, error) {
 		var in In
@@ -147,7 +147,7 @@ func (s *service) storeFolder(ctx context.Context, in model.FolderArchive) (row,
 	return r, err
 }
 
-// setUp replaces the settings only after this daemon has opened the repository with them.
+// setUp stores new settings for fleet backups. It first checks that this daemon can open the backup repository with them.
 func (s *service) setUp(ctx context.Context, in model.FleetBackupSettings) (r row, err error) {
 	repo := Repository{in.Repository, in.Secrets}
 	if err := repo.Check(); err != nil {
@@ -172,7 +172,7 @@ func (s *service) setUp(ctx context.Context, in model.FleetBackupSettings) (r ro
 	if err := s.host.Store.QueryRow(ctx, "SELECT "+serverSQL).Scan(&r.Server); err != nil {
 		return r, err
 	}
-	// Refuse a different folder key, because the recovery file would no longer open the newest snapshot.
+	// Refuse to change the key that encrypts the fleet folder, because the recovery file could then no longer decrypt the newest backup.
 	if r.Repository == in.Repository && r.FolderKey != in.Folder.Key {
 		return r, errOtherKey
 	}

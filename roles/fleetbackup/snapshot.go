@@ -29,8 +29,8 @@ type Snapshot struct {
 	Platform   string         // Platform is the binary's platform, such as linux/amd64.
 	PostgreSQL int            // the major version of pg_dump
 	Generation fsm.Generation // the highest generation in any snapshot of this fleet
-	Others     string         // Others describes the newest other snapshots.
-	Newer      string         // the id of the fleet's newest snapshot, unless that is this one
+	Others     string         // Others describes the most recent backups other than this one.
+	Newer      string         // the id of the fleet's newest snapshot, or "" if this snapshot is the newest
 
 	Raft, Folder, SecretKeys []byte
 	Binary                   string // Binary is the path of the fetched binary.
@@ -121,7 +121,7 @@ func successorOf(l restic.Listing, id string) (newest *restic.Snapshot, _ error)
 		return nil, fmt.Errorf("the repository no longer has the snapshot %s", id)
 	}
 	for _, s := range l.Complete {
-		// A higher generation alone is not enough: an earlier rehearsal has one too, but took its snapshots before this one.
+		// Compare the times as well. An earlier practice restore also has a higher generation, but its snapshots are older.
 		later := s.Origin.Fleet == last.Origin.Fleet && s.Origin.Generation > last.Origin.Generation && s.Time.After(last.Time)
 		if later && (newest == nil || newestFirst(s, *newest) < 0) {
 			newest = &s
@@ -135,8 +135,8 @@ func newestFirst(a, b restic.Snapshot) int {
 	return cmp.Or(cmp.Compare(b.Origin.Generation, a.Origin.Generation), cmp.Compare(b.Origin.Number, a.Origin.Number))
 }
 
-// Loss describes the data that the fleet seemed to have lost when it took the snapshot, and names the last snapshot before that loss.
-// Both are empty for an ordinary snapshot.
+// Loss reports whether data seemed to be missing when this backup was taken. It returns a description
+// of that data, and the ID of the last backup before the loss. Both are empty for an ordinary backup.
 func (s Snapshot) Loss() (description, earlierID string) {
 	return s.manifest.Loss, s.manifest.BeforeLoss
 }
@@ -205,8 +205,8 @@ func verifyFile(path, digest string) error {
 // HasStore reports whether the snapshot includes the artifact store, which it does if that store was a directory.
 func (s Snapshot) HasStore() bool { return s.manifest.Store != nil }
 
-// FetchStore reads the artifact store, and returns its folder, or "" if the snapshot has no store. restic verifies what it has
-// stored. If the parameter rehash is true, each blob is also compared with its name, which finds damage from before the backup.
+// FetchStore downloads the backup's copy of the artifact store and returns its folder, or "" if the backup has no copy. restic detects damage in
+// the backup itself. If rehash is true, each blob is also checked against the digest in its name, which detects damage from before the backup.
 func (s Snapshot) FetchStore(ctx context.Context, rehash bool) (dir string, err error) {
 	want, dir := s.manifest.Store, filepath.Join(s.client.Dir, storeDir)
 	if want == nil {
@@ -244,7 +244,7 @@ func (s Snapshot) FetchStore(ctx context.Context, rehash bool) (dir string, err 
 // Its pg_restore always sends that setting, which older servers reject.
 const transactionTimeouts = 17
 
-// CheckServer says why this machine cannot load the dump into a server of the given major version.
+// CheckServer returns an error if this machine cannot load the dump into a PostgreSQL server of the given major version.
 func (s Snapshot) CheckServer(server int) error {
 	_, err := s.loader(server)
 	return err
@@ -258,8 +258,8 @@ func (s Snapshot) loader(server int) (clientTools, error) {
 	return tools, err
 }
 
-// Load loads the dump in one transaction, unless the database has it already. owner is a connection string of the owner role.
-// The restored fleet takes no backup until its backup is set up again, with the restored folder.
+// Load loads the dump in one transaction, unless it has been loaded already. The parameter "owner" is a connection string
+// for the database's owner. The restored fleet takes no backups until they are set up again with the restored fleet folder.
 func (s Snapshot) Load(ctx context.Context, owner string) error {
 	conn, err := migrations.Connect(ctx, owner)
 	if err != nil {

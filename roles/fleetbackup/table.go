@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// row is the row of forge.fleet_backup, without the archive of the operator's folder. The SQL migration explains the columns.
+// row is the row of forge.fleet_backup, without the archive of the fleet's folder. The SQL migration explains the columns.
 type row struct {
 	Repository, FolderKey, FolderDigest string
 	KeepAll                             bool
@@ -34,7 +34,7 @@ type row struct {
 
 func (r row) due() bool { return r.Due && !r.Running && !r.Moved }
 
-// A lease or a schedule that is too far ahead was written before the clock was set back, and does not count.
+// runningSQL and dueAtSQL ignore a time that is too far in the future, because it must have been written before the clock was set back.
 const (
 	siteSQL    = `(coordination.system_identifier() || '/' || current_database())`
 	runningSQL = `coalesce(lease_until - coordination.clock() BETWEEN '1 microsecond' AND '1 minute', false)`
@@ -43,8 +43,8 @@ const (
 	columnsSQL = ` repository, folder_key, folder_digest, keep_all, requested, served, attempt, token, node, options, results, set_up_at,
 		coordination.clock(), repository <> '' AND ` + dueAtSQL + ` <= coordination.clock(), ` + runningSQL + `,
 		repository <> '' AND site <> ` + siteSQL + `, ` + serverSQL
-	// onlyOriginSQL clears the results except for the origin.
-	// The snapshot history must continue, because the fleet may return to a repository, or use a copy of one.
+	// onlyOriginSQL removes every key but "origin" from the results column. The origin is kept so that the
+	// history of backups continues if the fleet returns to a backup repository, or uses a copy of one.
 	onlyOriginSQL = `jsonb_strip_nulls(jsonb_build_object('origin', b.results->'origin'))`
 	requestSQL    = `requested = b.requested + 1, due_at = least(b.due_at, coordination.clock())`
 )
@@ -68,7 +68,7 @@ func (t table) read(ctx context.Context) (row, error) {
 	return t.query(ctx, `SELECT`+columnsSQL+` FROM forge.fleet_backup`)
 }
 
-// claim takes the backup lease and begins an attempt, if a backup has been due for at least delay.
+// claim takes the backup lease and begins an attempt if a backup is overdue by at least the given delay.
 func (t table) claim(ctx context.Context, node string, delay time.Duration) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup SET attempt = attempt + 1, token = $1, node = $2, lease_until = coordination.clock() + $3::interval
 		WHERE repository <> '' AND `+dueAtSQL+` + $4::interval <= coordination.clock() AND NOT `+runningSQL+`
@@ -98,7 +98,7 @@ func (t table) switchOff(ctx context.Context) (row, error) {
 		results = `+onlyOriginSQL+` RETURNING`+columnsSQL)
 }
 
-// finish stores an attempt's results. A request that has arrived since the attempt began stays due.
+// finish stores the results of a backup attempt. If another backup was requested during the attempt, that request stays pending.
 func (t table) finish(ctx context.Context, claimed row, r results, next time.Duration) error {
 	r.Problem, r.Damage = store.Text(r.Problem, maxProblem), store.Text(r.Damage, maxProblem)
 	return t.updateHeld(ctx, claimed.Attempt, `lease_until = NULL, served = $2, results = CASE WHEN repository = $3 THEN $4::jsonb ELSE results END,
@@ -124,7 +124,7 @@ func (t table) folder(ctx context.Context) (content []byte, err error) {
 	return content, err
 }
 
-// setUp stores the settings and the credentials in one transaction. A new repository begins without results.
+// setUp stores the backup's settings and credentials in one transaction. If the restic repository changes, the recorded backup results are cleared.
 func (t table) setUp(ctx context.Context, in model.FleetBackupSettings, credentials vault.Write) error {
 	return t.db.Batch(ctx, func(b *pgx.Batch) {
 		credentials.Queue(b)

@@ -26,7 +26,7 @@ type (
 	Status = model.Status
 )
 
-// Constants that package model defines and documents.
+// These constants are defined and documented in package model.
 const (
 	Backfill = model.Backfill
 	Contract = model.Contract

@@ -124,7 +124,8 @@ func (s *System) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, 
 
 const ensureSQL = `INSERT INTO coordination.migration_steps (name) VALUES ($1) ON CONFLICT DO NOTHING`
 
-// batchSQL runs one batch and records its progress in the same statement. If last_key has changed meanwhile, it writes a NULL, which fails and rolls both back.
+// batchSQL runs one batch and records its progress in the same statement. If last_key was changed
+// concurrently, the statement deliberately fails by writing a NULL, which also rolls back the batch.
 const batchSQL = `
 WITH batch AS (%s
 ), result AS (SELECT count(*) AS n, (SELECT key::text AS text FROM batch ORDER BY batch.key DESC LIMIT 1) AS last FROM batch)

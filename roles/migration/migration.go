@@ -19,8 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Step is one migration step. It is a backfill, which updates rows, or a contract, which drops old schema. Steps run in
-// order, each once. Every later Forgeyard build must keep listing the steps that have been shipped.
+// Step is one migration step: either a backfill, which updates rows, or a contract step, which drops old schema.
+// Steps run in order, each once. Once a step has been shipped, every later Forgeyard version must keep listing it.
 type Step struct {
 	Name    string // lower-case letters, digits, dots, - and _; it never changes
 	Kind    Kind
@@ -43,8 +43,8 @@ type Step struct {
 // Floor describes the oldest binary that can still use the database after a contract step has dropped old schema.
 type Floor struct {
 	Module  string // one of migrations.Modules
-	Version int64  // the minimum version of that module
-	Build   string // the first build that has this version, for the error message
+	Version int64  // the minimum schema version of Module that the binary must have
+	Build   string // the first Forgeyard version that has this schema version, for the error message
 }
 
 var stepName = regexp.MustCompile(`^[a-z][a-z0-9._-]{0,127}$`)
@@ -80,7 +80,7 @@ type System struct {
 	wake *loop.Wake
 }
 
-// New checks the steps and makes the subsystem.
+// New validates the migration steps in cfg, and returns a System for them.
 func New(cfg Config) (*System, error) {
 	var names []string
 	for _, step := range cfg.Steps {

@@ -57,7 +57,7 @@ type fleet struct {
 	*bubble.Fleet
 	t        *testing.T
 	sql      *pgx.Conn
-	upgraded sync.Map // names of the nodes that start with the steps
+	upgraded sync.Map // the names of the nodes that will have the migration steps when they start
 }
 
 func inFleet(t *testing.T, steps []migration.Step, test func(*testing.T, *fleet)) {

@@ -264,7 +264,8 @@ func (f *fleet) takeOver(fault, step string) {
 // lossMark is the text of a PostgreSQL notice that makes a test connection drop the rest of the reply.
 const lossMark = "lose this reply"
 
-// lossy is a connection that breaks once the transaction that raised lossMark has committed.
+// lossy is a PostgreSQL connection that loses the reply to a commit. When the server sends lossMark,
+// the connection waits for that transaction to commit, and then breaks.
 type lossy struct{ net.Conn }
 
 func (c lossy) Read(p []byte) (int, error) {

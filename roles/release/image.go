@@ -9,9 +9,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// ExpandImage reads what podman save or docker save writes, and returns the files of the OCI layout that a daemon would make of it. The callback "put"
-// stores the bytes of one file, and returns their digest and size. If those bytes can be read again from the archive, the reader that it receives has the
-// method ArchiveOffset() int64.
+// ExpandImage converts an archive from `podman save` or `docker save` to the files of an OCI layout,
+// as a daemon would. The put callback stores one file, and returns its digest and size. If the file
+// can be read again from the archive, the callback's reader also has the method ArchiveOffset() int64.
 func ExpandImage(archive io.Reader, put func(io.Reader) (model.File, error)) ([]model.File, error) {
 	return imagefile.Expand(archive, put)
 }

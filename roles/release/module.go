@@ -86,7 +86,7 @@ func (cfg ModuleConfig) fleetReports(host module.Host, n notify.Notifier, networ
 			services = append(services, fleet.OutageService(r))
 		}
 	}
-	// With several receivers, a failing one is reported to all the others, which also needs the health checks.
+	// The health checks are also needed if there are several receivers, because a failing receiver is reported to the others.
 	if cfg.Doctor != nil && (len(services) > 0 || len(n.Receivers) > 1) {
 		loops = []actors.Loop{fleet.Loop()}
 	}

@@ -38,8 +38,8 @@ type Config struct {
 	Blobs    artifact.Store // if nil, releases cannot be created
 	Bus      *events.Bus
 	Runnable bool // whether this daemon is configured to run the role
-	// Admit is called before a promotion is stored, but not for a repeated request. Its error goes to the caller. The
-	// revision is stored in promotions.admitted_by; "" is stored as NULL. A nil Admit admits everything.
+	// Admit is the admission check, which runs before a promotion is stored. It is skipped for a repeated request, and its error goes to the API
+	// caller. The revision of the policy modules that it returns is stored in promotions.admitted_by, with "" as NULL. A nil Admit admits everything.
 	Admit  func(context.Context, model.Intent) (revision string, err error)
 	Logger *slog.Logger
 	Now    func() time.Time
@@ -97,7 +97,7 @@ func New(cfg Config) (Parts, error) {
 	return Parts{Role: role, Collectors: c.Collectors(), Routes: api.Routes(served), Automation: api.NewAutomation(served)}, nil
 }
 
-// Directory returns the publisher of a directory that every daemon reaches under this absolute path.
+// Directory returns a publisher that writes to a directory. Every daemon must be able to reach the directory at this absolute path.
 func Directory(path string) model.Publisher { return publish.NewDirectory(path) }
 
 // S3 returns the publisher of s3://bucket/prefix?endpoint=host:port&region=name&insecure=true. Without an access
@@ -110,8 +110,8 @@ func S3(url string, keys artifact.Credentials, transport http.RoundTripper) (mod
 	return p, nil
 }
 
-// Webhook returns a notifier that posts to url, signed with secret as Standard Webhooks describes.
-// statusURL may be empty; "{id}" in it stands for the webhook-id.
+// Webhook returns a notifier that posts to url. Requests are signed with secret, following the Standard
+// Webhooks specification. statusURL may be empty. Any "{id}" in it is replaced by the webhook-id.
 func Webhook(url, statusURL, secret string, transport http.RoundTripper) (model.Notifier, error) {
 	return publish.NewWebhook(url, statusURL, secret, transport)
 }

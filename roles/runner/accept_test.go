@@ -19,7 +19,7 @@ func TestOnlyOneAgentProcessCanAcceptALease(t *testing.T) {
 	p.daemon("d1")
 	g := newGate()
 	a := p.agent("a", t.TempDir(), g, "d1")
-	// The other process accepts while this one is offered the lease.
+	// Simulate a second agent process that accepts the lease while it is being offered to the first.
 	p.exec(`CREATE FUNCTION forge.rival() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.session := 'rival'; RETURN NEW; END $$`)
 	p.exec(`CREATE TRIGGER rival BEFORE INSERT ON forge.leases FOR EACH ROW EXECUTE FUNCTION forge.rival()`)
 	lease := p.lease("a", nil)

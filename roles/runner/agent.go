@@ -15,7 +15,7 @@ type (
 	EntryKind   = journal.EntryKind
 )
 
-// Constants that package journal defines and documents.
+// These constants are defined and documented in package journal.
 const (
 	EntryClose    = journal.EntryClose
 	EntryDispatch = journal.EntryDispatch

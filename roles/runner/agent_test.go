@@ -212,7 +212,7 @@ func TestLeaseIsNotStartedAgainAfterItsJournalEntryIsLost(t *testing.T) {
 	again := newGate()
 	again.let()
 	p.agent("a", dir, again, "d1")
-	// Once a later lease has finished, the daemon would have offered the forgotten lease too, if it were going to.
+	// Wait for a later lease to finish. If the daemon were going to offer the forgotten lease, it would have done so by then.
 	p.awaitLeaseState(p.lease("a", nil), "done")
 	require.Zero(t, again.starts(forgotten))
 	require.Equal(t, "active", one[string](p, `SELECT state FROM forge.leases WHERE id = $1::text::uuid`, forgotten), "it runs out")

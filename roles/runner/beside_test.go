@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// In either order, the owner gets the same reply as if it were alone, and the other agent is answered as if the lease
-// did not exist.
+// Two agents send a message about the same lease. Whichever comes first, the lease's owner gets its
+// usual reply, and the other agent is answered as if the lease did not exist.
 func TestAgentCannotAffectAnotherAgentsLeaseInTheSameTransaction(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)

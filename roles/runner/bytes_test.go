@@ -32,7 +32,7 @@ type storeDaemon struct {
 	server *runner.Transfers
 	http   *httptest.Server
 	topics chan string
-	small  atomic.Bool  // allows a completion to carry its log
+	small  atomic.Bool  // if set, a job's completion message may include its log
 	wakes  atomic.Int64 // counts the notifications to log readers
 }
 
@@ -171,7 +171,7 @@ func (d *storeDaemon) fetch(agent, lease, digest string) []byte {
 
 func offerOf(m runner.Message) *runner.Offer { return m.Offer }
 
-// TestJobGetsItsSourceAndStoresArtifacts follows a tree from its upload through two jobs to a client.
+// TestJobGetsItsSourceAndStoresArtifacts uploads a source tree, passes it through two jobs, and downloads the result.
 func TestJobGetsItsSourceAndStoresArtifacts(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)

@@ -19,7 +19,7 @@ import (
 
 func releases(m runner.Message) *runner.Release { return m.Release }
 
-// A draining agent finishes its running jobs, and releases new offers without starting them.
+// A draining agent finishes its running jobs, and hands newly offered jobs back without starting them.
 func TestDrainingAgentStartsNoNewJob(t *testing.T) {
 	t.Parallel()
 	ex := newGate()
@@ -61,8 +61,7 @@ func graceful(t *testing.T, ex runner.Executor) (l runner.Link, a *runner.Agent,
 	return l, a, cancel, over
 }
 
-// An agent that is shutting down notifies its daemon, and then finishes and reports its jobs. After Hurry it releases
-// them at once.
+// An agent that is shutting down notifies its daemon, and then finishes and reports its jobs. After Hurry, it hands the unfinished jobs back at once.
 func TestStoppingAgentFinishesItsJobs(t *testing.T) {
 	t.Parallel()
 	t.Run("the job ends", func(t *testing.T) {
@@ -115,7 +114,7 @@ func TestProgressCounterStopsWhenTheSupervisorHangs(t *testing.T) {
 		b, err := os.ReadFile("/proc/" + strconv.Itoa(supervisor) + "/stat")
 		return err == nil && strings.Contains(string(b), ") T ")
 	}, soon, time.Millisecond)
-	for range 2 { // Skip the heartbeats that may include earlier progress.
+	for range 2 { // Skip two heartbeats, which may still report progress from before the supervisor was paused.
 		work()
 	}
 	still := work()

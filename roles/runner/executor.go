@@ -40,6 +40,6 @@ func NewPrestarted(p Process) *Prestarted { return executor.NewPrestarted(p) }
 // Supervise forwards to [supervisor.Supervise].
 func Supervise() error { return supervisor.Supervise() }
 
-// SuperviseAtInit can be the last argument of Process.Supervisor. A program that imports this package and is started with it
-// becomes a job supervisor before most of its packages are initialized. Its main function does not run.
+// SuperviseAtInit can be the last argument of Process.Supervisor. Any program that imports this package becomes a job
+// supervisor when it is started with this argument. That happens before most packages are initialized, and main does not run.
 const SuperviseAtInit = supervisor.AtInit

@@ -89,7 +89,8 @@ func TestJobGetsOnlyItsRequestedSecretsAndTheirValuesAreMasked(t *testing.T) {
 	require.Contains(t, j.Reason, "this agent has no secret ABSENT")
 }
 
-// A scheduler of any release leases a job only to an agent that has all of the job's labels. So a job that uses a new field requires a label.
+// A job that uses a new field requires a label. This works because the scheduler of every Forgeyard
+// version leases a job only to an agent that has all of the job's labels.
 func TestJobsWithNewFieldsGoOnlyToAgentsThatSupportThem(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)

@@ -38,8 +38,8 @@ func TestMain(m *testing.M) {
 		playAgent(os.Args[2])
 		os.Exit(0)
 	}
-	// These tests mostly wait. Those that load the machine, or reopen an agent's directory, do not run in parallel:
-	// a process that another test is starting would hold the directory's lock for a moment.
+	// These tests mostly wait, so run several at once. Tests that load the machine or reopen an agent's
+	// directory stay serial. A process that another test is starting would briefly hold that directory's lock.
 	if err := flag.Set("test.parallel", "4"); err != nil {
 		panic(err)
 	}

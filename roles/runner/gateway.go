@@ -24,7 +24,7 @@ const (
 	MaxTransfers = gateway.MaxTransfers
 )
 
-// Errors that package gateway defines and documents.
+// These errors are defined and documented in package gateway.
 var (
 	ErrLogFull        = gateway.ErrLogFull
 	ErrTransferBusy   = gateway.ErrTransferBusy

@@ -23,10 +23,9 @@ type ImageReceiver interface {
 	Tee() io.WriteCloser
 }
 
-// ReceiveImage serves a registry while push runs, and returns the manifest or index that was pushed. push gets the name
-// to push to, and a folder with Docker's config.json, which has the credential. The sizes in the manifest are not checked, so
-// the caller must write a manifest of its own. The blobs are kept in the temporary directory, unless the receiver names another
-// with a method ScratchDir() string.
+// ReceiveImage runs a temporary image registry, calls push, and returns the manifest or index that was pushed. The callback gets the image name
+// to push to, and a folder whose Docker config.json holds the credential. Sizes in the pushed manifest are not checked, so the caller must write
+// its own manifest. Blobs go to the system's temporary directory, unless the ImageReceiver chooses another with a method ScratchDir() string.
 func ReceiveImage(ctx context.Context, to ImageReceiver, push func(name, configDir string) error) (image v1.Descriptor, err error) {
 	// The name is constant, because Docker caches which layers it has pushed by registry address and repository.
 	const repository, tag = "forgeyard/ship", "latest"

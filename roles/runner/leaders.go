@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// lostFor is how long a former leader counts as lost. By then its agents' connections have timed out.
+// lostFor is how long a former leader is reported as lost. After that, the agents' connections to it have timed out anyway.
 const lostFor = 5 * time.Second
 
 // leaders tracks the current and the previous Raft leader.
@@ -38,7 +38,7 @@ func (l *leaders) follow(ctx context.Context) {
 	}
 }
 
-// refresh reads the current leader, and returns the recently lost one, if any.
+// refresh reads the current Raft leader from the view. If the cluster has recently lost a leader, refresh returns that node.
 func (l *leaders) refresh() (lost fsm.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,7 +51,8 @@ func (l *leaders) observe(leader fsm.NodeID, now time.Time) (lost fsm.NodeID) {
 		if l.leaderless.IsZero() {
 			l.leaderless = now
 		}
-		// Report the loss only briefly. A daemon that stays leaderless is probably partitioned itself, and must not draw agents away from a healthy daemon.
+		// Report the lost leader only briefly. A daemon that stays without a leader is probably partitioned
+		// itself, and must not draw agents away from a healthy daemon.
 		if now.Sub(l.leaderless) < lostFor {
 			return l.last
 		}
@@ -67,7 +68,7 @@ func (l *leaders) observe(leader fsm.NodeID, now time.Time) (lost fsm.NodeID) {
 	return lost
 }
 
-// lost reports whether node was the Raft leader until this daemon lost it a moment ago.
+// lost reports whether node was the Raft leader, and this daemon has just lost contact with it.
 func (l *leaders) lost(node string) bool {
 	lost := l.refresh()
 	return !lost.IsZero() && lost.String() == node

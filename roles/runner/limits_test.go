@@ -20,8 +20,8 @@ func TestTaskThatExceedsALimitIsKilled(t *testing.T) {
 	neighbour := task(t, `echo $$ > pids; exec sleep 300`)
 	end, exits := started(t, processes(), neighbour)
 	pid := pids(t, neighbour.Dir, 1)[0]
-	// Run the parallel cases in a group, so that the final check of the other task comes after them. A cleanup function cannot
-	// make that check, because the test's context, and so the other task, ends before cleanups run.
+	// Group the parallel cases in a subtest, so that the final check of the neighbouring task runs after them. A
+	// cleanup function would be too late: the test's context is cancelled before cleanups run, which stops that task.
 	t.Run("beside a neighbour", func(t *testing.T) {
 		for name, c := range map[string]struct {
 			limits runner.Limits

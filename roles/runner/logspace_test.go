@@ -25,7 +25,7 @@ var writer = runner.ExecutorFunc(func(_ context.Context, _ runner.Task, out io.W
 	return exit(0)
 })
 
-// wrote runs a task of writer to completion.
+// wrote runs a log-writing job under the given lease, and requires that it succeeds.
 func wrote(c *carried, lease string) {
 	c.Helper()
 	c.begin(order(lease, 1, 1))

@@ -4,7 +4,7 @@ package runner
 
 import "github.com/forgeyard/forgeyard/roles/runner/model"
 
-// Types that package model defines and documents.
+// These types are defined and documented in package model.
 type (
 	Artifact = model.Artifact
 	Counts   = model.Counts
@@ -32,7 +32,7 @@ type (
 	RerunRequest = model.RerunRequest
 )
 
-// Constants that package model defines and documents.
+// These constants are defined and documented in package model.
 const (
 	Always              = model.Always
 	OnSuccess           = model.OnSuccess

@@ -168,7 +168,7 @@ type session struct {
 
 const slots = 2
 
-// begin starts an agent process over the directory.
+// begin starts an agent that keeps its state in s.dir.
 func (s *session) begin(t *rapid.T) {
 	timing := quick
 	timing.Margin, timing.Request, timing.Retry = time.Second, time.Second, time.Second

@@ -20,11 +20,11 @@ import (
 // beatsPerLease is the number of heartbeats in one lease TTL. It matches the default timing.
 const beatsPerLease = 6
 
-// ModuleConfig holds the module's settings and its dependencies other than the host.
+// ModuleConfig holds the module's settings, and the dependencies that module.Host does not provide.
 type ModuleConfig struct {
 	Admit    Admit         // nil admits every run
 	LeaseTTL time.Duration // LeaseTTL must match the scheduler's. Zero selects the default.
-	// Patience is how long a follower waits for a silent leader; with 0, agents disconnect from a dead daemon only when their connection times out.
+	// Patience is how long a Raft follower waits for a silent leader. If it is 0, agents leave a dead daemon only when their connection times out.
 	Patience time.Duration
 	// Secrets returns the secret values that the job of an agent's lease has requested. If it is nil, such requests are refused.
 	Secrets func(ctx context.Context, agent, lease string) (map[string]string, error)
@@ -52,7 +52,7 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
 		if err != nil {
 			return module.Module{}, nil, err
 		}
-		if served.Images, err = artifact.KeptIn(host.Blobs); err != nil { // An embedder's own store may support everything but images.
+		if served.Images, err = artifact.KeptIn(host.Blobs); err != nil { // An embedding program's custom artifact store may not support images.
 			host.Logger.Warn("jobs cannot push images", "err", err)
 		}
 		transfers := NewTransfers(TransfersConfig{

@@ -81,8 +81,7 @@ func TestProcessReportsItsExitCode(t *testing.T) {
 	require.ErrorContains(t, runner.Process{}.Run(t.Context(), missing, &out).Err, "no supervisor")
 }
 
-// A step has its three standard files and nothing else,
-// also when the agent itself was given some.
+// A step gets only stdin, stdout and stderr, even if the agent inherited more file descriptors.
 func TestStepInheritsOnlyTheStandardFileDescriptors(t *testing.T) {
 	r, w, err := os.Pipe()
 	require.NoError(t, err)

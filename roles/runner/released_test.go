@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// A released lease stays active until the scheduler expires it. The agent no longer lists it when it reconnects, but
-// must not be offered it again, because its attempt has already run.
+// A lease that an agent has given up stays active until the scheduler expires it. The agent does not list that
+// lease when it reconnects. The daemon must still not offer it again, because its attempt has already run.
 func TestReleasedLeaseIsNotOfferedAgain(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)

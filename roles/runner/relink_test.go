@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// An acceptance commits after the agent has begun to register with another daemon, so its Start goes to a closed link.
-// The new link must offer the lease again at once, instead of letting it expire.
+// An agent accepts a lease, and reconnects to another daemon before the acceptance is committed. The Start message
+// therefore goes to the closed connection. The new daemon must offer the lease again at once, instead of letting it expire.
 func TestLeaseAcceptedDuringAReconnectIsOfferedAgain(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)

@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// runsClient calls the routes of runs as different callers.
+// runsClient sends requests to the run API, and can act as different callers.
 type runsClient struct {
 	*plane
 	mux *http.ServeMux
@@ -94,8 +94,8 @@ func TestIdempotencyKeysAreScopedToTheCaller(t *testing.T) {
 	require.NotContains(t, []string{ann, bob}, cy)
 }
 
-// A source that was uploaded long ago is stored again at submission, so that garbage collection keeps it. A repeated
-// submission no longer needs the source.
+// Submitting a run stores its source archive again if the upload was long ago, so that garbage
+// collection keeps it. Repeating the submission works even without the archive.
 func TestSubmissionProtectsAnOldSourceArchiveFromGarbageCollection(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -49,7 +49,7 @@ const (
 	MaxTails          = runapi.MaxTails
 )
 
-// Errors that package runapi defines and documents.
+// These errors are defined and documented in package runapi.
 var (
 	ErrKeyReused       = runapi.ErrKeyReused
 	ErrNoArtifactStore = runapi.ErrNoArtifactStore

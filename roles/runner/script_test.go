@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/runnertest"
 )
 
-// scripted is an agent's peer under the test's control: the daemon's end of one link.
+// scripted is the daemon's end of an agent connection, controlled by the test.
 type scripted struct {
 	t      *testing.T
 	links  chan runner.Link
@@ -73,9 +73,8 @@ func script(t *testing.T, dir string, ex runner.Executor, welcome runner.Welcome
 // run starts an agent, and returns its first link after the handshake.
 func (s scripted) run(dir string, ex runner.Executor, welcome runner.Welcome) (runner.Link, func()) {
 	t := s.t
-	// A scripted daemon does not answer the reports of a stopping agent, so it disconnects instead. A short
-	// Timing.Request would also stop the agent's wait, but it limits every write too, and would break the link whenever
-	// the machine stalls.
+	// A stopping agent waits for replies to its reports, and the scripted daemon sends none. This dialer disconnects to end that wait. A
+	// short Timing.Request would end it too, but also limits every write, and so would break the connection whenever the machine stalls.
 	dialer := &hangingUp{scripted: s}
 	cfg := runner.AgentConfig{Endpoints: []string{"127.0.0.1:1"}, Dialer: dialer, Dir: dir, Slots: 2, Executor: ex, Disk: 64 << 20, Timing: quick}
 	cfg.Timing.Request = soon
@@ -109,7 +108,7 @@ func (s scripted) accept(w runner.Welcome) runner.Link {
 	return l
 }
 
-// say sends one message to the agent. Its counterpart, hear, returns the next message that the function pick selects.
+// say sends one message to the agent. See hear for receiving one.
 func say(t *testing.T, l runner.Link, m runner.Message) {
 	t.Helper()
 	require.NoError(t, l.Send(t.Context(), m))
@@ -142,7 +141,8 @@ func order(lease string, generation, epoch int) *runner.Offer {
 	return &runner.Offer{Lease: lease, Role: 1, Generation: fsmGeneration(generation), Epoch: fsmEpoch(epoch), Job: "job-" + lease, Attempt: 1, Timeout: time.Hour, Steps: []runner.Step{{Argv: []string{"x"}}}}
 }
 
-// The agent compares the generation and then the epoch with the highest that it has seen, accepts equal values, and remembers them across a restart.
+// The agent compares each offer's (generation, epoch) with the highest that it has seen. It accepts an
+// equal one, and remembers the highest across a restart.
 func TestAgentRefusesStaleEpochsEvenAfterARestart(t *testing.T) {
 	dir := t.TempDir()
 	ex := newGate()

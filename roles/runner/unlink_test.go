@@ -30,9 +30,8 @@ func (p *flakyDatabase) Batch(ctx context.Context, fill func(*pgx.Batch)) error 
 	return p.Database.Batch(ctx, fill)
 }
 
-// An agent that disconnected during a database outage still looks connected, and would be given leases. The daemon must
-// record the disconnect afterwards, even if it has no other agent or a Hello has failed meanwhile, but not if the agent
-// has reconnected.
+// An agent that disconnects during a database outage still looks connected, and would be given leases. The daemon must record the disconnect
+// after the outage, unless the agent has reconnected. It must do so even if it has no other agents, or if a Hello has failed meanwhile.
 func TestDisconnectIsRecordedAfterADatabaseOutage(t *testing.T) {
 	p := newPlane(t)
 	db := &flakyDatabase{Database: p.store}

@@ -57,12 +57,12 @@ type clock struct {
 	back time.Duration // how far PostgreSQL's clock went back
 }
 
-// outage returns the longest gap between two ticks during which a scheduler still counts as active. Reconciliation uses
-// 0 instead, because no scheduler is active between two epochs.
+// outage returns the threshold above which a gap between two ticks counts as a scheduler outage.
+// Reconciliation uses 0 instead, because no scheduler runs between two epochs.
 func (s *Scheduler) outage() time.Duration { return 3 * s.cfg.Tick }
 
-// queueClock adds advanceSQL to the batch. That statement extends the leases after a time without a scheduler. It must be the first one in its transaction
-// that locks rows.
+// queueClock adds advanceSQL to the batch, which extends the leases by the time during which no
+// scheduler ran. No earlier statement in the transaction may lock rows.
 func (s *Scheduler) queueClock(b *pgx.Batch, longer time.Duration, c *clock) {
 	b.Queue(advanceSQL, longer, s.cfg.LeaseTTL).QueryRow(func(row pgx.Row) error { return row.Scan(&c.lost, &c.back) })
 }
@@ -120,8 +120,7 @@ WITH moment AS MATERIALIZED (SELECT coordination.clock() AS now), over AS MATERI
   RETURNING a.id, a.unaccepted)` + updateDependentsSQL + `
 SELECT (SELECT count(*) FROM ended), (SELECT count(*) FROM lapsed), (SELECT coalesce(array_agg(id ORDER BY id), '{}') FROM counted WHERE unaccepted = $3::int)`
 
-// unacceptedLimit is how many times in a row an agent may let all of its offered leases expire unaccepted before it is
-// quarantined, which means that it gets no more jobs.
+// unacceptedLimit is the quarantine threshold. An agent gets no more jobs after it has let all of its offers expire this many times in a row.
 const unacceptedLimit = 3
 
 // expired is the result of expireSQL.

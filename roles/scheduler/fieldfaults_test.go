@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Another session holds an old snapshot, so finished rows cannot be vacuumed. Leasing must stay as fast as before,
-// because its statements read no finished rows.
+// Another session holds an old MVCC snapshot, so the rows of finished jobs cannot be vacuumed. Leasing
+// must not slow down, because its statements do not read those rows.
 func TestLongRunningTransactionDoesNotSlowLeasing(t *testing.T) {
 	t.Run("old snapshot", func(t *testing.T) {
 		p := newPlane(t, Config{})

@@ -20,7 +20,7 @@ func (p *plane) flood(run, queue string, n int, labels string) {
 		  FROM generate_series(1, $3::int) i`, run, queue, n)
 }
 
-// Queues and label sets beyond the listed ones are counted together, and every job is included in the sums.
+// The statistics list only a limited number of queues and label sets, and add up the rest. Every job must be counted in the totals.
 func TestQueueStatisticsAggregateQueuesBeyondTheListLimit(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()

@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// gatedSQL is true if any job or run is waiting for its concurrency group, for the reuse of an earlier result, or for another job to fail. If a fleet uses
-// none of these features, this check is the only statement of this file that runs.
+// gatedSQL is true if any job or run is waiting for its concurrency group, for a reusable result, or
+// for another job to fail. While it is false, the scheduler skips the other statements in this file.
 const gatedSQL = `(EXISTS (SELECT FROM forge.gated_runs) OR EXISTS (SELECT FROM forge.jobs WHERE state = 'blocked' AND unmet = 0 AND condition = 'failure'))`
 
 // leaveGateSQL removes finished runs from gated_runs, the table of runs that are in a concurrency group or reuse

@@ -58,7 +58,7 @@ type epochState struct {
 	known  bool       // whether the round-robin order of the queues has been loaded from the database
 	turns  turns
 	warmth warmth
-	wants  map[string][]want // for each recently read job, by id, the caches and repository copies that it can reuse on an agent
+	wants  map[string][]want // wants maps the id of each recently read job to the caches and repository copies that the job could reuse on an agent.
 	picks  []pick            // the assignments of jobs to agents that are planned for the next batch of leases
 	from   windowCursor      // the position in the queues from which the next read of jobs starts
 	lastID uint64            // the number of lease ids that were generated in this epoch
@@ -224,6 +224,6 @@ func (l *epochState) pending() bool {
 	return len(l.picks) > 0 || !l.from.start()
 }
 
-// idlePoll returns the polling interval of the loop that leases jobs, which matters only if a wake-up is lost. It can be long, because the scheduler's
-// periodic cleanup checks for queued jobs on every tick and wakes that loop.
+// idlePoll returns the polling interval of the loop that leases jobs. Polling is only a fallback for lost wake-ups.
+// The interval can be long, because the scheduler's periodic cleanup also wakes the loop if jobs are queued.
 func (s *Scheduler) idlePoll() time.Duration { return 30 * s.cfg.Tick }

@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 )
 
-// An unreachable server does not invalidate the epoch, because each attempt is known to have changed nothing. A server
-// that rejects a statement would do so for every node, so in that case the role is kept.
+// The scheduler gives up its role if PostgreSQL stays unreachable. The failed connection attempts alone do not invalidate its epoch, because
+// they changed nothing. If PostgreSQL rejects a statement, the scheduler keeps its role, because every node would get the same error.
 func TestRoleIsReleasedWhenPostgresIsUnreachable(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault func(*plane)

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// queuesShown limits the number of values of the queue label. Further queues are summed under otherQueues.
+// queuesShown limits the number of distinct values of the metric label "queue". Further queues are summed under otherQueues.
 const queuesShown = 100
 
 // otherQueues is the queue label for the sum of the remaining queues. It cannot collide with a real queue, because it

@@ -87,10 +87,10 @@ type class struct {
 	options []option
 }
 
-// option is a group of agents that have all the labels which a group of jobs (a class) requires.
+// option is a group of agents that can run a class of jobs, because they have all the required labels.
 type option struct {
 	kind    *kind
-	surplus int // the number of these agents' labels that other queued jobs need but these jobs do not; lower is better
+	surplus int // This counts the agents' labels that this group of jobs does not need, but other queued jobs do. Lower is better.
 }
 
 func lines(jobs []job, p *pool) []*line {
@@ -207,8 +207,8 @@ func newPool(w window) *pool {
 	return p
 }
 
-// doubtedPenalty ranks an agent last if it let its previous lease expire unaccepted. Agents are ranked by their number
-// of surplus labels, and this value exceeds any real number of them.
+// doubtedPenalty ranks an agent last if it let its previous lease expire without accepting it. Agents are
+// ranked by how many labels they have that the job does not need, and the penalty exceeds any real count.
 const doubtedPenalty = 1 << 20
 
 func (p *pool) options(labels []string) []option {

@@ -82,9 +82,8 @@ func world(t *rapid.T) (window, turns) {
 	return w, u
 }
 
-// This test replays a plan one pick at a time. No job is picked twice, no agent exceeds its capacity, and labels are
-// respected. Each pick is the first job of its queue that could be placed, and no other queue with such a job was
-// served less recently. At the end, no remaining job fits a free agent.
+// This test replays a plan one assignment at a time. No job is assigned twice, no agent exceeds its capacity, and labels are respected. Each
+// assignment takes the first placeable job of the least recently served queue that has one. At the end, no remaining job fits a free agent.
 func TestRandomPlansRespectCapacityLabelsAndQueueOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w, u := world(t)
@@ -140,8 +139,8 @@ func TestRandomPlansRespectCapacityLabelsAndQueueOrder(t *testing.T) {
 	})
 }
 
-// While a queue has a job that could be placed, each other queue gets at most one lease before it is served. This holds
-// however many jobs the others have, and even if some jobs fit no agent.
+// A queue with a job that is ready to lease waits for at most one lease of each other queue. This
+// holds however many jobs the others have, and even if some jobs fit no agent.
 func TestFloodedQueueDoesNotStarveOtherQueues(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		flood := rapid.IntRange(1, 300).Draw(t, "flood")
@@ -168,7 +167,7 @@ func TestFloodedQueueDoesNotStarveOtherQueues(t *testing.T) {
 			}
 		}
 		u := newTurns()
-		since := map[string]map[string]int{} // for each waiting queue, the leases of each other queue since it was served
+		since := map[string]map[string]int{} // since[a][b] counts the leases that queue b got since the waiting queue a was last served
 		for {
 			w.agents = []agent{{id: "a", free: slots}}
 			picks := plan(w, u, batch)

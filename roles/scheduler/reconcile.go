@@ -99,10 +99,9 @@ func (s *Scheduler) Reconcile(ctx context.Context, g cluster.RoleGuard) (string,
 	return found.String(), nil
 }
 
-// Recover extends the active leases by the time without a scheduler, cancels the undelivered dispatches or updates
-// their epoch, and counts eligible jobs, active leases, open dispatches and agents. It is one transaction, so a leader
-// that dies here changes either everything or nothing. It also reads the round-robin state and the first queued jobs
-// and free agents, so the first batch is planned when it returns.
+// Recover prepares a new scheduler. It extends the active leases by the time during which no scheduler ran. It cancels undelivered dispatches or
+// updates their epoch. It counts the eligible jobs, active leases, open dispatches and agents. All of this is one transaction, so a crash leaves
+// no partial changes. Recover also plans the first batch of leases, from the round-robin state, the first queued jobs and the free agents.
 func (s *Scheduler) Recover(ctx context.Context, g cluster.RoleGuard) (Scan, error) {
 	l := s.stateOf(g)
 	l.mu.Lock()

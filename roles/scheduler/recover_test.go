@@ -232,8 +232,8 @@ func TestExpiredLeaseRequeuesItsJobUntilTheAttemptLimit(t *testing.T) {
 	require.ErrorContains(t, err, "jobs_attempt_limit")
 }
 
-// A dispatch is a request to send a lease to its agent. A new scheduler leaves delivered ones alone, sets its own epoch on the undelivered ones before its
-// first lease, and cancels those whose lease is no longer active.
+// A dispatch is a request to send a lease to its agent. Before a new scheduler grants any lease, it stamps the undelivered
+// dispatches with its own epoch. It cancels those whose lease is no longer active. Delivered dispatches stay unchanged.
 func TestNewLeaderUpdatesOrCancelsUndeliveredLeaseMessages(t *testing.T) {
 	p := newPlane(t, Config{})
 	old := p.lead()
@@ -256,7 +256,8 @@ func TestNewLeaderUpdatesOrCancelsUndeliveredLeaseMessages(t *testing.T) {
 	require.Equal(t, "open "+epoch(next), order(1), "whoever sent it under the old epoch reads it again")
 	require.Equal(t, "void "+epoch(old), order(2))
 
-	// A daemon marks a delivered dispatch as undelivered again. The scheduler's periodic cleanup must set the current epoch on it.
+	// Simulate a daemon that marks a dispatch (a request to send a lease to its agent) as undelivered
+	// again. The scheduler's periodic cleanup must then give it the current epoch.
 	p.exec(`UPDATE forge.dispatch SET state = 'open' WHERE lease_id = $1::text::uuid`, leases[0])
 	_, err = p.maintain(t.Context(), next)
 	require.NoError(t, err)

@@ -23,13 +23,13 @@ type Retention struct {
 	Logs time.Duration
 	// Artifacts is how long the artifacts of a finished run are kept. It defaults to Runs, which is also its maximum.
 	Artifacts time.Duration
-	// Dispatch is how long a request to send a lease to its agent is kept after it was delivered or cancelled, if the
-	// lease is no longer active. The default is 1 hour.
+	// Dispatch is the retention period of dispatches (requests to send a lease to its agent), counted from
+	// their delivery or cancellation. Those of active leases are always kept. The default is 1 hour.
 	Dispatch time.Duration
 	// Outbox is how long events are kept. The default is 3 days.
 	Outbox time.Duration
-	// Facts is how long the record of a cluster event is kept after the Raft state has stopped showing it, so that the
-	// event is not emitted twice. The default is 30 days.
+	// Facts is how long to remember a cluster event after it has disappeared from the Raft state, so that
+	// it is not emitted twice. The default is 30 days.
 	Facts time.Duration
 	// Garbage is how long the reports of garbage collection are kept. The latest one is never deleted. The default is
 	// 30 days.
@@ -156,9 +156,8 @@ DELETE FROM forge.%[1]s c USING (
  WHERE c.lease_id = old.lease_id AND c.%[2]s = old.%[2]s`, table, part, oldestSQL(table, "lease_id", "lease_id, "+part, "lease_id, at, "+part, "at", lastLease))
 }
 
-// oldSmallLogsSQL deletes old logs that are stored entirely in the column output_tail of their lease. It examines the
-// $2 leases after the id $3. The leases themselves are kept, so it returns the id from which to continue, or "" once it
-// has reached recent leases.
+// oldSmallLogsSQL deletes old logs that are stored entirely in their lease's output_tail column. It examines $2 leases, starting
+// after the ID $3. The lease rows remain, so it returns the ID at which to continue, or "" once it reaches recent leases.
 const oldSmallLogsSQL = `
 WITH page AS MATERIALIZED (
   SELECT id, job_id, leased_at < coordination.clock() - $1::interval AS old FROM forge.leases

@@ -68,8 +68,8 @@ func queuesHandler(b *surveyCache) http.HandlerFunc {
 	}
 }
 
-// surveyCache caches the queue statistics, so that many polling clients cost no more than one. A result is
-// kept for surveyShare times as long as its query took, and for at least a second.
+// surveyCache caches the queue statistics, so that many polling clients cost no more than one. A
+// result is kept for its query's duration multiplied by surveyShare, and for at least a second.
 type surveyCache struct {
 	db  Database
 	now func() time.Time

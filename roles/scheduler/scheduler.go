@@ -24,7 +24,7 @@ type Store interface {
 	Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error
 	// Writable reports whether this node can write to PostgreSQL, and for how long that has been so.
 	Writable() (ok bool, since time.Duration)
-	// Database serves the reads that need no check of the role's ownership, because no decision depends on them.
+	// Database is used for reads on which no decision depends. They need no check that this daemon still owns the role.
 	Database
 }
 
@@ -89,7 +89,7 @@ type Scheduler struct {
 	leases *loop.Wake // wakes the loop that leases jobs to agents
 	upkeep *loop.Wake // wakes the periodic cleanup loop, which expires leases and finishes jobs that will not run
 	meter  *meter
-	pruned atomic.Pointer[string] // the lease id at which the deletion of old logs from lease rows will continue; "" for the start
+	pruned atomic.Pointer[string] // The lease ID at which pruning of old logs from lease rows resumes. "" means from the start.
 
 	mu         sync.Mutex
 	epochState *epochState // the state of the latest epoch

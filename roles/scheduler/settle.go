@@ -26,9 +26,10 @@ func (s *Scheduler) queueReady(b *pgx.Batch) {
 	b.Queue(dueSQL, s.cfg.BatchSize)
 }
 
-// dependentsSQL continues a statement whose CTE "cause" holds locked jobs that may finish without success. It tries to lock their dependents, and its CTE
-// "free" lists the jobs for which it could lock them all. A job must finish in the same statement that updates its dependents, so a job with a locked
-// dependent is left for a later round. The scheduler's periodic cleanup thus never waits for a job's lock, in whatever order other transactions take them.
+// dependentsSQL adds CTEs that try to lock the dependents of jobs. Its input is the CTE "cause", which holds locked jobs
+// that may finish without success. Its output is the CTE "free", which lists the jobs whose dependents it could all lock.
+// The other jobs are left for a later round, because a job must finish in the statement that updates its dependents. The
+// scheduler's periodic cleanup therefore never waits for a job's lock, whatever the lock order of other transactions.
 const dependentsSQL = `, hit AS MATERIALIZED (
   SELECT c.id AS cause, d.id FROM cause c JOIN forge.jobs d ON d.run_id = c.run_id AND c.name = ANY (d.needs)
    WHERE c.needed AND d.state = 'blocked' AND d.unmet >= 0 AND d.reuses IS NULL AND d.cancel_requested_at IS NULL), held AS MATERIALIZED (
@@ -37,9 +38,9 @@ const dependentsSQL = `, hit AS MATERIALIZED (
   SELECT c.id FROM cause c
    WHERE NOT EXISTS (SELECT FROM hit LEFT JOIN held ON held.id = hit.id WHERE hit.cause = c.id AND held.id IS NULL))`
 
-// updateDependentsSQL continues a statement that has the CTEs of dependentsSQL, and a CTE "ended" with the new states
-// of the free jobs. It updates their dependents. A dependent never runs (unmet = -1) if a job that it needs did not
-// succeed, unless that job was allowed to fail or the dependent has a condition.
+// updateDependentsSQL is a CTE that updates the dependents of finished jobs. It must follow dependentsSQL and a CTE
+// "ended", which has the new states of the jobs in the CTE "free". If a needed job did not succeed, its dependent never
+// runs (unmet = -1). The exceptions are a needed job that is allowed to fail, and a dependent that has a condition.
 const updateDependentsSQL = `, doomed AS (
   UPDATE forge.jobs d SET unmet = CASE WHEN d.unmet < 0 OR NOT h.ok AND d.condition IS NULL THEN -1 ELSE d.unmet - h.n END
     FROM (SELECT hit.id, count(*)::integer AS n, bool_and(ended.state = 'succeeded' OR ended.state = 'failed' AND ended.allow_failure) AS ok

@@ -114,8 +114,8 @@ func TestFailedJobIsRetriedOnlyAfterItsBackoff(t *testing.T) {
 	require.True(t, one[bool](p, `SELECT not_before IS NULL AND queued_at > (SELECT min(leased_at) FROM forge.leases) FROM forge.jobs`))
 }
 
-// For every state that a job can wait in, the periodic cleanup must wake the loop that leases jobs exactly when that loop has something to do. Otherwise a
-// job in an idle fleet would wait for the loop's slow poll.
+// Whichever state a job is waiting in, the periodic cleanup must wake the leasing loop if, and only
+// if, that loop has work. Otherwise a job in an idle fleet would wait for the loop's slow poll.
 func TestPeriodicCleanupTriggersLeasingWheneverAJobIsReady(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
@@ -201,8 +201,8 @@ func TestAgentThatKeepsIgnoringItsLeasesIsQuarantined(t *testing.T) {
 	require.Equal(t, []string{"dead loop"}, all[string](p, `SELECT DISTINCT agent_id FROM forge.leases WHERE state = 'active'`))
 }
 
-// All leases that were offered while an agent was unreachable count only once towards its quarantine, even if they expire at different times. They do not
-// count at all if the agent has been silent since, although its connection is still recorded.
+// When an agent is unreachable, all leases offered to it count as one failure towards its quarantine, even if they expire at
+// different times. If the agent has stayed silent since, they do not count at all, even though it is still recorded as connected.
 func TestAgentOutageCountsOnceTowardsQuarantine(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()

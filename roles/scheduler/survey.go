@@ -19,8 +19,8 @@ import (
 // the response, the metrics and the leader's memory must not grow with their number.
 const Listed = 200
 
-// surveySQL returns one row for each listed queue and label set, and one each for the remainder. Only listed label
-// sets are matched against the agents.
+// surveySQL summarizes the queued jobs. It returns a row for each of the largest queues and label sets, one row for
+// all other queues, and one for all other label sets. Only the largest label sets are matched against the agents.
 const surveySQL = `
 WITH free AS MATERIALIZED (
   SELECT forge.placement_labels(a.labels, pool.pool, a.id IN (SELECT agent_id
@@ -89,8 +89,8 @@ type guardedSurvey struct {
 	guard cluster.RoleGuard
 }
 
-// survey reads the queue statistics once. It does not check the role's epoch in the database, and a failure only leaves
-// the metrics stale, because the role must not lose its epoch when a long queue is slow to count.
+// survey reads the queue statistics once. The read is not fenced, and a failure only leaves the
+// metrics stale. That way the role does not lose its epoch just because a long queue is slow to count.
 func (s *Scheduler) survey(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	began := time.Now()
 	var found Survey

@@ -2,12 +2,12 @@
 
 package scheduler
 
-// turnsKept is the number of recent leases that determine the order. A queue with none among them is treated as never
-// served.
+// turnsKept is how many recent leases determine the order in which queues are served. A queue that
+// received none of those leases is treated as never served.
 const turnsKept = 4096
 
-// turns records when each queue was last served, counted in leases. It depends only on the last turnsKept leases in
-// creation order, so a new leader can rebuild it exactly.
+// turns records, for each queue, the sequence number of the last lease that it got. It depends only on
+// the last turnsKept leases in creation order, so a new leader can rebuild it exactly.
 type turns struct {
 	made   uint64 // the number of leases so far
 	lastOf map[string]uint64

@@ -27,10 +27,12 @@ type upkeepResult struct {
 	clock              clock
 	expired            expired
 	cancelled, skipped int64 // the numbers of jobs that were cancelled and skipped
-	void, restamped    int64 // the numbers of undelivered dispatches that were cancelled, and that were given the current epoch
-	work               bool  // whether a job may be ready to lease
-	gated              bool  // whether openGates has work to do, such as starting the next run of a concurrency group
-	due                time.Duration
+	// These count undelivered dispatches (requests to send a lease to its agent): void those that were
+	// cancelled, and restamped those that got the current epoch.
+	void, restamped int64
+	work            bool // whether a job may be ready to lease
+	gated           bool // whether openGates has work to do, such as starting the next run of a concurrency group
+	due             time.Duration
 }
 
 // maintain runs one round of the periodic cleanup. It records the scheduler's tick, finishes jobs that will not run, expires

@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// A daemon holds locks on dispatch rows while it waits for their agent's row. The periodic cleanup locks agents, so to avoid a deadlock it must leave such a
-// dispatch for its next round. A new scheduler's reconciliation does wait for it.
+// A daemon holds locks on dispatch rows while it waits to lock their agent's row. The periodic cleanup also locks agents' rows. To avoid
+// a deadlock, it must skip a locked dispatch row until its next round. In contrast, a new scheduler's reconciliation waits for the row.
 func TestPeriodicCleanupSkipsLockedDispatchRows(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	old := p.lead()

@@ -9,17 +9,16 @@ import (
 	"strings"
 )
 
-// keepsSQL is an SQL expression for what an agent keeps on disk after running the job j. It gives an array of five texts: the scope of the job's
-// caches, the scope from which it may copy caches, its image, its caches and its repository. It is NULL for a job that has neither caches nor a
-// repository. The names of the variables are defined in roles/runner/model.
+// keepsSQL is an SQL expression that describes what an agent keeps on disk after running job j. It yields a text
+// array of five elements: the job's cache scope, fallback cache scope, image, caches and repository. It is NULL if
+// the job has neither caches nor a repository. The variable names that it reads are defined in roles/runner/model.
 const keepsSQL = `CASE WHEN j.env ?| '{=caches,FORGEYARD_REPO}' THEN ARRAY[coalesce(j.env->>'=cache-scope', ''), coalesce(j.env->>'=cache-fallback', ''),
        coalesce(j.env->>'=image', ''), coalesce(j.env->>'=caches', ''), coalesce(j.env->>'FORGEYARD_REPO', '')] END`
 
 // asset is something that an agent keeps for later jobs. It is a cache or, if only scope is set, the agent's copy of a repository.
 type asset struct{ scope, image, path string }
 
-// worth is the relative benefit for a job of finding an asset on its agent. A cache
-// saves minutes, and a copy of the repository saves a download.
+// worth scores how much a job gains if its agent already has an asset. A cache saves minutes, and a copy of the repository saves a download.
 type worth int
 
 const (

@@ -20,8 +20,8 @@ type Authority interface {
 
 // These constants limit the size and the cost of an explanation.
 const (
-	AheadShown  = 1000 // the maximum count of the jobs that are ahead in the queue
-	kindsAhead  = 64   // the maximum number of other combinations of queue and labels whose jobs are counted as ahead
+	AheadShown  = 1000 // counting the jobs ahead in the queue stops at this number
+	kindsAhead  = 64   // the maximum number of other (queue, labels) pairs to examine when counting the jobs ahead
 	agentsShown = 5    // the maximum number of agents that one reason names
 	needsShown  = 8    // the maximum number of dependencies that one message names
 	jobsShown   = 200  // the maximum number of jobs that are explained; any further ones wait for the same reasons, or depend on these jobs
@@ -55,7 +55,7 @@ type agentRow struct {
 	doubted     bool
 }
 
-// situation is the input of an explanation.
+// situation holds the facts needed to explain why a run's jobs are waiting.
 type situation struct {
 	jobs   []waiting         // the unfinished jobs, in the order of the run
 	states map[string]string // the state of every job of the run, by name
@@ -65,7 +65,7 @@ type situation struct {
 	group  groupPlace
 }
 
-// groupPlace is a run's place in its concurrency group.
+// groupPlace is a run's position in its concurrency group.
 type groupPlace struct {
 	name, holder string // the group's name, and the run that currently occupies the group, if any
 	ahead        int    // the number of runs that come first, including the one that occupies the group
@@ -163,8 +163,8 @@ func (s situation) needsMessage(j waiting) string {
 	return "it needs " + strings.Join(names, ", ")
 }
 
-// placement returns the reason why no agent can take the job, which is either that none has its labels or that none of
-// those has a free slot. It returns false if an agent can take it.
+// placement returns the reason why no agent can take the job: either no agent has the job's labels, or
+// all that do are full. It returns false if an agent can take the job.
 func (s situation) placement(j waiting) (Reason, bool) {
 	var fitting, others []AgentFit
 	// The variable "trusted" counts the agents that refuse the job only because they are reserved for builds with secrets.

@@ -10,7 +10,7 @@ import (
 // These constants limit how many queued jobs are read for planning one batch of leases, and so the scheduler's memory.
 const (
 	classesRead = 1024 // the maximum number of combinations of queue and labels in one read; the next read continues after them
-	classDepth  = 64   // the number of jobs that are read for each combination of queue and labels when there are many
+	classDepth  = 64   // how many jobs are read per combination of queue and labels, when there are many combinations
 )
 
 // takesSQL is true if the agent with the table alias "a" accepts work: it is connected, was seen recently, and is not draining, stopping or quarantined.
@@ -36,10 +36,10 @@ const nextKindSQL = `  SELECT n.queue, n.labels FROM kind k CROSS JOIN LATERAL (
     SELECT j.queue, j.labels FROM forge.jobs j WHERE j.state = 'queued' AND (j.queue, j.labels) > (k.queue, k.labels)
      ORDER BY j.queue, j.labels LIMIT 1) n`
 
-// windowSQL finds the kinds of queued jobs (the combinations of queue and labels) with a skip scan. So a million jobs
-// of one kind cost no more than one job, and a kind that no free agent can run costs one step. Of each other kind it
-// reads no more jobs than could be placed. It then interleaves the queues: the first job of each, then the second of
-// each, up to $2 jobs. If no agent is free, it reads no jobs.
+// windowSQL selects the next queued jobs to schedule. It uses a skip scan to find the kinds of queued jobs, where a kind is a
+// combination of queue and labels. A million jobs of one kind therefore cost no more than one job. A kind that no free agent can
+// run costs one step of the scan. For the other kinds, it reads only as many jobs as the free agents could take. It then
+// interleaves the queues (the first job of each, then the second of each), up to $2 jobs. If no agent is free, it reads no jobs.
 const windowSQL = `
 WITH RECURSIVE free AS MATERIALIZED (` + freeSQL + `), shape AS MATERIALIZED (
   SELECT labels, sum(free) AS free FROM free WHERE free > 0 GROUP BY labels), kind AS (

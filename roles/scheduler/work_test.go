@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/journal"
 )
 
-// leading runs the role under the next epoch, as the actor system would, until stop is called or the epoch is revoked.
+// leading runs the scheduler's loops under a new epoch, as the actor system would. They run until the caller calls stop, or the epoch is revoked.
 func (p *plane) leading() (g cluster.RoleGuard, stop func()) {
 	p.Helper()
 	g = p.lead()

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// The codes of the findings.
+// These are the codes of this package's findings.
 const (
 	codeKeyMissing    = "FY-SECRET-020"
 	codeKeyUnreadable = "FY-SECRET-021"

@@ -17,14 +17,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret/model"
 )
 
-// Secrets is what other subsystems use of the module.
+// Secrets is the part of this module that other subsystems use.
 type Secrets struct {
 	// Vault gives direct access to the secrets, for subsystems that do their own authorization.
 	Vault *vault.Vault
 	host  module.Host
 }
 
-// Module makes the subsystem. The parameter keys is the setting secrets.keys.
+// Module creates the daemon module for stored secrets. The keys come from the setting secrets.keys.
 func Module(host module.Host, keys []config.SecretRef) (module.Module, *Secrets) {
 	s := &Secrets{Vault: &vault.Vault{Store: host.Store, Refs: keys}, host: host}
 	return module.Module{

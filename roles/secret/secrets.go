@@ -23,13 +23,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// maxAtOnce limits the secrets of one request.
+// maxAtOnce is the maximum number of secrets in one request.
 const maxAtOnce = 500
 
-// These are entries of UsedBy.
+// These values can appear in model.Secret.UsedBy, which lists what uses a secret.
 const (
 	usedByBackup   = "the backup" // restic gets the secret
-	usedByVariable = "env var"    // env var set passes the secret to the service
+	usedByVariable = "env var"    // the secret is passed to the service because of `env var set`
 )
 
 var errPassed = &access.Fault{Status: http.StatusConflict, Code: "FY-SECRET-006", Message: "the secret is still used as a variable of a service"}
@@ -73,8 +73,8 @@ func withoutQuotes(err error) error {
 	return err
 }
 
-// listSQL lists secrets. A secret waits for a restart if the live revision uses it, and the live instance runs with another version of it or with
-// none.
+// listSQL lists secrets. It marks a secret as needing a restart if the live revision uses it, but the
+// running instance does not have its current version.
 const listSQL = `
 SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 'environment' THEN s.scope ELSE '' END, s.name, s.version, s.set_by, s.set_at,
        CASE WHEN live.id IS NOT NULL THEN ARRAY['release ' || live.version] ELSE coalesce(used.jobs, '{}') END ||
@@ -95,7 +95,7 @@ SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 
  WHERE NOT s.removed AND s.kind IN ('repository', 'environment') AND ($1 = '' OR (s.kind, s.scope) = ($1, $2))
  ORDER BY s.kind, s.scope, s.name`
 
-// read lists the secrets of a scope, or for the zero scope all that users have set.
+// read lists the secrets of a scope. For the zero scope, it lists all secrets that users have set.
 func (s *Secrets) read(ctx context.Context, scope vault.Scope) (list []model.Secret, err error) {
 	err = s.host.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &list, listSQL, scope.Kind, scope.Name) })
 	return list, err
@@ -179,8 +179,8 @@ const oldKeepersSQL = `
 SELECT h.name FROM forge.environments e JOIN forge.hosts h ON to_jsonb(h.labels) @> (e.settings->'hosts')
  WHERE $1 = 'environment' AND e.name = $2 AND NOT e.deleted AND h.last_seen IS NOT NULL AND 'stored-secrets' <> ALL (h.capabilities) ORDER BY 1 LIMIT 10`
 
-// obstacles lists the reasons why no job or service could receive the secrets of a scope yet. The scope need not exist,
-// because secrets must be stored before its first build or rollout, which begins at once.
+// obstacles lists the reasons why no job or service could receive a scope's secrets yet. A scope that does not exist is not
+// an error. Users must be able to store secrets in advance, because a new scope's first build or rollout starts at once.
 func (s *Secrets) obstacles(ctx context.Context, scope vault.Scope) ([]string, error) {
 	var exists, trusted bool
 	var oldKeepers []string
@@ -239,8 +239,8 @@ func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 	return http.StatusOK, doc, err
 }
 
-// checkNotPassed refuses to remove a secret that `env var set` passes to a service. No file mentions that variable, so every later deployment would fail for a
-// reason that its author cannot see. All the given secrets must have the same owner.
+// checkNotPassed refuses to remove a secret that was given to a service with `env var set`. Every later rollout would fail,
+// and the cause would be hard to find because no file mentions the variable. All the given secrets must have the same owner.
 func checkNotPassed(secrets []model.Secret) error {
 	var passed []string
 	for _, x := range secrets {

@@ -26,7 +26,7 @@ type Console struct {
 	Addresses []string
 	// Identity is the certificate of the API. It is nil if the API speaks plain HTTP.
 	Identity *pki.Identity
-	// Key is the value by which the API recognises a proxy in access.VisitorHeader.
+	// Key is the secret that a host's proxy sends in access.VisitorHeader to identify itself to the API.
 	Key string
 }
 
@@ -34,10 +34,10 @@ type Console struct {
 // It limits how long the row stays outdated after a database restore or a rotation of the certificate authority.
 const registerEvery = 5 * time.Second
 
-// register keeps the database row that lists this daemon as a backend of the console up to date, until ctx is cancelled.
+// register lists this daemon in the database as a backend of the console. It keeps that row up to date until ctx is cancelled.
 func (c Console) register(ctx context.Context, host module.Host) error {
 	for {
-		// Check again soon if the row cannot be written yet, so that a daemon that has just started does not wait for a whole interval.
+		// Use a short pause while the database row cannot be written, so that a newly started daemon does not wait a whole interval to register.
 		pause := registerEvery / 10
 		if writable, _ := host.Store.Writable(); writable && host.Coordination.View().Feature >= fsm.Feature10 {
 			actors.Report(ctx, c.store(ctx, host))

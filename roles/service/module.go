@@ -32,7 +32,7 @@ import (
 type Options struct {
 	// Before is called before a rollout's phase is stored, and with the phase "" before its receipt is stored. It may block, to simulate a paused process.
 	Before func(environment string, phase model.Phase)
-	// Authority replaces the HTTP transport to the ACME certificate authority.
+	// Authority overrides the HTTP transport for requests to the ACME certificate authority.
 	Authority http.RoundTripper
 }
 
@@ -44,7 +44,7 @@ type ModuleConfig struct {
 	Vault     *vault.Vault  // holds stored secrets; if nil, hosts get none
 	ACME      config.ACME
 	Console   Console
-	// ReadService replaces the parser of service.yaml; nil is servicefile.ReadService.
+	// ReadService parses service.yaml. It defaults to servicefile.ReadService.
 	ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 }
 

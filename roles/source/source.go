@@ -43,7 +43,7 @@ type Options struct {
 	Limits    artifact.Limits   // the limits of a commit's tree
 }
 
-// Config holds the subsystem's settings and the dependencies that its host does not provide.
+// Config holds the module's settings, and the dependencies that module.Host does not provide.
 type Config struct {
 	Options
 	Forges    []config.Forge
@@ -60,7 +60,7 @@ type Config struct {
 	WhyWaiting func(ctx context.Context, run string) (reason string, noAgent bool, err error)
 }
 
-// Module makes the role, its routes and its findings. It starts nothing.
+// Module returns this package's daemon module, with its role, API routes and health checks. It starts nothing.
 func Module(host module.Host, cfg Config) (module.Module, error) {
 	own := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 8, IdleConnTimeout: 90 * time.Second}
 	// All requests to a forge share one connection. Without pings, they would hang for minutes after a firewall drops

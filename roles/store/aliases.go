@@ -4,7 +4,7 @@ package store
 
 import "github.com/forgeyard/forgeyard/cluster/model"
 
-// Types that package model defines and documents.
+// These types are defined and documented in package model.
 type (
 	Channel    = model.ChannelPointer
 	Stamp      = model.CommitStamp

@@ -26,8 +26,8 @@ var (
 	writing   sync.Map // Caches, by SQL text, whether a statement may write. The texts are constants, so the cache stays small.
 )
 
-// writes reports whether a statement may write. It misses writes inside SQL functions. Those are still protected against lost commits, but only from the
-// next periodic probe on.
+// writes reports whether an SQL statement may write, judging by its keywords. It misses writes inside
+// SQL functions. The commit witness still covers those, but only after its next periodic probe.
 func writes(sql string) bool {
 	if known, ok := writing.Load(sql); ok {
 		return known.(bool)

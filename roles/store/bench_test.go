@@ -89,9 +89,8 @@ func throughput(b *testing.B, conns int, write func() error) float64 {
 	return float64(done.Load()) / time.Since(start).Seconds()
 }
 
-// BenchmarkFencedWrite compares a fenced lease statement with the same statement unfenced. The rounds are interleaved,
-// so that noise affects both equally. The goal is a geometric mean of the ratios of at least 0.95, with none below
-// 0.85.
+// BenchmarkFencedWrite compares a fenced lease statement with the same statement unfenced. The rounds are interleaved, so that
+// noise affects both equally. The geometric mean of the ratios should be at least 0.95, and no ratio should be below 0.85.
 func BenchmarkFencedWrite(b *testing.B) {
 	const rounds = 33
 	s := durable(b, 32)

@@ -21,7 +21,8 @@ const (
 
 	// directConns is the number of connections outside the pools: one for LISTEN, and one for NOTIFY.
 	directConns = 2
-	// otherConns is the number of all connections outside the pools. It adds one for detecting a pooler, migrating or inspecting the database.
+	// otherConns is the total number of connections outside the pools. Besides directConns, one is needed
+	// to detect a pooler, or to migrate or inspect the database.
 	otherConns = directConns + 1
 
 	defaultConnections = pooledConns + otherConns
@@ -40,8 +41,8 @@ func divide(connections int) poolSizes {
 	return s
 }
 
-// ServerConnections returns the most connections that this node holds on the server itself. With a separate direct DSN, the
-// others go through a pooler, which has limits of its own.
+// ServerConnections returns the maximum number of direct connections from this node to PostgreSQL. If a separate
+// direct DSN is configured, the node's other connections go through a pooler with its own limits, and are not counted.
 func (s *Store) ServerConnections() int {
 	if s.cfg.Direct != s.cfg.App {
 		return divide(s.cfg.Connections).reserved + directConns

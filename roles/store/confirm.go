@@ -17,14 +17,13 @@ import (
 // the standby. This lock conflicts neither with itself nor with the probe's update.
 const confirmSQL = "SELECT FROM coordination.probe WHERE pg_current_xact_id_if_assigned() IS NULL FOR KEY SHARE"
 
-// Confirmation must be called before a request reads the database. The function that it returns waits until the synchronous
-// standby has everything that was read, and returns ErrUnknown if it cannot show that. Without a synchronous standby, the function
-// returns nil at once.
+// Confirmation returns a function that waits until the synchronous standby has all data that a request has read. Call Confirmation before the reads,
+// and the function after them. The function returns ErrUnknown if it cannot confirm this. Without a synchronous standby, it returns nil at once.
 func (s *Store) Confirmation() func(context.Context) error {
 	timeline, synchronous := s.history.timeline.Load(), s.history.synchronous.Load()
 	return func(ctx context.Context) error {
-		// Skip the wait only if replication is asynchronous both before the read and now. The two can differ, because a standby that was just
-		// promoted may have no standby of its own.
+		// Skip the wait only if replication was asynchronous before the read and still is. The mode can change
+		// in between, because a newly promoted standby may have no standby of its own.
 		if !synchronous && !s.history.synchronous.Load() {
 			return nil
 		}

@@ -33,8 +33,8 @@ const (
 	idleInTxTimeout  = 5 * time.Second
 )
 
-// burstIdle is how long the app pool keeps an idle session. It is short, because otherwise each daemon would keep as
-// many sessions as its largest burst of requests needed. The other pools are small, and keep their sessions ready.
+// burstIdle is how long the app pool keeps an idle connection. It is short, so that a daemon does not hold on to all
+// the connections from its largest burst of requests. The other pools are small, and keep their connections open.
 const burstIdle = 15 * time.Second
 
 var errReadOnlyServer = errors.New("the PostgreSQL server is read-only")
@@ -228,8 +228,8 @@ func checkEncoding(c *pgx.Conn) error {
 }
 
 // rejectPooler returns an error if the session goes through a transaction pooler. It is called when the backend's
-// process ID differs from the one in the handshake, which a harmless proxy can also cause. It is a pooler if the
-// backend changes between two transactions while another session keeps the first backend busy.
+// process ID differs from the one in the handshake, which a harmless proxy can also cause. To tell them apart, it
+// keeps the first backend busy from another session. Only a pooler then switches backends between two transactions.
 func (s *Store) rejectPooler(ctx context.Context, c *pgx.Conn) error {
 	cfg := c.Config().Copy()
 	other, err := pgx.ConnectConfig(ctx, cfg)

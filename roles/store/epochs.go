@@ -34,8 +34,8 @@ UNION ALL (SELECT 1, generation, epoch, false FROM forge.leases WHERE state = 'a
 UNION ALL (SELECT 1, generation, epoch, false FROM forge.dispatch WHERE state = 'open' ORDER BY generation DESC, epoch DESC LIMIT 1)
 UNION ALL SELECT 1, generation, epoch, false FROM forge.tick WHERE epoch > 0`
 
-// HighestEpochs returns the highest generation and epoch of the fence and the rows of each role in the database. Its
-// cost depends on the work in progress, not on the size of the tables.
+// HighestEpochs returns, for each role, the highest generation and epoch in its fence row and in the other
+// rows that it has written. Its cost depends on the work in progress, not on the size of the tables.
 func (s *Store) HighestEpochs(ctx context.Context) (map[fsm.Role]Stored, error) {
 	rows, err := s.Query(ctx, epochsSQL)
 	if err != nil {

@@ -87,14 +87,13 @@ var (
 		Kind: cluster.StorageFailure, Code: "FY-DB-013", Message: "database sessions of an older epoch could not be terminated",
 		Hint: "find them in pg_locks (locktype advisory) and end them; the role is tried again by itself",
 	}
-	// ErrNotAdmitted (FY-DEPLOY-013) means that a run or promotion was not checked by the revision of the admission modules that is live now. The request
-	// may be retried.
+	// ErrNotAdmitted (FY-DEPLOY-013) means that the currently live admission modules have not checked a run or promotion. The request may be retried.
 	ErrNotAdmitted = &cluster.Error{
 		Kind: cluster.TransportFailure, Code: "FY-DEPLOY-013", Message: "the live admission modules changed while they were checking the request",
 		Hint: "nothing was stored; try again",
 	}
-	// ErrUnfenced (FY-DB-014) means that code wrote a column that only a role's owner may write,
-	// outside a fenced transaction. That is a bug, so the kind is Internal.
+	// ErrUnfenced (FY-DB-014) means that a column reserved for a role's owner was written outside a fenced
+	// transaction. That is a bug, so the kind is Internal.
 	ErrUnfenced = &cluster.Error{
 		Kind: cluster.Internal, Code: "FY-DB-014", Message: "columns that only a role's owner may write were written outside a fenced transaction",
 		Hint: "report this with the log",

@@ -57,7 +57,7 @@ func (s *Store) CoordinationFacts(ctx context.Context) (reconcile.Facts, error) 
 			var recorded reconcile.RecordedMaintenance
 			var state string
 			_, err := pgx.ForEachRow(rows, []any{&state, &recorded.Epoch}, func() error {
-				// Ignore a maintenance state that this build does not know. A newer version of Forgeyard may have recorded it.
+				// Ignore an unknown maintenance state. A newer version of Forgeyard may have recorded it.
 				if recorded.State.UnmarshalText([]byte(state)) == nil {
 					facts.Maintenance = &recorded
 				}

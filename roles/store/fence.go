@@ -94,9 +94,9 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 	return err
 }
 
-// sendFenced sends the fence check and the statements that "fill" queues as one batch, without BEGIN and COMMIT. The batch is one implicit transaction, so
-// the session is idle again after an error. Each statement gets a new snapshot, so the fence row is read after its lock is granted. The callback "recheck"
-// is called after the wait for a connection, and can abort the write.
+// sendFenced sends the fence check and the statements queued by fill() as one batch, without BEGIN and COMMIT. The batch
+// is one implicit transaction, so an error needs no ROLLBACK. Each statement gets a new MVCC snapshot, so the fence row
+// is read after its lock is granted. Once it has a connection, sendFenced calls recheck(), which can abort the write.
 func (s *Store) sendFenced(ctx context.Context, p *pgxpool.Pool, a authority, recheck func() error, fill func(*pgx.Batch)) error {
 	b := &pgx.Batch{}
 	a.queueFence(b)
@@ -206,9 +206,9 @@ func (s *Store) raise(ctx context.Context, a authority) error {
 	})
 }
 
-// explainHigherFence chooses the error to return when the database's fence row has a higher epoch than the guard. Usually a later owner has written that
-// epoch, and this node's view has not caught up yet. If the guard is still valid some time after a quorum has reconfirmed the view, then Raft's committed
-// state itself is behind the database.
+// explainHigherFence returns the error for a fence row that has a higher epoch than guard g. Usually a newer owner
+// has written that epoch, and this node's view is just behind. To find out, it waits for a quorum to confirm the
+// view, and a little longer. If g is still valid then, Raft's committed state itself is behind the database.
 func (s *Store) explainHigherFence(ctx context.Context, g cluster.RoleGuard, cause error) error {
 	if g.AwaitConfirmation(ctx) != nil {
 		return cluster.ErrFenced.Wrap(cause, "a newer owner has taken over the role in the database")

@@ -46,8 +46,8 @@ type server struct {
 	Synchronous     bool   `json:"synchronous"`
 }
 
-// checkHistory returns an error if the server has lost commits or is a different system. The parameter "known" holds the acknowledged commit counters. It
-// must have been read before the server's state, or a value that was committed in between would appear to be missing.
+// checkHistory returns an error if the server has lost commits or is a different PostgreSQL system. `known` holds the acknowledged commit
+// counters. The caller must read them before it reads the server's state. Otherwise a commit between the two reads would appear to be lost.
 func (sv server) checkHistory(known Witnessed) error {
 	switch {
 	case sv.System != sv.ClaimedSystem:
@@ -71,8 +71,8 @@ func (sv server) checkHistory(known Witnessed) error {
 	return nil
 }
 
-// loss reports whether the server has lost commits, which is so if one of its commit counters (the commit witness) is lower than an acknowledged value. The
-// result "has" is the time of the newest value on the server, and "had" is the time of the newest missing one.
+// loss reports whether the server has lost commits: one of its commit witness counters is below a value that was acknowledged
+// earlier. It also returns two timestamps: that of the newest value on the server, and that of the newest lost value.
 func (sv server) loss(known Witnessed) (has, had time.Time, lost bool) {
 	for node, v := range known.Values {
 		if sv.Values[node].Value < v.Value {
@@ -93,10 +93,11 @@ func (sv server) loss(known Witnessed) (has, had time.Time, lost bool) {
 // history holds the state with which a store detects failovers and lost commits.
 type history struct {
 	refusal atomic.Pointer[cluster.Error] // why the last probe refused the server; nil when it did not
-	// mayHaveWritten is set if something may have been committed since this node last incremented its counter that detects lost commits.
+	// mayHaveWritten is set if something may have been committed since this node last incremented its commit witness counter.
 	mayHaveWritten atomic.Bool
-	instance       atomic.Pointer[string] // the server instance that was last checked for lost commits against the other nodes' counters
-	timeline       atomic.Int32           // the timeline of the last accepted server
+	// instance identifies the PostgreSQL server instance that was last checked for lost commits. The check uses the other nodes' commit witnesses.
+	instance atomic.Pointer[string]
+	timeline atomic.Int32 // the timeline of the last accepted server
 
 	synchronous atomic.Bool // whether commits on the last accepted server wait for a standby
 
@@ -113,8 +114,8 @@ func (s *Store) Refusal() error {
 	return nil
 }
 
-// recordRefusal records whether a probe has refused the server. A refusal fails all further calls, and closes the
-// sessions on that server.
+// recordRefusal records whether a probe found that the PostgreSQL server must not be used. If so, it
+// closes the connections to that server, and all further calls fail.
 func (s *Store) recordRefusal(err error) {
 	var refusal *cluster.Error
 	switch {

@@ -45,8 +45,8 @@ func (p *adaptiveTimeout) install(cfg *pgxpool.Config) {
 	}
 }
 
-// hostOrder puts the host that was accepted last before the other hosts of a DSN. Otherwise every new session would wait for
-// a dead machine that the DSN lists before the primary. The zero value is ready, and safe for concurrent use.
+// hostOrder reorders a DSN's hosts so that the most recently accepted one is tried first. Otherwise every new connection
+// would wait for any dead host listed before the primary. The zero value is ready to use, and safe for concurrent use.
 type hostOrder struct {
 	mu       sync.Mutex
 	names    map[string]string // the DSN's name for each IP address
@@ -54,7 +54,8 @@ type hostOrder struct {
 	sessions int
 }
 
-// watch makes o record which host each new session of the configuration connects to. The configuration's ValidateConnect must already be set.
+// watch installs a hook in the configuration, so that o records the host of each new connection. The
+// configuration's ValidateConnect must already be set.
 func (o *hostOrder) watch(c *pgx.ConnConfig) {
 	lookup, validate := c.LookupFunc, c.ValidateConnect
 	c.LookupFunc = func(ctx context.Context, name string) ([]string, error) {
@@ -96,7 +97,8 @@ func (o *hostOrder) accept(address string) {
 	o.accepted[net.JoinHostPort(o.names[ip], port)] = o.sessions
 }
 
-// sort reorders the hosts of c. The attempts with and without TLS on one host keep their order.
+// sort orders the PostgreSQL hosts of c by their rank in o.accepted, highest first. The sort is
+// stable, so a host's attempts with and without TLS keep their order.
 func (o *hostOrder) sort(c *pgx.ConnConfig) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

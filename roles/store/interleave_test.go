@@ -93,8 +93,8 @@ func explore(t *testing.T, v variant) (violated []string) {
 	return violated
 }
 
-// merge converts a bit mask to an order of the two sides' steps. It returns false if either side has the wrong number
-// of steps.
+// merge converts a bit mask to an interleaving of the writer's steps ("w") and its successor's steps
+// ("s"). It returns false if the mask gives either the wrong number of steps.
 func merge(mask uint, writers, successors int) (string, bool) {
 	var b strings.Builder
 	for i := range writers + successors {
@@ -145,7 +145,7 @@ func (a *actor) finished() bool {
 	return a.inFlight == nil && (a.failed != nil || a.begun == len(a.steps))
 }
 
-// step allows one more statement, and runs those that are not blocked.
+// step queues the actor's next SQL statement, and runs its queued statements until one blocks.
 func (a *actor) step(t *testing.T) {
 	a.due++
 	a.drain(t)

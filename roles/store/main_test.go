@@ -137,7 +137,7 @@ func (c *fakeBackend) View() cluster.View {
 
 func (c *fakeBackend) LinearizableView(context.Context) (cluster.View, error) { return c.View(), nil }
 
-// Propose vacates the role for any proposal that gives up the role's current epoch.
+// Propose marks the scheduler role as unowned if p is a BumpEpoch or a ReleaseRole for the role's current epoch.
 func (c *fakeBackend) Propose(_ context.Context, p fsm.Proposal) (cluster.Commit, error) {
 	var spent fsm.Epoch
 	switch cmd := p.Command.(type) {

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-// The proxy of these tests passes on no startup parameter but user and database, as Neon's does.
+// Like Neon's proxy, the proxy in these tests drops all startup parameters except "user" and "database".
 func TestSettingsSurviveAProxyThatDropsStartupParameters(t *testing.T) {
 	db := newDatabase(t)
 	direct := open(t, db)

@@ -10,10 +10,10 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// OperationKind names what was done with the fence. The set is closed, so it may be a metric label.
+// OperationKind is the kind of a fenced database operation. There is a fixed set of values, so it is safe to use as a metric label.
 type OperationKind string
 
-// The fenced operations.
+// These are the kinds of fenced operation.
 const (
 	OperationWrite  OperationKind = "write"  // a call of Store.Fenced
 	OperationAssert OperationKind = "assert" // a call of Store.AssertFence

@@ -52,7 +52,7 @@ func (o *observer) next(t *testing.T) (op Operation, lost int, log string) {
 	return op, strings.Count(log, "this daemon lost ownership of a role during a database operation"), log
 }
 
-// Each fenced operation is reported once, with the guard's role and epoch. It is also logged once if it lost the epoch.
+// Each fenced operation is reported once, with the guard's role and epoch. An operation that fails because its epoch was lost is also logged once.
 func TestFencedOperationsAreReportedOnce(t *testing.T) {
 	db := newDatabase(t)
 	o := &observer{}

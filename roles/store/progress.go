@@ -32,8 +32,8 @@ INSERT INTO coordination.node_progress AS p (node, incarnation, founded, boots, 
     ON CONFLICT (node) DO UPDATE SET incarnation = $2, founded = $3, boots = $4, term = $5, log_index = $6
  WHERE (p.founded, p.boots, p.term, p.log_index) < ($3, $4, $5, $6)`
 
-// NodeProgress reads the recorded position of a node's Raft store. Positions from before the last recovery from a lost quorum are ignored. It also works on
-// a server that the store refuses, whose data is at worst outdated.
+// NodeProgress reads a node's recorded Raft position. It ignores positions from before the last quorum recovery.
+// It works even if the Store has rejected the PostgreSQL server, because that server's data is at worst outdated.
 func (s *Store) NodeProgress(ctx context.Context, node fsm.NodeID) (p NodeProgress, err error) {
 	err = s.unchecked(ctx, writable, func(c *pgx.Conn) error {
 		return c.QueryRow(ctx, readProgressSQL, node.String()).Scan(&p.Incarnation, &p.Founded, &p.Boots, &p.Term, &p.Index)

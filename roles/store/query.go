@@ -19,7 +19,7 @@ func (s *Store) withTimeout(ctx context.Context) (context.Context, context.Cance
 	return context.WithTimeout(ctx, s.cfg.Timeout)
 }
 
-// acquire waits for a connection. Its errors are marked as having sent nothing.
+// acquire waits for a connection. Its errors are marked to show that nothing was sent to the server.
 func (s *Store) acquire(ctx context.Context, p *pgxpool.Pool) (*pgxpool.Conn, error) {
 	if refusal := s.Refusal(); refusal != nil {
 		return nil, &notSent{refusal}
@@ -118,8 +118,8 @@ func withoutMode(args []any) []any {
 	return args
 }
 
-// Batch runs the statements that the callback "fill" queues, in one transaction and one round trip. The results that their callbacks receive are valid only
-// if Batch returns nil, because the commit can still fail afterwards.
+// Batch calls fill to queue statements, and runs them in one transaction and one round trip. Results passed to
+// the statements' callbacks are valid only if Batch returns nil, because the commit can still fail afterwards.
 func (s *Store) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return s.batch(ctx, s.app, fill)
 }
@@ -137,7 +137,7 @@ func (s *Store) batch(ctx context.Context, p *pgxpool.Pool, fill func(*pgx.Batch
 // LeaseWork stores the agents' reports about their leases, over a dedicated pool.
 type LeaseWork struct{ s *Store }
 
-// LeaseWork returns the handle for lease traffic, which never waits for the connections of other work.
+// LeaseWork returns the database handle for lease updates. It has its own connections, so other queries cannot hold it up.
 func (s *Store) LeaseWork() LeaseWork { return LeaseWork{s} }
 
 // Batch is like Store.Batch. In addition, it waits for the synchronous standby even if an
@@ -243,7 +243,7 @@ func (s *Store) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, e
 	return r, nil
 }
 
-// startQuery sends a query. Behind a pooler it is the last statement of a batch, which the caller must close.
+// startQuery sends a query. Behind a connection pooler, it sends the query as the last statement of a batch, and the caller must close that batch.
 func (s *Store) startQuery(ctx context.Context, c *pgx.Conn, sql string, args []any) (pgx.Rows, pgx.BatchResults, error) {
 	first := s.preamble(s.app)
 	if first == nil {

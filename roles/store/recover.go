@@ -95,7 +95,7 @@ func (s *Store) unchecked(ctx context.Context, choose pgconn.ValidateConnectFunc
 	return explain(f(c))
 }
 
-// Inspect describes the database, even if the store refuses it.
+// Inspect describes the database, even one that fails the Store's safety checks.
 func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 	var known Witnessed
 	if s.cfg.Witness != nil {
@@ -151,7 +151,7 @@ func (s *Store) Recover(ctx context.Context, expected, to fsm.Generation) error 
 }
 
 // AllowStoreClaim permits the daemons of the given generation to record this database as the owner of the artifact
-// store. Generation 0 permits none. Like Recover, it works on a database that the store refuses.
+// store. Generation 0 permits none. Like Recover, it works even if s otherwise refuses to use the database.
 func (s *Store) AllowStoreClaim(ctx context.Context, generation fsm.Generation) error {
 	return s.unchecked(ctx, s.furthest(ctx), func(c *pgx.Conn) error {
 		_, err := c.Exec(ctx, "UPDATE coordination.content_store SET claim_generation = $1", int64(generation))

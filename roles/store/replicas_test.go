@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-// startReplicable starts a server that can have standbys, with postgres.Start or with the StartStandby of another one.
+// startReplicable starts a server that can have standbys. Pass postgres.Start for a primary, or another server's StartStandby method for a standby.
 func startReplicable(t *testing.T, start func(context.Context, postgres.Options) (*postgres.Server, error)) *postgres.Server {
 	dir, err := os.MkdirTemp("/tmp", "fypg")
 	require.NoError(t, err)

@@ -92,7 +92,7 @@ func (s *Store) Replication(ctx context.Context) Replication {
 	return replicationOf(replicas)
 }
 
-// eachServer splits a configuration into one for each server, which accepts that server whether or not it is writable.
+// eachServer splits a multi-server configuration into one configuration per server. Each can connect even if its server is read-only.
 func eachServer(all *pgx.ConnConfig) (configs []*pgx.ConnConfig) {
 	for _, attempt := range append([]*pgconn.FallbackConfig{{Host: all.Host, Port: all.Port, TLSConfig: all.TLSConfig}}, all.Fallbacks...) {
 		if i := slices.IndexFunc(configs, func(c *pgx.ConnConfig) bool { return c.Host == attempt.Host && c.Port == attempt.Port }); i >= 0 {

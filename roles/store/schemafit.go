@@ -2,7 +2,7 @@
 
 package store
 
-// SchemaTooNew reports whether the last probe was refused because a newer build migrated the database.
+// SchemaTooNew reports whether the last probe failed because a newer Forgeyard version has migrated the database.
 func (s *Store) SchemaTooNew() bool {
 	s.probe.mu.Lock()
 	defer s.probe.mu.Unlock()

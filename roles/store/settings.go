@@ -22,9 +22,9 @@ func takeSettings(cfg *pgx.ConnConfig, spec poolSpec, mayPool bool) settings {
 		{"idle_in_transaction_session_timeout", milliseconds(idleInTxTimeout)},
 		// The fence refuses every other isolation level, so override the database's default.
 		{"default_transaction_isolation", "read committed"},
-		// Always prefer an index. A prepared statement keeps its plan until the tables are analysed again, and a plan
-		// made while they were empty would later scan them in full for each row of a batch. A query with no usable index
-		// then gets a huge estimated cost, which must not start the JIT compiler.
+		// Always prefer an index. A prepared statement keeps its plan until the tables are analysed again. A plan
+		// made for empty tables would later do a full scan for each row of a batch. As a side effect of this
+		// setting, a query with no usable index gets a huge cost estimate, which must not trigger the JIT compiler.
 		{"enable_seqscan", "off"},
 		{"jit", "off"},
 	}
@@ -76,9 +76,9 @@ var errUsePoolerMode = errors.New("a connection pooler was found; connecting aga
 // pooled reports whether p goes through a pooler, so that each transaction may run on a different backend.
 func (s *Store) pooled(p *pgxpool.Pool) bool { return p != s.reserved && s.behindPooler.Load() }
 
-// preamble returns the statements that come first in a transaction. A pooler hides reconnections and keeps no session
-// settings, so behind one, every transaction applies the settings and checks that the server has lost no commits. Fenced
-// transactions always make that check, because a dump can be restored while sessions stay open.
+// preamble returns the first statements of a transaction. Behind a connection pooler, they apply the session settings
+// and check that the server has lost no commits, because a pooler hides reconnections and keeps no settings. Fenced
+// transactions make that check even without a pooler, because a dump can be restored while sessions stay open.
 func (s *Store) preamble(p *pgxpool.Pool) (first []*pgx.QueuedQuery) {
 	if s.pooled(p) {
 		set := s.settings[p]

@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// shares reserves a third of the connections for the scheduler, which may also use all the others. The other roles
-// share the rest, but no single role may take all of that.
+// shares divides the database connections among the roles. A third is reserved for the scheduler, which
+// may also use all the others. The other roles share the remainder, and none of them may take all of it.
 type shares struct {
 	others  chan struct{}
 	perRole int

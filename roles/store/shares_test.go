@@ -49,7 +49,7 @@ func TestPanicPropagatesOnlyAfterItsTransactionHasEnded(t *testing.T) {
 	g := newHolder(t).fenced(t, s, 5)
 	require.PanicsWithError(t, "panic: in a callback", func() {
 		_ = s.Fenced(t.Context(), g, func(b *pgx.Batch) {
-			// The large result makes the server send the first reply while the transaction is still running.
+			// The large result of the second query makes the server send the first reply while the transaction is still running.
 			b.Queue(`SELECT 1`).QueryRow(func(pgx.Row) error { panic("in a callback") })
 			b.Queue(`SELECT repeat('x', 100000)`)
 			b.Queue(`SELECT pg_sleep(0.2)`)

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// silentAfter is how long all sessions must have received nothing, at the moment a probe times out, for the server to
-	// count as unresponsive. A server that is only slow, or that cannot write, still answers reads.
+	// silentAfter decides when PostgreSQL counts as unresponsive: a probe has timed out, and no session has
+	// received anything for this long. A server that is merely slow, or cannot write, still answers reads.
 	silentAfter = 2 * time.Second
 	// abandonAfter is how long the server may be silent before all sessions are closed. A shorter pause must not abort
 	// a fenced write.
@@ -32,7 +32,7 @@ type sockets struct {
 
 	mu       sync.Mutex
 	sessions map[*socket]struct{} // the sockets whose server has been accepted
-	instance string               // identifies the accepted server
+	instance string               // identifies the PostgreSQL server that those sockets are connected to
 }
 
 func newSockets() *sockets { return &sockets{created: time.Now(), sessions: map[*socket]struct{}{}} }
@@ -41,8 +41,8 @@ type socket struct {
 	net.Conn
 	of      *sockets
 	address string
-	// mayBeStandby is set until one of several hosts has proved writable. Until then its traffic is ignored,
-	// because a standby's replies must not hide that the primary is unresponsive.
+	// mayBeStandby is set if the DSN lists several servers, until this one has proved writable. While it is set, traffic
+	// on the socket is not taken as a sign of life, because a standby's replies would hide an unresponsive primary.
 	mayBeStandby atomic.Bool
 }
 
@@ -88,9 +88,8 @@ func (s *sockets) silence() time.Duration {
 	return time.Since(s.created) - time.Duration(s.lastReceived.Load())
 }
 
-// addSession records that a socket leads to the accepted PostgreSQL server with the given instance id. If that id differs from the previous one,
-// the server was replaced, so addSession closes the earlier sessions and returns true. An empty id means that the instance is unknown, and
-// closes nothing.
+// addSession records which PostgreSQL server instance a socket is connected to. A change of the instance id means that the server was
+// replaced. addSession then closes the earlier sessions and returns true. An empty id means that the instance is unknown, and closes nothing.
 func (s *sockets) addSession(conn net.Conn, instance string) (replaced bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -139,7 +138,7 @@ func (s *Store) noteSilence(ctx context.Context, probeErr error) {
 	s.resetPools()
 }
 
-// resetPools closes the idle sessions of every pool, and the others when they are released.
+// resetPools closes the connections of every pool: idle ones at once, and busy ones when they are released.
 func (s *Store) resetPools() {
 	for _, p := range s.pools() {
 		if stat := p.Stat(); stat.IdleConns()+stat.AcquiredConns() > 0 {
@@ -148,7 +147,7 @@ func (s *Store) resetPools() {
 	}
 }
 
-// checkSilence returns ErrUnavailable while the server is known to be silent.
+// checkSilence returns ErrUnavailable while PostgreSQL is known to be unresponsive.
 func (s *Store) checkSilence() error {
 	if !s.sockets.silent.Load() {
 		return nil

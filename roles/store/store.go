@@ -111,9 +111,9 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, sockets: newSockets(), shares: newShares(cfg.FencedConns), settings: map[*pgxpool.Pool]settings{}}
 	pools := []poolSpec{
 		{is: &s.app, kind: "app", size: cfg.MaxConns, idle: 1},
-		// Keep an idle session for each role. After a change of leader all roles reconcile at once, and opening and preparing a new session would take
-		// longer than that change. The server's lock timeout must expire before the client's timeout, which would leave the outcome unknown and revoke the
-		// guard.
+		// Keep an idle session for each role. After a leader change all roles reconcile at once, and opening and
+		// preparing a session would take longer than the failover itself. The server's lock timeout must be shorter
+		// than the client's timeout, because a client timeout leaves the outcome unknown and revokes the guard.
 		{is: &s.fenced, kind: "fenced", size: cfg.FencedConns, idle: min(len(fsm.Roles()), cfg.FencedConns),
 			warm: true, queues: true, lockTimeout: cfg.Timeout * 4 / 5},
 		{is: &s.reserved, kind: "reserved", size: sizes.reserved, idle: 1, direct: true},

@@ -16,7 +16,8 @@ import (
 // warmName is the temporary name of a statement while it is being planned.
 const warmName = "forgeyard_warm"
 
-// These timeouts limit warming, which must not delay the transaction that it is meant to speed up.
+// These timeouts limit the warming of a session, which plans its statements in advance. Warming must
+// not delay the transaction that it is meant to speed up.
 const (
 	warmTime = 2 * time.Second        // no further statement is planned after this time
 	planTime = time.Second            // the timeout for planning one statement

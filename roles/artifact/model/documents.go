@@ -13,9 +13,9 @@ import (
 // Report is what one collection found and did.
 type Report struct {
 	DryRun    bool      `json:"dry_run"`
-	At        time.Time `json:"at"`        // when it began, by the store's clock
+	At        time.Time `json:"at"`        // when the garbage collection began, by the artifact store's clock
 	Blobs     int64     `json:"blobs"`     // the number of stored blobs
-	Bytes     int64     `json:"bytes"`     // their total size
+	Bytes     int64     `json:"bytes"`     // the total size of the stored blobs
 	Garbage   int64     `json:"garbage"`   // unreferenced blobs that are older than the grace period
 	Deleted   int64     `json:"deleted"`   // the garbage blobs that were deleted
 	Reclaimed int64     `json:"reclaimed"` // the bytes that were freed, or that would be in a dry run
@@ -73,7 +73,7 @@ func (d Digest) IsZero() bool { return d == Digest{} }
 // Compare orders digests by their bytes, which is the order of the text form.
 func (d Digest) Compare(other Digest) int { return bytes.Compare(d[:], other[:]) }
 
-// MarshalText writes the text form.
+// MarshalText encodes d in the same form as String.
 func (d Digest) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
 // UnmarshalText reads the text form.

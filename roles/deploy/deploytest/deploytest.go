@@ -12,10 +12,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/wasmhost"
 )
 
-// Allow is a value of the setting deploy.allow that permits the modules in the bundle that the function Artifact builds.
+// Allow returns a value for the deploy.allow setting that permits the modules built by [Artifact].
 func Allow() []string { return []string{bundle.AdmissionPrefix, bundle.HookPrefix} }
 
-// VersionHook is the route at which the hook of Artifact answers with its version as the message.
+// VersionHook is the URL path of the hook in a bundle made by [Artifact]. The hook responds with the bundle's version.
 const VersionHook = "/v1/hooks/version"
 
 // Artifact returns a bundle with an admission module that admits everything, and a hook that answers with the given version.

@@ -4,7 +4,7 @@ package guest
 
 import "unsafe"
 
-// The buffers are variables so that the garbage collector keeps them while the daemon uses them.
+// These buffers are package-level variables, so that the garbage collector does not free them while the daemon uses them.
 var input, output []byte
 
 //go:wasmexport forgeyard_alloc

@@ -26,13 +26,13 @@ type Loader interface {
 
 // Generation is an immutable set of loaded modules. It must be safe for concurrent use.
 type Generation interface {
-	// Activate is called each time the generation becomes the node's current one: on apply, on
-	// rollback to it, and at boot. The node is unready meanwhile, so it must be quick.
+	// Activate is called whenever these modules become the node's current ones: when they are applied,
+	// after a rollback to them, and at startup. It must be quick, because the node is unready meanwhile.
 	Activate(ctx context.Context) error
 	// Digests hashes the loaded code again and returns the result by module name.
 	Digests() map[string][sha256.Size]byte
 	// Call runs a module on a JSON document and returns the module's JSON answer.
 	Call(ctx context.Context, module string, input []byte) ([]byte, error)
-	// Close releases the generation. No call is running, and none follows.
+	// Close frees the loaded modules. No Call may be in progress, or be made afterwards.
 	Close()
 }

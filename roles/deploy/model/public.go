@@ -26,7 +26,7 @@ type PublicReceipt struct {
 	CompletedAt  time.Time    `json:"completed_at"`
 }
 
-// PublicNode is a node's part in a deployment.
+// PublicNode is one node's progress in a deployment, as shown to anonymous callers.
 type PublicNode struct {
 	Position int         `json:"position"` // the node's place in the order of deployment; 1 is the canary
 	State    NodeOutcome `json:"state,omitempty"`

@@ -10,7 +10,7 @@ import (
 // Convergence says whether a node has loaded the live revision.
 type Convergence string
 
-// The states of convergence.
+// These are the values of Convergence.
 const (
 	ImageOnly  Convergence = "image_only" // nothing was ever deployed
 	Converging Convergence = "converging"

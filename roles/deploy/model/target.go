@@ -84,7 +84,7 @@ const (
 // Canary is the result of a deployment on its first node, which tries the new revision before the others.
 type Canary string
 
-// The results of a canary.
+// These are the results of trying a deployment on its first node, the canary.
 const (
 	CanaryPassed  Canary = "passed"
 	CanaryFailed  Canary = "failed"
@@ -167,7 +167,7 @@ type Receipt struct {
 // Action is what a step of a rolling deployment does to its node.
 type Action string
 
-// These are the actions. Package rolling defines their order.
+// These are the actions of a rolling deployment. Package rolling defines their order.
 const (
 	Stage         Action = "stage"
 	Drain         Action = "drain"
@@ -179,7 +179,7 @@ const (
 	Done          Action = "done"
 )
 
-// The outcomes of a node that only a rolling deployment has.
+// These values of NodeOutcome occur only in rolling deployments.
 const (
 	Replaced  NodeOutcome = "replaced"
 	Unchanged NodeOutcome = "unchanged" // the node already ran the new binary

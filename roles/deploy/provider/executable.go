@@ -62,7 +62,7 @@ func (e executable) run(ctx context.Context, verb string, r Request) (string, er
 	return strings.TrimSpace(string(stdout)), nil
 }
 
-// tail keeps the end of what is written to it.
+// tail is a writer that keeps only the last bytes written.
 type tail []byte
 
 func (t *tail) Write(p []byte) (int, error) {

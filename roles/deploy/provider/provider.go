@@ -9,8 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Provider replaces daemons. Every call may be repeated. Stage and Replace must refuse a
-// request whose (Generation, Epoch) is below one that the provider has seen for the node.
+// Provider replaces the binaries of daemons. Every method must be safe to call again. Stage and Replace must
+// reject a stale request, meaning that the provider has seen a higher (Generation, Epoch) for that node.
 type Provider interface {
 	// Stage makes the daemon binary in Request.File available to the node, and keeps a copy of the binary that the node runs now.
 	Stage(context.Context, Request) error
@@ -36,7 +36,7 @@ type Request struct {
 // State is the state of a node's process.
 type State string
 
-// The states of a process.
+// These are the states of a process.
 const (
 	Running  State = "running"
 	Changing State = "changing" // it is being stopped or started

@@ -45,8 +45,7 @@ const (
 	Confine
 	// Proxy serves the public ports of a host (roles/service/internal/host/proxy).
 	Proxy
-	// PrintFormats prints the formats of a keeper's state that this binary can take over
-	// (roles/service/internal/host/machine).
+	// PrintFormats prints which keeper state formats this binary can take over in an upgrade (roles/service/internal/host/machine).
 	PrintFormats
 	// ModuleWorker runs WebAssembly modules for a daemon (roles/deploy/internal/wasmhost).
 	ModuleWorker

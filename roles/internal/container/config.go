@@ -27,7 +27,7 @@ func ReadConfig(layout FileReader) (v1.ImageConfig, error) {
 	return image.Config, err
 }
 
-// describeLayout returns what Inspect would say of a layout's image, except for its names, digests and size.
+// describeLayout returns the same information as Inspect for an image in an OCI layout, except for its names, digests and size.
 func describeLayout(layout fs.FS) (Image, error) {
 	manifest, err := findManifest(layout)
 	if err != nil {

@@ -48,7 +48,7 @@ func findManifest(layout fs.FS) (v1.Manifest, error) {
 	return v1.Manifest{}, fmt.Errorf("the layout has no image for %s", runtime.GOARCH)
 }
 
-// sharedLayers returns how many of an image's lowest layers one of the earlier images has too.
+// sharedLayers returns the largest number of base layers that the image m shares with any one of the given images.
 func sharedLayers(layout fs.FS, m v1.Manifest, earlier []Image) (most int) {
 	var config v1.Image
 	if text, err := fs.ReadFile(layout, BlobPath(m.Config.Digest)); err != nil || json.Unmarshal(text, &config) != nil {
@@ -64,8 +64,8 @@ func sharedLayers(layout fs.FS, m v1.Manifest, earlier []Image) (most int) {
 	return most
 }
 
-// writeDockerArchive writes an image as an archive for `docker load`.
-// It omits the base layers that it shares with the images in the parameter earlier, because Docker does not read layers that it already has.
+// writeDockerArchive writes an image as an archive for `docker load`. The slice lists images that Docker
+// already has. Base layers shared with those images are omitted, because Docker would not read them.
 func writeDockerArchive(out io.Writer, dir, tag string, earlier []Image) error {
 	layout := os.DirFS(dir)
 	m, err := findManifest(layout)

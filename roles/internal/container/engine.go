@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// Controller is a kind of limit, by its name in cgroups.
+// Controller is the name of a cgroup controller.
 type Controller string
 
 // The limits that a runtime may be unable to enforce.

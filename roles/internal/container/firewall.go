@@ -107,8 +107,8 @@ func (r *Runtime) RestartEngine(ctx context.Context, rules []RuleSet) error {
 	return fmt.Errorf("the firewall rules were still missing %s after a restart of Docker", askTimeout)
 }
 
-// Arrivals counts the TCP connections that have arrived in a process's network namespace, including those that a full queue has dropped, and
-// those that a server such as Apache accepts only once they send data. It returns false if the process has exited.
+// Arrivals counts the incoming TCP connections in a process's network namespace. The count includes connections that were dropped because the listen
+// queue was full. It also includes those whose accept is deferred until they send data, as Apache does. ok is false if the process has exited.
 func Arrivals(pid int) (count uint64, ok bool) {
 	snmp, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "snmp"))
 	netstat, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "netstat")) // This file exists whenever the first one does.

@@ -86,9 +86,9 @@ func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
 	return err
 }
 
-// Load loads the image of an OCI layout for this machine's architecture, under a name like localhost/NAME. Layers that the store has are not read. With Docker,
-// that applies only to the layers of the images in the parameter earlier. Podman does not always apply the name, so the caller must tag an image whose RepoTags
-// lack it.
+// Load imports the image for this machine's architecture from an OCI layout, under a name like localhost/NAME.
+// Podman skips all layers that it already has. Docker skips only layers shared with the images in `earlier`.
+// Podman does not always apply the name, so the caller must tag the image if its RepoTags lack the name.
 func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image) (Image, error) {
 	if r.engine.docker {
 		// Fall back to loading all layers.

@@ -24,19 +24,21 @@ const (
 	self           = "/proc/self/exe"
 )
 
-// Launcher is a folder with this program and all that it needs, and the command that starts it in a container.
+// Launcher is what a container needs to run the Forgeyard binary: a folder with the binary and its dependencies, and the command line that starts it.
 type Launcher struct {
 	dir  string
 	argv []string
 }
 
-// Start makes the launcher the first process of a container. args begin with supervisor.ContainAtInit or supervisor.ExecAtInit.
+// Start changes spec so that the launcher is the container's first process. The first of args must be
+// supervisor.ContainAtInit or supervisor.ExecAtInit.
 func (l Launcher) Start(spec *Spec, args ...string) {
 	spec.Entrypoint, spec.Args, spec.launched = l.argv[0], slices.Concat(l.argv[1:], args), true
 	spec.Mounts = append(spec.Mounts, Mount{Source: l.dir, Target: insideLauncher, ReadOnly: true, Shared: true})
 }
 
-// Launchers keeps the launchers in the folder of a keeper or an agent. The zero value is ready, and is safe for concurrent use.
+// Launchers manages the copies of the Forgeyard binary that a keeper or an agent uses to launch
+// containers. The zero value is ready to use. It is safe for concurrent use.
 type Launchers struct {
 	mu       sync.Mutex
 	prepared Launcher
@@ -87,8 +89,9 @@ func (l *Launchers) Prepare(parent string) (Launcher, error) {
 	return l.prepared, nil
 }
 
-// trimLaunchers removes the launcher folders of other Forgeyard binaries, except the newest. Otherwise they would pile up under a keeper that is only ever
-// upgraded in place, because it always has running containers. Those containers are unaffected, because they already have their files open.
+// trimLaunchers removes the launcher folders of other Forgeyard binaries, except the newest. Otherwise
+// the folders would pile up: a keeper that is only upgraded in place is never without running
+// containers. The removal does not affect those containers, because they already have their files open.
 func trimLaunchers(own string) error {
 	entries, err := os.ReadDir(filepath.Dir(own))
 	var others []os.FileInfo
@@ -106,8 +109,8 @@ func trimLaunchers(own string) error {
 
 var mappedLibrary = regexp.MustCompile(`(?m)\s(/\S+\.so[.0-9]*)( \(deleted\))?$`)
 
-// launcherFiles returns the sources of the launcher's files by their names, and its command.
-// A dynamically linked build includes its C library, because an image may have a different one or none.
+// launcherFiles returns the launcher's files, as a map from name to source path, and its command line. If this
+// binary is dynamically linked, the files include its C library, because an image may have a different one or none.
 func launcherFiles() (files map[string]string, argv []string, err error) {
 	files, argv = map[string]string{"forgeyard": self}, []string{insideLauncher + "/forgeyard"}
 	program, err := elf.Open(self)

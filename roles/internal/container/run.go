@@ -40,9 +40,11 @@ type Spec struct {
 	// Threads limits the container's threads, if the runtime can enforce that. Zero selects the runtime's default.
 	Threads int
 
-	// SharedMemory is the size of /dev/shm in bytes; if it is 0, the operator's option applies, or else the size is Memory, but at least 1 GiB.
+	// SharedMemory is the size of /dev/shm in bytes. If it is 0, the size comes from the operator's
+	// container options. If they set none, it is the larger of Memory and 1 GiB.
 	SharedMemory int64
-	// Hostname is the container's host name. It is ignored if the operator's options share the host name of the machine or of another container.
+	// Hostname is the container's host name. It is ignored if the operator's options make the container
+	// share the host name of the machine or of another container.
 	Hostname string
 	// HideVolumes leaves out the anonymous volumes for the image's VOLUME folders. Only Podman can do that.
 	HideVolumes bool
@@ -52,7 +54,7 @@ type Spec struct {
 	Publish []Port
 	// Hosts has further names that the container resolves, with their IP addresses.
 	Hosts map[string]string
-	// Network is a network's name. The operator's own choice of a network wins.
+	// Network is the name of the container's network. A network in the operator's runtime options takes precedence.
 	Network string
 	// Join names a container whose network this one shares. The operator's options about networks are then left out.
 	Join string
@@ -63,7 +65,8 @@ type Spec struct {
 	launched bool // true if the container's first process is a Launcher, which forbids new privileges itself
 }
 
-// minSharedMemory replaces the runtimes' 64 MB, which are too few for PostgreSQL and browsers. Only used pages take memory.
+// minSharedMemory overrides the container runtimes' default of 64 MB, which is too small for
+// PostgreSQL and browsers. Only pages in use consume memory.
 const minSharedMemory = 1 << 30
 
 // UserNamespace maps each user and group id n of a container to First+n. It is a single range.

@@ -43,8 +43,8 @@ func Installed(program string) bool {
 	return err == nil
 }
 
-// Open checks that a runtime responds, and returns it. The parameter command is podman or docker with its global options. The parameter runArgs holds the
-// operator's options of the run command, which override all others.
+// Open checks that a container runtime responds, and returns it. The command is podman or docker with its
+// global options. runArgs holds the operator's options for the `run` subcommand, which override all others.
 func Open(ctx context.Context, command, runArgs []string) (*Runtime, error) {
 	if len(command) == 0 {
 		return nil, errors.New("no container runtime is configured")
@@ -81,7 +81,7 @@ func (r *Runtime) ask(ctx context.Context, args ...string) (string, error) {
 	return r.call(ctx, client.Command{Argv: args})
 }
 
-// call runs a command whose Argv lacks the program and its global options.
+// call runs the container runtime's CLI. It prepends the program and its global options to c.Argv.
 func (r *Runtime) call(ctx context.Context, c client.Command) (string, error) {
 	verb := c.Argv[0]
 	c.Argv = slices.Concat(r.argv, c.Argv)

@@ -57,14 +57,14 @@ func (r *Runtime) HasImages(ctx context.Context, prefix string) (bool, error) {
 	return strings.Contains("\n"+names, "\n"+prefix), err
 }
 
-// RemoveUntagged removes the images that have no name, are part of no other, and are older than age.
+// RemoveUntagged removes the untagged images that are older than age and on which no other image is built.
 func (r *Runtime) RemoveUntagged(ctx context.Context, age time.Duration) error {
 	_, err := r.call(ctx, client.Command{Argv: []string{"image", "prune", "--force", "--filter", "until=" + age.String()}})
 	return err
 }
 
-// InStore calls the function work with a Podman that uses the given image store, which nothing else may be using.
-// The store may have been moved since its last use. Call ForgetPlace before moving it again.
+// InStore runs the callback with a Podman that uses the given image store. Nothing else may be using
+// that store. The store may have been moved since its last use. Call ForgetPlace before moving it again.
 func (r *Runtime) InStore(store string, work func(*Runtime) error) error {
 	driver := "overlay"
 	if _, err := os.Stat(filepath.Join(store, "vfs-images")); err == nil {
@@ -91,7 +91,8 @@ func (r *Runtime) RemoveTree(ctx context.Context, dir string) error {
 	return err
 }
 
-// Reclaim makes this process's user the owner of a tree, because that user cannot remove files that belong to subordinate user ids.
+// Reclaim changes the owner of a directory tree to this process's user. That user could not otherwise
+// remove files that belong to subordinate user IDs.
 func (r *Runtime) Reclaim(ctx context.Context, dir string) error {
 	if r.engine.docker || os.Getuid() == 0 {
 		return nil

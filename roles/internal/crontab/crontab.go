@@ -33,7 +33,7 @@ func (s Schedule) Next(t time.Time) (time.Time, error) {
 	fields, _ := times.(*cron.SpecSchedule)
 	// As in crontab(5), if neither the day of the month nor the day of the week begins with a star, a match of either is enough.
 	if f := strings.Fields(s.Cron); fields != nil && len(f) == 5 && !strings.ContainsAny(f[2][:1]+f[4][:1], "*?") {
-		either := *fields // Copy it, because the library shares parsed values.
+		either := *fields // Copy the schedule before changing it, because the cron library shares parsed values.
 		either.DowOrDom = true
 		times = &either
 	}

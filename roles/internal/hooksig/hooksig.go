@@ -17,10 +17,11 @@ import (
 // Proof is the signature or token with which a webhook request authenticates. It is zero if the request has neither.
 type Proof struct {
 	Signature string // the hexadecimal HMAC-SHA256
-	Token     string // the secret itself; it counts only without a signature
+	Token     string // the shared secret itself; ignored if Signature is set
 }
 
-// Of reads a request's proof. Without a secret, Gitea sends the header with an empty signature.
+// Of reads the signature or token from the headers of a webhook request. If the webhook has no secret,
+// Gitea sends the header with an empty signature.
 func Of(h http.Header) Proof {
 	return Proof{
 		Signature: cmp.Or(strings.TrimPrefix(strings.ToLower(h.Get("X-Hub-Signature-256")), "sha256="),
@@ -29,8 +30,9 @@ func Of(h http.Header) Proof {
 	}
 }
 
-// Verify accepts a signature of the body, as GitHub makes it, or of a form's decoded payload, as Gitea does. It reads
-// the body only for a signature, and returns only errors from that read. No proof is valid for an empty secret.
+// Verify reports whether p authenticates a webhook. A signature may cover the body (GitHub) or a form's
+// decoded payload (Gitea). Without a signature, Verify compares p.Token with the secret and does not
+// read the body. It returns an error only if reading fails. If the secret is empty, no proof is valid.
 func (p Proof) Verify(secret []byte, body io.Reader) (valid bool, err error) {
 	if len(secret) == 0 || p.Signature == "" {
 		return len(secret) > 0 && hmac.Equal([]byte(p.Token), secret), nil

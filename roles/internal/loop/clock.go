@@ -8,8 +8,8 @@ import "time"
 // the future, and the work that waits for them must be planned again. The zero value is ready.
 type Clock struct{ since, last time.Time }
 
-// Observe records a reading. It reports whether stored times must be checked: after the clock has gone back, and at the
-// first reading, because the clock may have gone back before the loop began.
+// Observe records the current time, and reports whether the caller must recheck its stored times. That is needed whenever
+// the clock has gone back. It is also needed on the first call, because the clock may have gone back before the loop began.
 func (c *Clock) Observe(now time.Time) (restarted bool) {
 	restarted = c.last.IsZero() || now.Before(c.last)
 	if restarted {

@@ -20,14 +20,14 @@ import (
 // maxFailures is how often in a row a step may fail before its loop ends and the supervisor restarts it.
 const maxFailures = 5
 
-// Outage is how long PostgreSQL may be unwritable for this node before a failed step makes the daemon give up the role. Without this limit, only a write with
-// an unknown outcome would do that. A writable server that rejects one statement is no reason to move the role.
+// Outage is how long this node may be unable to write to PostgreSQL and still keep a role. After that, the next failed step gives up the role.
+// Without this limit, only a write with an unknown outcome would do so. A statement that a writable server rejects never moves the role.
 const Outage = 5 * time.Second
 
 // stepPatience is how long a step may take before its loop counts as stalled, unless Config.Patience says otherwise.
 const stepPatience = 2 * time.Minute
 
-// burstRefill sets how fast the allowance Config.Burst recovers: it regains one wake-up after burstRefill times the duration Config.Rest.
+// burstRefill sets how fast the budget of Config.Burst wake-ups refills. It regains one wake-up every burstRefill * Config.Rest.
 const burstRefill = 10
 
 // A Step does one bounded piece of work. It returns the longest time to wait before the next step; 0 means no wait.
@@ -48,13 +48,14 @@ func (e toleratedError) Unwrap() error { return e.error }
 
 // Config describes one loop.
 type Config struct {
-	Name     string
-	Step     Step
-	Wake     *Wake                                 // runs the step early; if nil, the step runs only when it is due
-	Rest     time.Duration                         // minimum pause before the first step, and after a step before a wake-up takes effect
+	Name string
+	Step Step
+	Wake *Wake // runs the step early; if nil, the step runs only when it is due
+	// Rest is the minimum pause between a step and the next wake-up that takes effect. It also delays the first step.
+	Rest     time.Duration
 	Burst    int                                   // the number of wake-ups that may skip Rest after a quiet period
 	Retry    time.Duration                         // pause after a failed step
-	Patience time.Duration                         // a step that takes longer is reported as stalled; 0: two minutes
+	Patience time.Duration                         // Patience is how long a step may take before it is reported as stalled. It defaults to two minutes.
 	Writable func() (ok bool, since time.Duration) // reports whether PostgreSQL is writable, like store.Store.Writable
 	Logger   *slog.Logger
 
@@ -126,8 +127,8 @@ func aligned(next time.Duration) time.Duration {
 	return min(next, next-time.Second+tasks.Aligned(time.Second))
 }
 
-// wait waits for the duration in the parameter next. It returns earlier if a wake-up arrives, though not before Rest, and soon after PostgreSQL becomes
-// unavailable.
+// wait sleeps for the given duration. A wake-up ends the sleep early, but not before c.Rest has
+// passed. The sleep also ends soon after PostgreSQL becomes unavailable.
 func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 	rested := time.Now().Add(min(c.Rest, next))
 	for left := next; ; {
@@ -145,7 +146,7 @@ func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 				case <-t.C:
 				}
 				select {
-				case <-c.Wake.C(): // The next step also covers wake-ups that arrived during Rest.
+				case <-c.Wake.C(): // Discard any wake-up that arrived during the pause (Rest), because the next step handles it anyway.
 				default:
 				}
 			}
@@ -156,7 +157,7 @@ func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 			return
 		}
 		if ok, _ := c.Writable(); !ok {
-			return // Run a step now. It will fail, so that an idle role does not stay active without PostgreSQL.
+			return // Stop waiting, and run a step now. The step will fail, which keeps an idle role from staying active without PostgreSQL.
 		}
 	}
 }
@@ -175,7 +176,7 @@ func (w *Wake) Notify() {
 	}
 }
 
-// C receives one value for any number of calls of Notify.
+// C returns the notification channel. Multiple Notify calls are coalesced into one value.
 func (w *Wake) C() <-chan struct{} {
 	if w == nil {
 		return nil

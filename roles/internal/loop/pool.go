@@ -31,7 +31,7 @@ const workerPatience = 15 * time.Minute
 type Pool[K comparable] struct {
 	// MaxBackoff replaces the longest pause after a failure, if it is not zero.
 	MaxBackoff time.Duration
-	// Patience replaces workerPatience, if it is not zero.
+	// Patience is how long a worker may run before it counts as stalled. Zero means workerPatience.
 	Patience time.Duration
 
 	entry   actors.Entry // the loop's entry in the actor tree
@@ -47,7 +47,7 @@ type Pool[K comparable] struct {
 type worker struct {
 	entry    actors.Entry
 	attempt  *attempt // nil between attempts
-	inFlight bool     // the worker stays in the actor tree after a success
+	inFlight bool     // if true, the worker stays in the actor tree after a successful attempt
 	err      error    // the error of the last attempt
 	failures int
 	retryAt  time.Time
@@ -61,8 +61,8 @@ type attempt struct {
 	err       error // valid once done
 }
 
-// Work is a worker's function. Its second context, named calls, is also canceled by Interrupt, and is meant for external calls.
-// Transactions must use ctx, because a canceled transaction has an unknown outcome and makes the role give up its epoch.
+// Work is the function that a worker runs. Use the second context for external calls; Interrupt cancels only that one.
+// Use ctx for transactions, because a canceled transaction has an unknown outcome and makes the role give up its epoch.
 type Work func(ctx, calls context.Context) error
 
 // WithPool returns a loop whose step hands work to a pool. The function newStep is called for each run of the loop.
@@ -97,7 +97,7 @@ func newPool[K comparable](ctx context.Context, wake *Wake) *Pool[K] {
 // Busy reports whether the key's worker runs.
 func (p *Pool[K]) Busy(key K) bool { return p.workers[key] != nil && p.workers[key].attempt != nil }
 
-// Running counts the keys that are busy.
+// Running returns the number of workers that are running.
 func (p *Pool[K]) Running() (n int) {
 	for key := range p.workers {
 		if p.Busy(key) {
@@ -107,7 +107,7 @@ func (p *Pool[K]) Running() (n int) {
 	return n
 }
 
-// Await reports whether the key is busy. If it is, the loop is woken when the key becomes free.
+// Await reports whether a worker is busy with key, without blocking. If one is, the loop will be woken when that worker finishes.
 func (p *Pool[K]) Await(key K) bool {
 	if !p.Busy(key) {
 		return false
@@ -126,8 +126,8 @@ func (p *Pool[K]) ready(key K) bool {
 	return w == nil || !p.Await(key) && !p.stepAt.Before(w.retryAt)
 }
 
-// Start gives work to the key's worker and reports true, unless the key is busy or backing off after a failure.
-// If the key is busy, the loop is woken when it becomes free. A worker may have to wait for its turn; see slots.go.
+// Start hands work to the worker for key, and reports whether it did. It returns false if that worker is busy, or is backing off
+// after a failure. A busy worker wakes the loop when it finishes. Accepted work may still wait for a free slot; see slots.go.
 func (p *Pool[K]) Start(ctx context.Context, key K, work Work) bool {
 	return p.StartNamed(ctx, key, fmt.Sprint(key), work)
 }
@@ -141,8 +141,9 @@ func (p *Pool[K]) StartNamed(ctx context.Context, key K, name string, work Work)
 	return true
 }
 
-// Plan calls the function plan on the loop's goroutine, and starts the work that it returns. It does nothing if the key is busy or backing off.
-// A key without work costs no goroutine, and appears in the actor tree only while inFlight is true. A panic in plan counts as a failure of the key's worker.
+// Plan calls plan() on the loop's goroutine, and starts a worker for the Work that it returns. It does nothing
+// if the key's worker is busy or backing off. If plan returns nil, no goroutine is started, and the key is
+// shown in the actor tree only if inFlight is true. A panic in plan counts as a failure of the key's worker.
 func (p *Pool[K]) Plan(ctx context.Context, key K, inFlight bool, plan func() Work) {
 	if !p.ready(key) {
 		return
@@ -161,7 +162,7 @@ func (p *Pool[K]) Plan(ctx context.Context, key K, inFlight bool, plan func() Wo
 		p.launch(ctx, w, work)
 		return
 	}
-	if w.err != nil { // The failed work is no longer needed, because the function plan has returned none.
+	if w.err != nil { // Clear the worker's failure. The callback returned no work, so the work that failed is no longer needed.
 		_ = w.entry.Run(ctx, func(context.Context) error { return nil })
 	}
 	w.err, w.failures, w.retryAt = nil, 0, p.stepAt
@@ -211,7 +212,7 @@ func (p *Pool[K]) launch(ctx context.Context, w *worker, work Work) {
 
 func (p *Pool[K]) patience() time.Duration { return cmp.Or(p.Patience, workerPatience) }
 
-// Failures returns why each stalled or failing key cannot continue.
+// Failures returns an error for each key whose worker has stalled or is failing.
 func (p *Pool[K]) Failures() map[K]error {
 	failures := map[K]error{}
 	for key, w := range p.workers {
@@ -224,7 +225,7 @@ func (p *Pool[K]) Failures() map[K]error {
 	return failures
 }
 
-// Interrupt cancels the external calls of the key's work, if any is running.
+// Interrupt cancels the external calls that the worker for key is making. It does nothing if that worker is idle.
 func (p *Pool[K]) Interrupt(key K) {
 	if p.Busy(key) {
 		p.workers[key].attempt.interrupt()

@@ -74,8 +74,8 @@ func TestInterruptedWorkDoesNotBackOff(t *testing.T) {
 	})
 }
 
-// The release coordinator relies on this.
-// If a backoff expired in the middle of a step, later work for a key could start ahead of the work that was offered first.
+// The release coordinator relies on this for ordering. If a backoff could expire in the middle of a
+// loop iteration, later work for a key could overtake earlier work.
 func TestFailedWorkerIsNotRetriedUntilTheLoopsNextIteration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool[int](t.Context(), NewWake())

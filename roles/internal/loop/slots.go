@@ -23,7 +23,7 @@ func newSlots() slots {
 	return slots{active: make(chan struct{}, maxActive), all: make(chan struct{}, maxWorkers)}
 }
 
-// take waits for a worker's turn. It returns nil if ctx ends first.
+// take waits for a free worker slot, and returns a function that frees it. It returns nil if ctx is done first.
 func (s slots) take(ctx context.Context) (release func()) {
 	select {
 	case s.all <- struct{}{}:

@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// Span starts an OpenTelemetry span for work under a guard; id names the promotion or deployment. Call the returned function end with the work's result.
+// Span starts an OpenTelemetry span for work done under a guard. id identifies the promotion or
+// deployment. Call the returned function with the work's result to end the span.
 func Span(ctx context.Context, name string, g cluster.RoleGuard, id string) (_ context.Context, end func(error)) {
 	ctx, span := otel.Tracer("forgeyard").Start(ctx, name, trace.WithAttributes(
 		attribute.String("forgeyard.role", g.Role().String()), attribute.Int64("forgeyard.epoch", int64(g.Epoch())), attribute.String("forgeyard.id", id)))

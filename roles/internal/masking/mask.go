@@ -75,11 +75,11 @@ func (m *Masker) Write(p []byte) (int, error) {
 	return len(p), m.pass(m.decided())
 }
 
-// Flush passes on what is held back, once no more will be written.
+// Flush writes out any buffered bytes. Call it after the last write.
 func (m *Masker) Flush() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	_ = m.pass(len(m.held)) // writing to a log never fails; the log drops output and notes that itself
+	_ = m.pass(len(m.held)) // Writing to a log never fails. If the log has to drop output, it records that itself.
 }
 
 // Hide masks a complete text.

@@ -14,7 +14,7 @@ import (
 // GateSQL selects the *Gate for a row p of forge.promotions.
 const GateSQL = `(forge.gate_facts(p.project, p.channel, p.action, p.version) || jsonb_build_object('maintenance', ` + maintenanceSQL + `))`
 
-// silenceLimit is how long after a rollout absent hosts may delay a gated promotion before people are notified.
+// silenceLimit is how long a gated promotion may wait for absent hosts before a notification is sent. It counts from the rollout.
 const silenceLimit = 10 * time.Minute
 
 // Gate is what the database knows about a promotion to a channel with a gate. It is nil for a channel without a gate.
@@ -24,14 +24,14 @@ type Gate struct {
 	Rollback       bool   `json:"rollback"`        // whether the promotion is a rollback
 	ChannelVersion string `json:"channel_version"` // the version that the promotion's channel points to now
 	Facts          *Facts `json:"facts"`           // nil: the environment has been deleted
-	// true if the version has been promoted to the channel that the gating environment follows, or is about to be
+	// Promoted is true if the version has been, or is about to be, promoted to the channel of the environment that the gate checks.
 	Promoted          bool `json:"promoted"`
 	ChannelRolledBack bool `json:"channel_rolled_back"` // the environment's channel has rolled the version back
 
 	Maintenance []Period `json:"maintenance"` // the environment's recent maintenance periods, oldest first
 }
 
-// State is what a gate does with a promotion.
+// State is a gate's verdict on a promotion: wait, pass or fail.
 type State int
 
 // These are the values of State.
@@ -44,7 +44,7 @@ const (
 // Verdict is a gate's decision.
 type Verdict struct {
 	State State
-	// Why is the reason for a failure, or what the promotion waits for. In the latter case it completes the phrase "waits for".
+	// Why is the reason for a failure. For a waiting promotion, it instead completes the phrase "waits for".
 	Why string
 	// Silent lists the absent hosts that the promotion waits for. Overdue is true if they have delayed it for too long.
 	Silent  []string

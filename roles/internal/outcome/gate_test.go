@@ -41,7 +41,7 @@ func watchFails(switchedBack bool) change {
 	}
 }
 
-// replacedBy returns a change in which the rollout next replaces the version on all present hosts.
+// replacedBy returns a test modifier that makes a later rollout replace the version on all connected hosts.
 func replacedBy(next Next, since time.Duration) change {
 	return func(_ *Gate, f *Facts) {
 		next.Number, next.FinishedAt, next.RequestedBy = max(next.Number, 8), decidedAt.Add(since), "alice"
@@ -54,7 +54,7 @@ func replacedBy(next Next, since time.Duration) change {
 	}
 }
 
-// again returns a change in which another rollout of the same version goes live on all present hosts.
+// again returns a test modifier that makes another rollout of the same version go live on all connected hosts.
 func again(action service.Action, since time.Duration) change {
 	return func(_ *Gate, f *Facts) {
 		r := f.Rollout

@@ -9,14 +9,14 @@ const maintenanceSQL = `(
   SELECT coalesce(ge.past_maintenance, '[]') || CASE WHEN ge.maintenance IS NULL THEN '[]' ELSE jsonb_build_array(ge.maintenance) END
     FROM forge.channels gc JOIN forge.environments ge ON ge.name = gc.after WHERE (gc.project, gc.name) = (p.project, p.channel))`
 
-// Period is one maintenance of an environment.
+// Period is a span of time during which an environment is in maintenance.
 type Period struct {
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"` // zero while it lasts
 }
 
-// hiddenByMaintenance reports whether a maintenance kept visitors from testing the version. That is so if the version was live during a maintenance, and was
-// never open to visitors for a whole watch period without a break.
+// hiddenByMaintenance reports whether maintenance mode kept visitors from testing the version. That is the case
+// if the version was live during maintenance, and was never open to visitors for one uninterrupted watch period.
 func (g *Gate) hiddenByMaintenance() (hidden bool) {
 	f := g.Facts
 	if f.Rollout == nil {

@@ -13,7 +13,7 @@ func TestGateStaysClosedIfTheWatchRanDuringMaintenance(t *testing.T) {
 	at := func(seconds int) time.Time { return time.Unix(int64(1e9+seconds), 0) }
 	for name, c := range map[string]struct {
 		periods       []Period
-		now, replaced int // seconds after the rollout, whose watch takes 30 s
+		now, replaced int // seconds since the rollout went live; its watch period is 30 s
 		hidden        bool
 	}{
 		"no maintenance":                {nil, 31, 0, false},

@@ -14,7 +14,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// switchTime is how long after a rollout goes live its hosts may take to serve it.
+// switchTime is the time that hosts may take to start serving a rollout after it goes live.
 const switchTime = 2 * time.Minute
 
 // Facts is what the database knows about one version in one environment.
@@ -24,19 +24,19 @@ type Facts struct {
 	Now            time.Time  `json:"now"`
 	Follows        string     `json:"follows"`         // the channel that the environment follows
 	ChannelVersion string     `json:"channel_version"` // the version that the followed channel points to now
-	Published      bool       `json:"published"`       // that channel has published the version at some time
+	Published      bool       `json:"published"`       // the followed channel has published this version at some time
 	Stopped        bool       `json:"stopped"`         // the environment is stopped now
 	RollingBack    bool       `json:"rolling_back"`    // a rollback has been requested, but is not live yet
 	Rollout        *Rollout   `json:"rollout"`         // the version's live rollout, or else its newest
 	Next           *Next      `json:"next"`            // the rollout that went live after Rollout, or the one that rolls it back after a stop
 	Decisions      []Decision `json:"decisions"`       // every rollout of the version that went live, the oldest first
-	Hosts          []Host     `json:"hosts"`           // the environment's hosts now, present or not
+	Hosts          []Host     `json:"hosts"`           // the environment's current hosts, including disconnected ones
 
-	// WasRolledBack says that the version has no Rollout, and was rolled back in a deleted environment of this name.
+	// WasRolledBack is true if Rollout is unset, and the version was rolled back in a deleted environment that had the same name.
 	WasRolledBack bool `json:"was_rolled_back"`
 }
 
-// Rollout is a rollout of the version.
+// Rollout summarizes one rollout of a release to an environment.
 type Rollout struct {
 	ID          string         `json:"id"`
 	State       service.State  `json:"state"`
@@ -56,20 +56,20 @@ type Next struct {
 	Action      service.Action `json:"action"`
 	Number      uint64         `json:"number"`
 	Version     string         `json:"version"`
-	Older       bool           `json:"older"` // true if the replacing release is older than the version's
+	Older       bool           `json:"older"` // true if this rollout's release is older than the one that it replaced
 	Reason      string         `json:"reason"`
 	RequestedBy string         `json:"requested_by"`
 	FinishedAt  time.Time      `json:"finished_at"`
 }
 
-// Decision describes one rollout of the version. It is a rollout that went live, and includes the result of its post-deployment watch period.
+// Decision describes a rollout that went live, including the result of its watch period.
 type Decision struct {
 	Action       service.Action `json:"action"`
 	Number       uint64         `json:"number"`
 	Policy       service.Policy `json:"policy"`
 	Hosts        []string       `json:"hosts"` // the hosts that took part
 	FinishedAt   time.Time      `json:"finished_at"`
-	Failure      string         `json:"failure"`       // why a host's watch has failed
+	Failure      string         `json:"failure"`       // why the revision failed on a host during the watch period
 	SwitchedBack bool           `json:"switched_back"` // true if the host whose watch failed had an earlier instance to switch back to
 }
 
@@ -89,7 +89,7 @@ type Host struct {
 // Result is a version's outcome, together with what could still change it.
 type Result struct {
 	service.Outcome
-	// Silent lists the absent hosts that took part in a post-deployment watch and have not reported its result.
+	// Silent lists the absent hosts that took part in a rollout's watch period and have not reported its result.
 	Silent []string
 	// Settled is false while the outcome can still change without a new rollout, for example through a host's report.
 	Settled bool
@@ -127,8 +127,8 @@ func (f Facts) Outcome() Result {
 	return o
 }
 
-// age returns how long ago the rollout went live. If a wrong clock has left that time far in the future, the rollout counts as old.
-// The hosts' reports alone then decide, because hosts time the watch period themselves.
+// age returns how long ago the rollout went live. If a clock error has put that time far in the future, the rollout
+// counts as old. The outcome then depends only on the hosts' reports, because hosts time the watch period themselves.
 func (f Facts) age() time.Duration { return f.Now.Sub(f.Rollout.FinishedAt).Abs() }
 
 func (f Facts) judgeLive(o *Result) {
@@ -165,7 +165,7 @@ func (f Facts) judgeLive(o *Result) {
 	o.Settled = o.Watched
 }
 
-// judgeReplaced judges a version that was live until a stop or a newer version.
+// judgeReplaced sets the outcome of a version that was live until the environment was stopped or a newer version replaced it.
 func (f Facts) judgeReplaced(o *Result) {
 	if failed := f.failedWatch(); failed != nil {
 		o.Fate, o.Reason = service.FateFailed, failed.Failure
@@ -181,12 +181,12 @@ func (f Facts) judgeReplaced(o *Result) {
 	}
 }
 
-// lostDecision reports whether a database restore has lost the rollout that followed the version, which may have been its rollback.
-// A gap in the numbers shows that, because each live rollout is numbered one above the highest that its hosts have seen.
+// lostDecision reports whether a database restore has lost the rollout after f.Rollout, which may have been a rollback. The loss
+// shows as a gap in the rollout numbers, because each live rollout gets the highest number that its hosts have seen, plus one.
 func (f Facts) lostDecision() bool { return f.Next != nil && f.Next.Number > f.Rollout.Number+1 }
 
-// failedWatch returns the rollout whose failed watch period still counts against the version, or nil. Only a later deployment
-// or restart that is watched clears the failure. A rollback to the version is never watched.
+// failedWatch returns the rollout in whose watch period the version failed, or nil if there is none or the failure has been
+// cleared. Only a later deploy or restart with a watch period can clear it. A rollback cannot, because it has no watch period.
 func (f Facts) failedWatch() (failed *Decision) {
 	var provenAt time.Time // the scheduled end of the last watch period that had no failure
 	for i, d := range f.Decisions {
@@ -203,8 +203,8 @@ func (f Facts) failedWatch() (failed *Decision) {
 	return failed
 }
 
-// pendingWatches reports whether a host that took part in a watch of the version has not reported its end, and adds the disconnected ones to o.Silent. A host
-// that was removed, or has lost the environment's labels, is not among f.Hosts.
+// pendingWatches reports whether any host has yet to report that its watch of the version has finished. If such a host is disconnected,
+// it is added to o.Silent. Only f.Hosts count, which excludes hosts that were removed or no longer match the environment's labels.
 func (f Facts) pendingWatches(o *Result) (pending bool) {
 	for _, h := range f.Hosts {
 		unreported := func(d Decision) bool {
@@ -221,8 +221,8 @@ func (f Facts) pendingWatches(o *Result) (pending bool) {
 	return pending
 }
 
-// crashesUnwatched reports whether the version crashes on a keeper before 0.5.0, which runs no
-// watch period unless it has an earlier instance to switch back to.
+// crashesUnwatched reports whether the version crashes on a keeper older than 0.5.0. Such a keeper
+// skips the watch period if it has no earlier instance to switch back to.
 func (f Facts) crashesUnwatched(h Host) bool {
 	r := f.Rollout
 	return h.Restarts > 0 && (r.Replaced == "" || r.Replaced == f.Version) && r.Policy.WatchTime() > 0 && !slices.Contains(h.Capabilities, firstWatch)

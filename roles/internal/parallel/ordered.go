@@ -11,8 +11,8 @@ import (
 
 var errPanicked = errors.New("the call has panicked")
 
-// InOrder calls the function fetch concurrently for every index below n, and passes the results to the function deliver in order, as soon as they are ready.
-// It fetches ahead of the next needed index only while the function mayStart allows that. It stops when deliver fails.
+// InOrder calls the fetch callback concurrently for every index below n. It passes the results to the deliver callback
+// in order, as soon as they are ready, and stops if that fails. It fetches ahead only while mayStart allows it.
 func InOrder[T any](
 	ctx context.Context, n int, mayStart func(awaited, i int) bool, fetch func(context.Context, int) (T, error), deliver func(int, T, error) error,
 ) error {

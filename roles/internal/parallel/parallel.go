@@ -10,8 +10,8 @@ import (
 // Requests is the usual limit for small requests to a bucket.
 const Requests = 32
 
-// Group runs functions concurrently, and cancels the others when one fails. A panic is passed on to the caller of Wait.
-// An errgroup would let the panic end the daemon, instead of the supervised worker that called Wait.
+// Group runs functions concurrently, and cancels the others when one fails. It re-raises a panic in the caller
+// of Wait, so that only that supervised worker crashes. With errgroup, the panic would kill the daemon.
 type Group struct {
 	ctx      context.Context
 	fail     context.CancelCauseFunc
@@ -45,8 +45,7 @@ func (g *Group) Go(f func(context.Context) error) error {
 	return nil
 }
 
-// Wait waits for all functions, and returns the first error. The caller passes its own error, which cancels the functions,
-// or nil.
+// Wait waits for all functions, and returns the first error. If the caller passes a non-nil error, Wait cancels the functions first.
 func (g *Group) Wait(err error) error {
 	defer g.fail(nil)
 	if err != nil {

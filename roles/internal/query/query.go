@@ -45,8 +45,8 @@ func PlanOnce(b *pgx.Batch) {
 	b.Queue(`SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`)
 }
 
-// AvoidSorts makes the rest of a batch read rows in the order of an index where it can. It suits a statement that takes the
-// next page of a large backlog, for which a cached plan would read and sort the whole backlog each time.
+// AvoidSorts makes the remaining statements of a batch read rows in index order where possible. Use it to fetch the
+// next page of a large backlog. Otherwise a cached query plan would read and sort the whole backlog for each page.
 func AvoidSorts(b *pgx.Batch) {
 	b.Queue(`SELECT set_config('enable_sort', 'off', true), set_config('enable_incremental_sort', 'off', true)`)
 }
@@ -54,7 +54,7 @@ func AvoidSorts(b *pgx.Batch) {
 // UniqueViolation is the SQLSTATE of a duplicate key.
 const UniqueViolation = "23505"
 
-// State returns the SQLSTATE of an error, or "" if it is not the server's.
+// State returns the SQLSTATE code of an error, or "" if the error did not come from the PostgreSQL server.
 func State(err error) string {
 	if pg := (*pgconn.PgError)(nil); errors.As(err, &pg) {
 		return pg.Code

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// firstAsk is the delay before a new link first asks for its daemon's condition.
-	// It leaves the link's start undisturbed, and is well below the time for which an unready daemon delays its greeting.
+	// firstAsk is the delay before a new connection first asks the daemon about its health. It is long enough
+	// not to disturb the connection's setup, and much shorter than an unready daemon delays its greeting.
 	firstAsk = time.Second
 	askEvery = 5 * time.Second
-	// moveRest is the minimum time between two moves to another daemon.
-	// It prevents flapping, because a daemon that reports itself as healthy may still fail to serve a link.
+	// moveRest is the minimum time between two switches to another daemon. It prevents flapping, because a
+	// daemon that reports itself as healthy may still fail to serve the connection.
 	moveRest = time.Minute
 )
 
@@ -31,7 +31,8 @@ type chooser struct {
 	movedAt time.Time
 }
 
-// serve runs a link to address, and then to each healthier daemon that it moves to. It reports whether any link was established.
+// serve runs a connection to the given address, and switches to a healthier daemon whenever one is
+// found. It reports whether any connection was established.
 func (c *chooser) serve(ctx context.Context, address string) (served bool) {
 	for address != "" && ctx.Err() == nil {
 		link, end := context.WithCancel(ctx)
@@ -76,8 +77,8 @@ func (c *chooser) awaitFitter(ctx context.Context, current string) string {
 	return ""
 }
 
-// fittest returns the address of the healthiest other daemon, or "" if none is healthier than the parameter fitness.
-// It asks them in random order, which spreads the links evenly.
+// fittest returns the address of the healthiest other daemon, or "" if none beats the given fitness.
+// It asks the daemons in random order, which spreads connections evenly.
 func (c *chooser) fittest(ctx context.Context, current string, fitness transport.Fitness) (best string) {
 	all := Expand(ctx, c.Endpoints, c.Resolve)
 	for _, i := range rand.Perm(len(all)) {

@@ -21,10 +21,10 @@ const (
 	backoffMax   = 5 * time.Second
 )
 
-// Resolver returns the addresses of a name; nil is the system's.
+// Resolver returns the addresses of a host name. A nil Resolver means the system's resolver.
 type Resolver func(ctx context.Context, host string) ([]string, error)
 
-// Remembering returns a Resolver that falls back on the last answer of the function resolve while the name servers are slow or down.
+// Remembering returns a Resolver that calls resolve, and falls back to the last result while the name servers are slow or down.
 func Remembering(resolve Resolver) Resolver { return (&lookup.Cache{Resolve: resolve}).Host }
 
 // Config lists the daemons that Keep may connect to.
@@ -39,7 +39,8 @@ type Config struct {
 // Connect serves a link until it breaks or ctx ends, and reports whether it had been established.
 type Connect func(ctx context.Context, address string) (served bool, err error)
 
-// Moved is the error that closes a link because another daemon has reported that the link's daemon is gone. It names the reporting daemon, which is tried next.
+// Moved is the reason for closing the connection to a daemon that a second daemon cannot reach either.
+// To is that second daemon, which is dialed next.
 type Moved struct{ To string }
 
 func (e *Moved) Error() string {
@@ -64,9 +65,8 @@ func Keep(ctx context.Context, cfg Config, connect Connect) {
 	}
 }
 
-// Expand resolves the configured endpoints to addresses, in order and without
-// repeats. A name that does not resolve now stays as it is, so that the dial's
-// error names it.
+// Expand resolves the configured endpoints to addresses, in order and without duplicates. A host name
+// that cannot be resolved is returned unchanged, so that it appears in the dial error.
 func Expand(ctx context.Context, endpoints []string, resolve Resolver) []string {
 	if resolve == nil {
 		resolve = net.DefaultResolver.LookupHost

@@ -51,8 +51,8 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	}
 	newest, rivals := own[0], l.rivals(history)
 	if !e.Restored {
-		// The database was not restored, so its record of the backup history is reliable, and other histories can be ignored. The exception is a newer snapshot
-		// taken to move data to another host during an upgrade, which can be the fleet's own although it lies outside that history.
+		// The database was not restored, so its record of the backup history is reliable, and other histories can be ignored. There is one
+		// exception. If data was moved to another host during an upgrade, the fleet's own newest snapshot can lie outside the recorded history.
 		rivals = matching(rivals, func(s Snapshot) bool {
 			upgrading := s.Origin.History == 0 || history.History == 0
 			return upgrading && s.Origin.Generation == e.Origin.Generation && s.Origin.Number > newest.Origin.Number
@@ -68,8 +68,8 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	return confirmed(newest, last)
 }
 
-// confirmed returns the snapshot in the parameter newest, unless that is newer than the last one that the fleet has recorded.
-// An unrecorded snapshot is refused, because its host may have died before it could tag the snapshot as incomplete.
+// confirmed returns the newest snapshot, or an error if that snapshot is newer than the last one that the fleet
+// recorded. An unrecorded snapshot is unsafe, because its host may have died before tagging it as incomplete.
 func confirmed(newest, last Snapshot) (Snapshot, error) {
 	if newest.ID != last.ID && newest.Move == 0 && newest.Origin.Fleet != "" {
 		return Snapshot{}, fmt.Errorf("the backup of the newest snapshot, %s, did not finish, so files may be missing; the last one that finished is %s",
@@ -78,12 +78,14 @@ func confirmed(newest, last Snapshot) (Snapshot, error) {
 	return newest, nil
 }
 
-// chooseWithoutHistory chooses a snapshot for a fleet that has none of its own. The parameter history is zero unless the fleet knows its history.
+// chooseWithoutHistory chooses the backup to restore when none belongs to the fleet's own backup
+// history. The second argument is that history, or zero if the fleet does not know it.
 func (l Listing) chooseWithoutHistory(now, history Origin) (Snapshot, error) {
 	candidates := l.heads()
 	ofThisFleet := matching(l.Complete, func(s Snapshot) bool { return now.Fleet != "" && s.Origin.Fleet == now.Fleet })
 	byCopy := false
-	if len(ofThisFleet) > 0 { // the fleet cannot tell whether it descends from the recovered fleets that took some of these snapshots
+	// Some of these snapshots may come from recovered copies of this fleet, and the fleet cannot tell whether it descends from those copies.
+	if len(ofThisFleet) > 0 {
 		candidates = lastOfEachHistory(ofThisFleet)
 		byCopy = history.Fleet != "" || candidates[0].Origin.Generation >= now.Generation || len(candidates[0].Origin.After) > 0
 	}

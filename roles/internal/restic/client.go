@@ -19,7 +19,8 @@ import (
 const (
 	// openPatience is the timeout of a command that only opens the repository. Without it, restic 0.17 and later would retry for 15 minutes.
 	openPatience = time.Minute
-	// listPatience is the timeout for listing snapshots. It allows for years of snapshots without a cache. After an error, failingListPatience applies.
+	// listPatience is the timeout for listing restic snapshots. It is long enough to list years of
+	// snapshots without a cache. After an error, failingListPatience applies instead.
 	listPatience, failingListPatience = time.Hour, 5 * time.Minute
 	// stallPatience is how long an urgent backup may make no progress.
 	stallPatience = time.Minute
@@ -31,7 +32,7 @@ const (
 
 var errStalled = errors.New("the copy has made no progress for a minute")
 
-// Access identifies a repository, and the owner of the snapshots to work on.
+// Access holds what is needed to open a backup repository, and names whose snapshots to work on.
 type Access struct {
 	Address     string
 	Secrets     map[string]string // restic's variables, such as RESTIC_PASSWORD
@@ -48,7 +49,7 @@ type Client struct {
 	Dir     string // an existing folder for the client's own records
 	// Run starts restic and waits for its end. If restic fails, the error has the method ExitCode, as exec.ExitError does.
 	Run func(context.Context, Call) error
-	// Hostname is the host name that restic writes into its locks, provided that no other client uses that name. Otherwise it is "".
+	// Hostname is the host name that restic writes into its locks. It must be "" if another client could use the same name.
 	Hostname string
 	// LockPatience is how long a command waits for the locks of others. By default it waits until a stale lock has expired.
 	LockPatience time.Duration
@@ -154,8 +155,8 @@ func (c Client) Size(ctx context.Context, id string) (int64, error) {
 	return c.measure(ctx, id, "restore-size")
 }
 
-// LeastSpace implements Repository.
-// It uses the snapshot's size in the repository, where holes of sparse files take no space, because a snapshot does not record holes.
+// LeastSpace implements Repository. A snapshot does not record the holes in sparse files, so
+// LeastSpace uses the snapshot's size in the backup repository, where holes take no space.
 func (c Client) LeastSpace(ctx context.Context, id string, size int64) (int64, error) {
 	if !c.Version.has(sparseRestores) {
 		return size, nil

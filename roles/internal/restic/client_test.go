@@ -37,7 +37,8 @@ const (
 	locked = "unable to create lock in backend: repository is already locked by PID 1"
 )
 
-// scripted returns a client whose restic gives the answers in turn, and then succeeds silently. calls gets the command lines.
+// scripted returns a client with a fake restic, and a slice that records its command lines. The fake
+// gives the answers in order. After the last one it succeeds without output.
 func scripted(t *testing.T, answers ...answer) (_ Client, calls *[]string) {
 	calls = new([]string)
 	return Client{Access: Access{Of: "db/production", Origin: ours, Log: io.Discard}, Dir: t.TempDir(), Run: func(_ context.Context, call Call) error {

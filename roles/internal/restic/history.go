@@ -36,7 +36,8 @@ func (ps Points) include(p Point) bool {
 	return slices.ContainsFunc(ps, func(last Point) bool { return last.sameHistory(p) && p.Number <= last.Number })
 }
 
-// With returns the union with further points, the latest generation first.
+// With merges more points into a copy of ps, sorted with the latest generation first. It keeps the
+// latest point of each history, and at most MaxPoints in all.
 func (ps Points) With(more ...Point) Points {
 	all := slices.Concat(ps, more)
 	slices.SortFunc(all, func(a, b Point) int {
@@ -46,39 +47,40 @@ func (ps Points) With(more ...Point) Points {
 	return all[:min(len(all), MaxPoints)]
 }
 
-// Origin identifies the fleet that takes a snapshot, and the snapshot's position in a sequence that does not depend on any clock.
-// It is zero before feature version 7.
+// Origin records which fleet took a snapshot, and the snapshot's sequence number, which orders
+// snapshots without a clock. It is zero before feature version 7.
 type Origin struct {
 	Fleet      string `json:"fleet"`
 	Generation uint64 `json:"generation"` // rises with each recovery of the fleet
 	Number     uint64 `json:"number"`     // rises within a generation
 
-	// History tells apart two recoveries that have reached the same generation. It is 0 in the first generation, and before
-	// feature version 8.
+	// History identifies the backup history. It distinguishes two recoveries of one fleet that reached the
+	// same generation. It is 0 in the first generation, and before feature version 8.
 	History uint32 `json:"history,omitempty"`
-	// After lists the positions in earlier snapshot histories from which this history and its ancestors branched off.
+	// After lists the points at which this backup history, and each of its ancestors, branched off from an earlier history.
 	After Points `json:"after,omitempty"`
-	// Overrules lists the rival histories that an operator has rejected in favour of this one.
+	// Overrules lists the competing backup histories that an operator has rejected in favour of this one.
 	Overrules Points `json:"overrules,omitempty"`
 }
 
 func (o Origin) point() Point { return Point{o.Generation, o.History, o.Number} }
 
-// Begins reports whether a snapshot with the origin o would start a new history, given the origin of the fleet's last snapshot.
+// Begins reports whether a backup with origin o would start a new backup history. The argument is the origin of the fleet's latest backup.
 func (o Origin) Begins(last Origin) bool {
 	goesOn := last.Fleet == o.Fleet && last.Generation == o.Generation && last.History != 0
 	return o.Generation > uint64(fsm.FirstGeneration) && !goesOn
 }
 
-// Past has the origins of the snapshots from which a new one descends. Each may be zero.
+// Past holds the origins of a new snapshot's ancestors. Any of its fields may be zero.
 type Past struct {
 	Recorded Origin // the origin of the last snapshot that the fleet's database has recorded
 	Taken    Origin // the origin of the last snapshot that the host has begun; a restored database may have forgotten it
 	Restored Origin // the origin of the snapshot from which the host has its files
 }
 
-// Continue fills in the history and the branch points of an origin that has only a fleet, a generation and a number. The branch points of a history are fixed
-// by its first snapshot, so restoring another history's snapshot later does not allow deleting that history's snapshots.
+// Continue returns o with its backup history and branch points filled in from past. On input, o has
+// only a fleet, a generation and a number. A history's branch points are fixed at its first snapshot.
+// So restoring a snapshot of another history later gives no right to delete that history's snapshots.
 func (o Origin) Continue(past Past) Origin {
 	var after Points
 	for _, earlier := range []Origin{past.Recorded, past.Taken, past.Restored} {
@@ -103,21 +105,22 @@ func (o Origin) Continue(past Past) Origin {
 	return o
 }
 
-// Owns reports whether a snapshot belongs to this history or to one of its ancestors.
-// Snapshots from before feature version 7 name no fleet, and count as ancestors of every history.
+// Owns reports whether s belongs to o's backup history or to one of that history's ancestors.
+// Snapshots from before feature version 7 record no fleet, so Owns is always true for them.
 func (o Origin) Owns(s Snapshot) bool {
 	p := s.Origin.point()
 	return s.Origin.Fleet == "" || s.Origin.Fleet == o.Fleet && (p.sameHistory(o.point()) || o.After.include(p))
 }
 
-// mayDescendFrom reports whether a snapshot is older than the earliest known ancestor of this history, and so may be an ancestor too.
-// Recoveries before feature version 8 recorded no branch point, so such a snapshot is listed, but never deleted.
+// mayDescendFrom reports whether backup s is from a generation before o's earliest known ancestor. It may then be an ancestor too,
+// because recoveries before feature version 8 did not record where they branched off. Such a backup is listed, but never deleted.
 func (o Origin) mayDescendFrom(s Snapshot) bool {
 	known := o.After.With(o.point())
 	return s.Origin.Fleet == o.Fleet && s.Origin.Generation < known[len(known)-1].Generation
 }
 
-// supersedes reports whether a restore may, without asking the operator, prefer this history to s, which is the last snapshot of another history.
+// supersedes reports whether a restore may choose o's backup history over another one without asking
+// the operator. s is the last snapshot of the other history.
 func (o Origin) supersedes(s Snapshot) bool {
 	if s.Origin.Fleet == "" {
 		return o.Fleet != ""
@@ -125,7 +128,7 @@ func (o Origin) supersedes(s Snapshot) bool {
 	return s.Origin.Fleet == o.Fleet && (o.After.include(s.Origin.point()) || o.Overrules.include(s.Origin.point()))
 }
 
-// own returns the snapshots that this history owns, newest first.
+// own returns the snapshots that belong to o's backup history, newest first.
 func (o Origin) own(all []Snapshot) []Snapshot { return matching(all, o.Owns) }
 
 // matching returns the snapshots that meet a condition, newest first.
@@ -148,7 +151,7 @@ func lastOfEachHistory(all []Snapshot) (last []Snapshot) {
 	return last
 }
 
-// heads returns the newest snapshot of each history that no other one supersedes.
+// heads returns the newest complete snapshot of each backup history, omitting histories that another one has superseded.
 func (l Listing) heads() []Snapshot {
 	last := lastOfEachHistory(l.Complete)
 	return matching(last, func(s Snapshot) bool {
@@ -156,18 +159,19 @@ func (l Listing) heads() []Snapshot {
 	})
 }
 
-// rivals returns the newest snapshots of the fleet's other histories, except those that o supersedes.
+// rivals returns the newest snapshot of each backup history of this fleet that has diverged from o's. It omits histories that o supersedes.
 func (l Listing) rivals(o Origin) []Snapshot {
 	return matching(l.heads(), func(s Snapshot) bool { return s.Origin.Fleet == o.Fleet && !o.Owns(s) && !o.supersedes(s) })
 }
 
-// Fork describes rival histories of a fleet that have continued to take snapshots. It is zero if there are none.
+// Fork describes diverging backup histories of a fleet that have each continued to take snapshots. It is zero if there are none.
 type Fork struct {
 	Description string `json:"description,omitempty"`
-	Heads       Points `json:"heads,omitempty"` // the newest points of the rival histories; adding them to Origin.Overrules resolves the fork
+	// Heads holds the newest point of each competing backup history. Adding them to Origin.Overrules resolves the fork.
+	Heads Points `json:"heads,omitempty"`
 }
 
-// ForkOf returns the rival histories in the repository, as seen from the history o.
+// ForkOf describes the backup histories in the repository that compete with that of origin o. They come from other copies of the fleet.
 func (l Listing) ForkOf(o Origin) (f Fork) {
 	rivals := l.rivals(o)
 	for _, s := range rivals {

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// world is a repository that up to three copies of one fleet use.
+// world simulates a backup repository that is shared by up to three copies of one fleet.
 type world struct {
 	Repository
 	t        *testing.T
@@ -34,7 +34,7 @@ type fleetCopy struct {
 	database Expectation
 	host     Past
 	released bool          // true if it runs Forgeyard 0.7.0, which records no history
-	clock    time.Duration // how far its clock is off
+	clock    time.Duration // the clock skew of this copy of the fleet
 	fork     Fork
 	past     map[string]bool
 }

@@ -35,7 +35,7 @@ func (c Client) markIncomplete(ctx context.Context, id string) error {
 	if err == nil {
 		err = atomicfile.Write(c.incompleteFile(), []byte(strings.Join(append(ids, id), "\n")+"\n"), 0o600)
 	}
-	if err != nil { // try to retag anyway, even if a full disk prevented the record
+	if err != nil { // Retag the snapshot even if its ID could not be saved, for example on a full disk.
 		return errors.Join(err, c.retag(ctx, []string{id}))
 	}
 	return c.retagIncomplete(ctx)

@@ -15,7 +15,7 @@ import (
 
 var errSilent = errors.New("the repository does not answer")
 
-// lineWriter passes on the beginning of each line that is not empty.
+// lineWriter calls its callback for each non-empty line that is written to it. Long lines are truncated.
 type lineWriter struct {
 	each func(line string)
 	line []byte // the unfinished line
@@ -44,7 +44,7 @@ func (w *lineWriter) flush() {
 type messages struct {
 	fatal      string // the first line that begins with "Fatal:"
 	last       string
-	problem    string // the first file that could not be read or written, apart from the two cases that are counted below
+	problem    string // the first file that could not be read or written, excluding those counted in deleted and labels
 	deleted    int    // files that were deleted between the listing of their folder and their reading
 	labels     int    // the number of extended attributes that could not be set, because only the machine's root may set them
 	unreadable string // the first snapshot that restic has skipped
@@ -92,7 +92,7 @@ func isRejection(cause string) bool {
 	return (noRepository.MatchString(cause) || refused.MatchString(cause)) && !unreachable.MatchString(cause)
 }
 
-// rejected reports whether further attempts to open the repository are pointless. restic 0.18 would continue for many minutes.
+// rejected reports whether further attempts to open the backup repository are pointless. restic 0.18 would keep retrying for many minutes.
 func (m messages) rejected() bool { return m.rejections >= 3 }
 
 // failure is an error with a readable cause. It unwraps to restic's exit status.
@@ -119,7 +119,7 @@ func (m messages) onlyLabels() bool {
 	return m.labels > 0 && m.fatal == fmt.Sprintf("There were %d errors", m.labels)
 }
 
-// onlyVanished reports whether all files that a backup has left out had been deleted. Such a snapshot is complete.
+// onlyVanished reports whether every file that a backup skipped was skipped because it had been deleted. Such a snapshot counts as complete.
 func (m messages) onlyVanished() bool { return m.deleted > 0 && m.problem == "" && m.fatal == "" }
 
 var (

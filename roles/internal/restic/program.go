@@ -23,7 +23,7 @@ type Version [3]int
 
 // These are the versions of restic that introduced the features that this package uses.
 var (
-	oldestSupported = Version{0, 14, 0} // repositories with compression
+	oldestSupported = Version{0, 14, 0} // added compressed repositories
 	sparseRestores  = Version{0, 15, 0}
 	restVariables   = Version{0, 16, 1} // RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD
 	xattrFilters    = Version{0, 18, 0}

@@ -28,9 +28,9 @@ import (
 
 // Repository holds the snapshots of one backed-up subject, such as an environment. The errors of its methods state the cause in words for an operator.
 type Repository interface {
-	// Init creates the repository, unless one exists that the password opens.
+	// Init creates the backup repository, unless it already exists and the password opens it.
 	Init(ctx context.Context) error
-	// Backup returns a snapshot only if the snapshot is complete, or if the contents are Partial.
+	// Backup takes a snapshot. It does not return an incomplete one unless c.Partial is set.
 	Backup(ctx context.Context, c Contents) (Snapshot, error)
 	// List returns the subject's snapshots, including those that other fleets took.
 	List(ctx context.Context) (Listing, error)
@@ -40,9 +40,8 @@ type Repository interface {
 	LeastSpace(ctx context.Context, id string, size int64) (int64, error)
 	// Forget deletes snapshots, and fails if the repository refuses to delete one.
 	Forget(ctx context.Context, snapshots []Snapshot) error
-	// Check verifies the repository, and then deletes this fleet's partial snapshots and frees unused space. It reads a
-	// sample of the data, or all of it if the parameter readAll is true. If the verification fails, the error is an [ErrDamaged], and if a
-	// later step fails, an [ErrNotFreed].
+	// Check verifies the repository, and then deletes this fleet's partial snapshots and frees unused space. It verifies a sample of the
+	// data, or all of it if readAll is true. It returns [ErrDamaged] if the verification fails, and [ErrNotFreed] if a later step fails.
 	Check(ctx context.Context, readAll bool) error
 	// Restore writes a snapshot's folders into dir.
 	Restore(ctx context.Context, id, dir string) error
@@ -57,14 +56,14 @@ var (
 	ErrLocked     = errors.New("another restic process keeps the repository locked")
 )
 
-// Contents is what a backup copies, and how.
+// Contents specifies which files a backup copies, and with which options.
 type Contents struct {
 	Paths   []string // relative to the folder in which restic runs, such as volumes/uploads
 	Version string
 	Dump    bool   // true if the snapshot holds a dump, which a restore must load
 	Partial bool   // the files may be changing, so the snapshot serves only to speed up the next one
-	Extra   bool   // the caller may not delete snapshots, so retention counts this one separately
-	Move    int64  // for a move to another host, the size of its first copy; see Snapshot.Move
+	Extra   bool   // Extra is set if the backup's requester may not delete snapshots. Retention then counts this snapshot separately from the regular ones.
+	Move    int64  // Move is set when the data moves to another host. It is the size of the move's first copy of the data; see Snapshot.Move.
 	Reread  bool   // the files' times cannot be trusted, so every file is read
 	Parent  string // the snapshot with which the files' times are compared; "": restic chooses one
 	// Urgent says that a service is down during the copy. The backup then waits for no lock, and fails after a minute

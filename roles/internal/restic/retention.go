@@ -14,16 +14,17 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// Keep says how many snapshots to keep: the most recent ones, and the last one of each of a number of hours, days, weeks, months and years in UTC. The zero
-// value keeps all.
+// Keep is a retention policy. It says how many recent, hourly, daily, weekly, monthly and yearly snapshots
+// to keep. For each period, in UTC, the last snapshot is kept. The zero value keeps all snapshots.
 type Keep struct{ Last, Hourly, Daily, Weekly, Monthly, Yearly int }
 
 // Retention says which snapshots a backup may delete.
 type Retention struct {
 	Keep Keep
-	// Baseline is the size of the last snapshot whose size was not suspicious. If it is nil, the previous snapshot is measured.
+	// Baseline is the size with which a new snapshot is compared. It comes from the last snapshot that had
+	// no suspicious size. If it is nil, the previous snapshot's size is used.
 	Baseline *int64
-	Wait     bool // there is already a warning about the backups, so nothing is deleted
+	Wait     bool // if true, nothing is deleted, because there is already a warning about the backups
 }
 
 // Outcome is the state of a fleet's snapshots after a backup.
@@ -33,8 +34,8 @@ type Outcome struct {
 	Fork      Fork
 }
 
-// Conclude confirms that the repository has a snapshot which Backup has returned, and then applies the retention. The outcome
-// is valid even if there is an error.
+// Conclude checks that the restic repository really contains the backup that was just taken, and then
+// applies the retention policy. The Outcome is valid even if there is an error.
 func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retention) (Outcome, error) {
 	listing, err := r.List(ctx)
 	if err != nil {
@@ -79,7 +80,7 @@ func compareSize(ctx context.Context, r Repository, taken Snapshot, earlier []Sn
 	return taken.ShrunkFrom(before)
 }
 
-// ShrunkFrom describes the snapshot if it has less than half of an earlier size, and otherwise returns "".
+// ShrunkFrom returns a warning if the snapshot has less than half the given earlier size, and "" otherwise.
 func (s Snapshot) ShrunkFrom(before int64) string {
 	if 2*s.Bytes >= before {
 		return ""
@@ -88,8 +89,8 @@ func (s Snapshot) ShrunkFrom(before int64) string {
 		s.ShortID(), units.Bytes(s.Bytes), units.Bytes(before))
 }
 
-// branchPointStays is how long a restored fleet keeps the snapshot from which it was restored.
-// If the restore was only a rehearsal, that snapshot is still production's newest until production takes another one.
+// branchPointStays is how long a restored fleet keeps the backup snapshot that it was restored from. The
+// restore may have been only a rehearsal, and production then depends on that snapshot until its next backup.
 const branchPointStays = 35 * 24 * time.Hour
 
 // mayBeNeededElsewhere reports whether another copy of the fleet may still need a snapshot.
@@ -105,7 +106,7 @@ func (o Outcome) mayBeNeededElsewhere(s Snapshot) bool {
 	return len(o.Fork.Heads) > 0 || isBranchPoint && taken.Time.Sub(s.Time) < branchPointStays
 }
 
-// rule is one retention rule, such as "daily". It keeps the last snapshot of each of a number of periods.
+// rule is one retention rule, such as "daily". It keeps the last snapshot of each period, for a given number of periods.
 type rule struct {
 	left   int
 	period func(Snapshot) string
@@ -126,8 +127,8 @@ func (k Keep) rules() []*rule {
 	}
 }
 
-// split divides snapshots, which are sorted newest first, into those to keep and those to delete. It always keeps the newest one, and those for which the
-// function protected returns true. Like restic 0.16 and later, it also keeps the oldest one while a rule has unused periods.
+// split divides snapshots, sorted newest first, into those to keep and those to delete. It always keeps the newest, and any for which
+// protected() returns true. Like restic 0.16 and later, it also keeps the oldest as long as a retention rule has not reached its count.
 func (k Keep) split(snapshots []Snapshot, protected func(Snapshot) bool) (kept, expired []Snapshot) {
 	ordinary, extra := k.rules(), k.rules()
 	for i, s := range snapshots {

@@ -65,7 +65,7 @@ func TestRestoreDefaultsToTheLatestSnapshotOnlyIfUnambiguous(t *testing.T) {
 	require.ErrorContains(t, err, "cannot be read")
 }
 
-// listed is a repository that only lists and deletes.
+// listed is a fake Repository that supports only listing and deleting snapshots.
 type listed struct {
 	Repository
 	Listing

@@ -27,7 +27,8 @@ type Call struct {
 	Read           []string          // the folders that restic backs up
 	Target         string            // the folder that restic restores into; Client.Run adds the --target option
 	Output, Errors io.Writer
-	// Judge turns a harmless failure of restic into nil. An implementation of Run that has more to do after a success must call it first.
+	// Judge filters restic's error, and returns nil if it is harmless. If an implementation of Run does
+	// more work after restic succeeds, it must call Judge to decide whether restic has succeeded.
 	Judge func(error) error
 }
 
@@ -76,7 +77,7 @@ func (c Client) run(ctx context.Context, call Call) (messages, error) {
 	}
 }
 
-// ask returns the short answer of a command that only reads.
+// ask runs a read-only restic command without locking the repository, and returns its output.
 func (c Client) ask(ctx context.Context, args ...string) ([]byte, error) {
 	var answer bytes.Buffer
 	_, err := c.once(ctx, Call{Args: append(args, "--no-lock", "--quiet"), Output: &answer})

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// The tags of snapshots. The package's comment explains them.
+// These are the tags of restic snapshots. The package comment explains them.
 const (
 	completeTag  = "forgeyard"
 	partialTag   = "forgeyard-partial"
@@ -38,8 +38,8 @@ type Snapshot struct {
 	Origin  Origin
 	Version string
 	Dump    bool
-	// Extra says that the caller who asked for the snapshot may not delete any.
-	// Retention counts such snapshots separately, so that they never cause others to be deleted.
+	// Extra marks a snapshot requested by a caller without permission to delete snapshots. Retention
+	// counts these separately, so that they never cause other snapshots to be deleted.
 	Extra bool
 	Bytes int64 // the total size of its files, or 0 if unknown
 	// Move is positive if the snapshot was taken to move data to another host; the fleet does not record such snapshots.
@@ -55,17 +55,19 @@ func (s Snapshot) Is(id string) bool {
 	return id != "" && (strings.HasPrefix(s.ID, id) || strings.HasPrefix(id, s.ID))
 }
 
-// newestFirst compares two snapshots of one fleet, for sorting. A history sorts before its ancestors because it has more branch points,
-// whatever their generations are. Timestamps decide only among snapshots without a sequence number.
+// newestFirst orders two snapshots of one fleet, newest first. A backup history that branched from another counts as newer, whatever
+// their generations. Next come the generation and the sequence number. Timestamps matter only for snapshots without a sequence number.
 func newestFirst(a, b Snapshot) int {
 	return cmp.Or(cmp.Compare(len(b.Origin.After), len(a.Origin.After)),
 		cmp.Compare(b.Origin.Generation, a.Origin.Generation), cmp.Compare(b.Origin.Number, a.Origin.Number), b.Time.Compare(a.Time))
 }
 
-// Listing holds the snapshots that a repository has for one backed-up subject, in no particular order.
+// Listing holds a restic repository's snapshots of one backup target, such as an environment, in no particular order.
 type Listing struct {
 	Complete, Partial []Snapshot
-	Unreadable        string // restic's message about a snapshot that it could not read, which may belong to any backed-up subject
+	// Unreadable is restic's message about a snapshot that it could not read. That snapshot may be any in
+	// the repository, not only one that belongs in this listing.
+	Unreadable string
 }
 
 // Find returns the complete snapshot with an id.
@@ -83,7 +85,7 @@ func (ps Points) tags(name string) (tags []string) {
 	return tags
 }
 
-// withTag returns the points plus the one that a tag's value encodes. It ignores a malformed value.
+// withTag parses the value of a snapshot tag as a Point, and returns ps with that point added. It ignores a malformed value.
 func (ps Points) withTag(value string) Points {
 	var p Point
 	if _, err := fmt.Sscanf(value, pointFormat, &p.Generation, &p.Number, &p.History); err != nil {
@@ -159,7 +161,7 @@ func (s *Snapshot) readTags(tags []string) {
 		case fleetTag:
 			s.Origin.Fleet = value
 		case historyTag:
-			_, _ = fmt.Sscanf(value, "%x", &s.Origin.History) // If it is malformed, the snapshot counts as another history's.
+			_, _ = fmt.Sscanf(value, "%x", &s.Origin.History) // If the tag is malformed, the snapshot is treated as part of a different backup history.
 		case afterTag:
 			s.Origin.After = s.Origin.After.withTag(value)
 		case overrulesTag:

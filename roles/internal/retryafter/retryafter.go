@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Pause returns the pause that an answer asks for, in seconds or as a date. The pause is never negative, and the caller sets its upper limit.
+// Pause returns the delay that a Retry-After header asks for. The header may hold seconds or a date.
+// The delay is never negative, and the caller must apply its own upper limit.
 func Pause(header http.Header, now time.Time) (pause time.Duration, found bool) {
 	text := header.Get("Retry-After")
 	if seconds, err := strconv.ParseUint(text, 10, 32); err == nil {

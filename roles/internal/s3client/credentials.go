@@ -53,8 +53,8 @@ func roleOf(endpoint, region string) *credentials.IAM {
 	return role
 }
 
-// ambient is a credentials provider like the library's default chain, except that it fails if a role's credentials cannot be fetched.
-// The chain would send an anonymous request instead, and the resulting AccessDenied would make a temporary failure look permanent.
+// ambient is like the S3 library's default credentials chain, but fails if an IAM role's credentials cannot be fetched. The default
+// chain would send an anonymous request instead, and the resulting AccessDenied would make a temporary failure look permanent.
 type ambient struct {
 	keys     *credentials.Chain
 	role     *credentials.IAM

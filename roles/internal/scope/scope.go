@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Holder acquires and releases one cluster-wide lock (an exclusive scope). It also takes over from an owner that abandoned the scope, so call it only after a
-// fenced read has shown what that owner did.
+// Holder acquires and releases one cluster-wide lock (an exclusive scope). It also takes over a lock that its
+// previous owner abandoned. So before using it, do a fenced database read to learn how far that owner got.
 type Holder struct {
 	Scope      fsm.Scope
 	Operations *exclusive.Operations

@@ -65,7 +65,7 @@ func Decompress(r io.Reader) (*zstd.Decoder, error) {
 // ErrWhole means that an archive is a whole source tree and not a set of changes, because it does not begin with a Header.
 var ErrWhole = errors.New("the source archive lacks the header that marks it as changes to an earlier tree")
 
-// Changes is an archive of changes whose header has been read.
+// Changes is an open archive of the files that differ from a base. Its header has already been read.
 type Changes struct {
 	Header
 	zstd *zstd.Decoder
@@ -109,9 +109,8 @@ func readHeader(t *tar.Reader) (h Header, err error) {
 // Close frees the decoder.
 func (c *Changes) Close() { c.zstd.Close() }
 
-// Assemble writes the whole tree as a plain tar. It reads both archives to their ends before it ends the tar, so that a
-// reader which checks a digest can report a mismatch. Validating the entries is left to the code that unpacks the
-// result.
+// Assemble writes the whole source tree as an uncompressed tar. It reads the base and the changes to EOF before it finishes the
+// tar, so that a reader that verifies a digest can report a mismatch. The code that unpacks the result must validate the entries.
 func (c *Changes) Assemble(base io.Reader, w io.Writer) error {
 	z, err := Decompress(base)
 	if err != nil {
@@ -136,7 +135,7 @@ func (c *Changes) Alone(w io.Writer) error {
 	return c.finish(tar.NewWriter(buffered), buffered)
 }
 
-// finish adds the changed entries to a tar, and ends it.
+// finish writes the changed entries to the tar writer, closes it, and flushes the buffer.
 func (c *Changes) finish(to *tar.Writer, buffered *bufio.Writer) error {
 	if err := c.copyEntries(to, c.tar, c.zstd, nil); err != nil {
 		return err
@@ -147,7 +146,7 @@ func (c *Changes) finish(to *tar.Writer, buffered *bufio.Writer) error {
 	return buffered.Flush()
 }
 
-// copyEntries copies the entries that were not removed. It then reads the parameter rest to its end, which is the stream that the tar reader `from` reads.
+// copyEntries copies all tar entries except the removed ones. It then drains `rest`, which is the tar reader's underlying stream.
 func (c *Changes) copyEntries(to *tar.Writer, from *tar.Reader, rest io.Reader, removed map[string]bool) error {
 	buffer := make([]byte, chunk)
 	for {

@@ -47,5 +47,5 @@ func runSupervise() int {
 
 const markName = childmode.SupervisorVariable
 
-// Environment returns a supervisor's environment. It inherits nothing from the agent, because a job could read it.
+// Environment returns the environment variables for a supervisor. None is inherited from the agent, because a job could read them.
 func Environment() []string { return []string{"GOMAXPROCS=2", markName + "=1"} }

@@ -26,8 +26,8 @@ import (
 // ContainAtInit is a last argument that makes a program act as the first process of a container; see AtInit.
 const ContainAtInit = childmode.ContainArgument
 
-// ExecAtInit is a first argument that makes a container's first process forbid new privileges, and then execute the
-// command in the remaining arguments.
+// ExecAtInit is a special first command-line argument for a container's first process. It makes the
+// process forbid new privileges, and then execute the remaining arguments as a command.
 const ExecAtInit = childmode.ExecArgument
 
 // ContainedDir is the folder inside a container that holds ContainedFile and LifelineFile.
@@ -37,7 +37,7 @@ const (
 	LifelineFile  = "lifeline"     // locked by the supervisor for as long as it is alive
 )
 
-// Contained is the command of a container.
+// Contained describes the command to run inside a container.
 type Contained struct {
 	Argv       []string `json:"argv"`
 	Env        []string `json:"env"`         // environment variables in addition to the image's
@@ -45,7 +45,8 @@ type Contained struct {
 	// StopSignal, if set, is sent to the command's own process instead of SIGTERM. If it is 0, SignalMain decides which processes get SIGTERM.
 	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
 	Copy       *ContainedCopy `json:"copy,omitempty"` // if set, the container copies files instead of running a command
-	// Replace makes the command itself the first process. It then gets signals directly, and is not stopped automatically when the supervisor dies.
+	// Replace makes the command itself the container's first process. The command then gets signals
+	// directly, and is not stopped automatically when the supervisor dies.
 	Replace bool `json:"replace,omitempty"`
 	// Volumes has the paths of the service's volumes, whose owners are checked for the ContainedReport.
 	Volumes []string `json:"volumes,omitempty"`
@@ -185,7 +186,7 @@ func startContained(argv []string) (int, error) {
 	return pid, nil
 }
 
-// reapContained collects exited children, passes each to the function reaped, and reports whether none is left.
+// reapContained reaps the children that have exited, calls the callback for each, and reports whether no child is left.
 func reapContained(reaped func(pid, status int)) (childless bool) {
 	for {
 		var ws syscall.WaitStatus

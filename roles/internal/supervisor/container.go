@@ -14,25 +14,25 @@ import (
 // Container describes the container of a Task whose only step is a runtime's client, such as `podman run`.
 type Container struct {
 	Input  string   `json:"input"`  // written to the client's standard input, which stays open
-	Stop   string   `json:"stop"`   // written after Input, in place of SIGTERM
+	Stop   string   `json:"stop"`   // written to the client's standard input to stop the container, instead of sending SIGTERM
 	Remove []string `json:"remove"` // kills and removes the container; succeeds if there is none
-	// Processes is the number of the tree's processes that belong to the runtime. They do not count against the limit.
+	// Processes is how many processes in the task's process tree belong to the container runtime. They do not count against the process limit.
 	Processes int `json:"processes"`
-	// Lifeline is a file that the supervisor keeps locked, so that the container's first process (contain.go) notices the supervisor's death.
-	// Such a container gets signals through the client, instead of Input and Stop.
+	// Lifeline is a file that the supervisor keeps locked, so that the container's first process (contain.go) notices if the supervisor
+	// dies. If it is set, signals reach the container through the container runtime's client process, and Input and Stop are not used.
 	Lifeline string `json:"lifeline,omitempty"`
 	// StopSignal is sent to the runtime's client in place of SIGTERM, if Lifeline is set; see Contained.Replace.
 	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
 }
 
 const (
-	// runtimeFailed is the lowest exit status with which a client reports a failure of its own.
+	// runtimeFailed is the lowest exit status that the container runtime's CLI uses for its own failures, as opposed to those of the command.
 	runtimeFailed = 125
-	// cleanupGrace is how long the runtime's helpers may continue after the client has exited.
+	// cleanupGrace is how long the container runtime's helper processes may keep running after its command-line client has exited.
 	cleanupGrace = 2 * time.Second
 )
 
-// client is the state of a Container's client.
+// client is the state of the podman or docker process that runs a Container.
 type client struct {
 	*Container
 	input    *os.File      // the read end of the pipe to the client's standard input
@@ -70,7 +70,7 @@ func HoldsLifeline(file string) bool { return excludes(file, syscall.LOCK_SH) }
 // HasFirstProcess reports whether the first process of the container with that ContainedFile is running.
 func HasFirstProcess(file string) bool { return excludes(file, syscall.LOCK_EX) }
 
-// excludes reports whether another process has locked a file so that a lock of that kind cannot be taken.
+// excludes reports whether another process holds a lock on the file that conflicts with a flock of the given kind.
 func excludes(file string, kind int) bool {
 	f, err := os.Open(file)
 	if err != nil {

@@ -23,25 +23,25 @@ type HealthCommand struct {
 // HealthReport summarizes the runs of a HealthCommand. The zero value means that no run has finished yet.
 type HealthReport struct {
 	Healthy  bool `json:"healthy"`
-	Status   int  `json:"status"` // the exit status of the last run
+	Status   int  `json:"status"` // the exit status of the last health check
 	TimedOut bool `json:"timed_out"`
 }
 
 const (
 	// healthRetries is how many runs in a row must fail before a healthy container counts as unhealthy.
 	healthRetries = 3
-	// healthStartInterval is the longest pause between runs while the container is not healthy.
+	// healthStartInterval is the longest pause between health checks while the container is not healthy.
 	healthStartInterval = time.Second
 	maxHealthOutput     = 16 << 10
 )
 
-// healthChecker repeats a HealthCommand. It is driven by the first process's loop, because that loop reaps every child.
+// healthChecker runs a HealthCommand repeatedly. The main loop of the container's first process drives it, because that loop reaps every child.
 type healthChecker struct {
 	command *HealthCommand
 	publish func(HealthReport)
 	due     <-chan time.Time // fires when advance must be called; nil if there is nothing to do
 
-	pid      int // the pid of the current run, or 0
+	pid      int // the pid of the running health check, or 0
 	output   chan string
 	timedOut bool
 	failures int
@@ -57,10 +57,10 @@ func newHealthChecker(command *HealthCommand, publish func(HealthReport)) *healt
 	return h
 }
 
-// stop starts no further run, and ignores the result of the current one.
+// stop prevents further runs of the health command, and ignores the result of the current one.
 func (h *healthChecker) stop() { h.due, h.pid = nil, 0 }
 
-// advance starts a run, or kills the one that has reached its timeout.
+// advance starts the health command. If the previous one is still running, it has timed out, and advance kills it instead.
 func (h *healthChecker) advance() {
 	if h.timedOut = h.pid != 0; h.timedOut {
 		_ = syscall.Kill(-h.pid, syscall.SIGKILL) // The error is ignored, because the run may have just exited.
@@ -103,7 +103,7 @@ func (h *healthChecker) reaped(pid, status int) {
 	if pid != h.pid {
 		return
 	}
-	_ = syscall.Kill(-pid, syscall.SIGKILL) // Kill whatever the run has left behind. The error is ignored, because usually nothing is left.
+	_ = syscall.Kill(-pid, syscall.SIGKILL) // Kill any processes that the health check left behind. The error is ignored, because usually there are none.
 	select {
 	case text := <-h.output:
 		h.record(status, text)
@@ -112,7 +112,8 @@ func (h *healthChecker) reaped(pid, status int) {
 	}
 }
 
-// record schedules the next run. It logs the output of a failure when the failure is new, and then at growing intervals.
+// record stores the result of a health check, and schedules the next check. It logs the output of a
+// new failure at once, and that of a repeated failure at growing intervals.
 func (h *healthChecker) record(status int, output string) {
 	if h.failures++; status == 0 {
 		h.failures = 0

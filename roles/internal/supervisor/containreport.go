@@ -33,11 +33,11 @@ const (
 type ContainedReport struct {
 	// MemoryKills is how many of the container's processes the kernel has killed for lack of memory.
 	MemoryKills int `json:"memory_kills"`
-	// Final says that the command has ended, and that the kernel's count could be read afterwards.
+	// Final is true if the command has exited, and MemoryKills was read after that.
 	Final bool `json:"final"`
 	// RecentlyKilled is true if the last out-of-memory kill happened shortly (RecentKill) before the command exited.
 	RecentlyKilled bool `json:"recently_killed"`
-	// Unwritable is the first volume that is owned by a user other than the command's, or nil.
+	// Unwritable is the first volume that does not belong to the user who runs the command, or nil.
 	Unwritable *UnwritableVolume `json:"unwritable,omitempty"`
 	// Health is the result of Contained.Health.
 	Health HealthReport `json:"health,omitzero"`
@@ -64,7 +64,7 @@ func ReadContainedReport(file string) (r ContainedReport) {
 	return r
 }
 
-// reporter keeps the report of the container in which it runs.
+// reporter runs inside a container, and keeps that container's ContainedReport up to date.
 type reporter struct {
 	report   ContainedReport
 	earlier  int // the kernel's count of out-of-memory kills at the start; it may be above 0 if the container has no cgroup of its own
@@ -105,7 +105,8 @@ func (r *reporter) end() {
 	r.write()
 }
 
-// write does not truncate the file, so that a reader never finds it empty. Readers ignore what follows the report.
+// write saves the report to ReportPath. It does not truncate the file, so that a reader never finds it
+// empty. Readers ignore any leftover bytes after the report.
 func (r *reporter) write() {
 	if f, err := os.OpenFile(ReportPath, os.O_WRONLY, 0); err == nil {
 		_ = json.NewEncoder(f).Encode(r.report) // The error is ignored: without a report, the keeper only gives less detail about a failure.
@@ -113,8 +114,8 @@ func (r *reporter) write() {
 	}
 }
 
-// foreignOwner returns the owner of a volume, or of one of its first entries, if that is another user and this process cannot write there.
-// Entries that root owns do not count, because an image may seed a volume with files that its user is only meant to read.
+// foreignOwner checks a volume and its first entries for a path that another user owns and this process cannot write to. It returns
+// that user. Entries owned by root are ignored, because an image may fill a volume with files that are meant to be read-only.
 func foreignOwner(volume string) (owner uint32, found bool) {
 	const checkedEntries = 100
 	paths := []string{volume}

@@ -20,7 +20,8 @@ type ContainedCopy struct {
 	From string `json:"from"`
 	// Public makes the copy world-readable, and replaces symlinks by the files that they point to. Otherwise owners, modes and symlinks are preserved.
 	Public bool `json:"public,omitempty"`
-	// Group is given write access to the empty folder that is created if the image lacks the source folder, so that the image's user can write there.
+	// Group is used if the image lacks the source folder. An empty folder is then created, and this group
+	// gets write access, so that the image's user can write there.
 	Group int `json:"group"`
 }
 

@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// isSharedHelper reports whether a process is the DNS server of Podman's named networks, the uplink of its rootless
-// networks, or the process that holds its user namespace.
+// isSharedHelper reports whether a process is one of Podman's shared helpers: the DNS server for named
+// networks, the uplink for rootless networks, or the process that holds the user namespace.
 func isSharedHelper(pid int) bool {
 	dir := "/proc/" + strconv.Itoa(pid)
 	name, _ := os.ReadFile(dir + "/comm") // An exited process has no name, and is not a helper.

@@ -30,16 +30,16 @@ const (
 	watchShare = 20
 )
 
-// watch is the monitor that detects when the process tree exceeds a limit.
-// Processes are counted by the supervisor's own loop, bytes by a goroutine, since walking the job's directory may take long.
+// watch detects when the process tree exceeds a limit. The supervisor's main loop counts the processes.
+// A separate goroutine measures disk usage, because walking the job's directory can be slow.
 type watch struct {
 	root   string
 	limits Limits
-	exempt int // processes that are not counted
+	exempt int // the number of processes that do not count against the limit
 	count  *time.Timer
 	every  time.Duration // the interval until the next count
 	last   int           // processes at the last count
-	disk   chan string   // receives at most one exceeded limit
+	disk   chan string   // receives at most one message, which says that a disk limit was exceeded
 	quit   chan struct{} // ends the goroutine
 	ended  chan struct{}
 }
@@ -86,11 +86,11 @@ func (w *watch) check() string {
 	return ""
 }
 
-// nearLimit is the remaining disk allowance, in bytes, below which the job's directory is measured regularly.
+// nearLimit is a threshold in bytes. Once a job is this close to its disk limit, its directory is measured regularly.
 const nearLimit = 1 << 30
 
-// watchDisk enforces the disk limits. Measuring by walking opens the job's directories, which disturbs the job's own file watchers. So while the job is far
-// from its limit, only the file system's free space is watched, and a walk waits until half of the job's remaining allowance may be gone.
+// watchDisk enforces a job's disk limits. Walking the job's directories to measure them disturbs the job's own file watchers. So watchDisk
+// normally checks only the file system's free space. It walks the directories once the job may have used half of its remaining allowance.
 func (w *watch) watchDisk(before int64) {
 	defer close(w.ended)
 	tick := time.NewTicker(freeEvery)
@@ -179,8 +179,8 @@ func (w *watch) walk() (int64, error) {
 	return used, err
 }
 
-// gone reports whether a walk error is normal for a directory in use. A job cannot hide much in a
-// directory that it made unreadable, because the free space check still sees it.
+// gone reports whether err is expected while walking a directory that a job is using. Ignoring unreadable
+// directories does not let a job hide much data, because the free space check still counts it.
 func gone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission)
 }

@@ -16,7 +16,8 @@ import (
 const (
 	// outputsFD is a socket on which the agent sends the output pipe of each task after the first.
 	outputsFD = 5
-	// maxTasks is how many tasks one supervisor may run. It limits what a supervisor accumulates, such as CPU time under an inherited limit.
+	// maxTasks is how many tasks one supervisor process may run. It bounds cumulative resource use, such
+	// as CPU time that counts towards an inherited limit.
 	maxTasks = 1000
 )
 

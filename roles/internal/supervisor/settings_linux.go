@@ -41,7 +41,7 @@ func readSettings() (s settings) {
 // readable reports whether all settings could be read, which the method changed needs in order to detect a change.
 func (s settings) readable() bool { return s.complete }
 
-// changed reports whether the process's settings differ from s, or a thread has lost priority.
+// changed reports whether this process's current settings differ from s, or the scheduling priority of one of its threads has been lowered.
 func (s settings) changed() bool {
 	if !s.complete {
 		return false

@@ -21,7 +21,7 @@ type encodedStep struct {
 	Bytes [][]byte `json:"bytes,omitempty"`
 }
 
-// MarshalJSON keeps every byte of the arguments.
+// MarshalJSON encodes s without loss, even if its arguments are not valid UTF-8.
 func (s Step) MarshalJSON() ([]byte, error) {
 	e := encodedStep{Name: s.Name, Argv: s.Argv}
 	if slices.ContainsFunc(s.Argv, func(arg string) bool { return !utf8.ValidString(arg) }) {

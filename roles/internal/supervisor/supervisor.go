@@ -29,10 +29,10 @@ const (
 	reportsFD = 4
 )
 
-// Order is one line from the agent; exactly one field is set.
+// Order is a message from the agent to the supervisor, sent as one line of JSON. Exactly one field is set.
 type Order struct {
-	Begin    *Task          `json:"begin,omitempty"`    // Begin is the first order of each task.
-	Deadline int64          `json:"deadline,omitempty"` // Deadline is when to kill the tree, in nanoseconds of CLOCK_MONOTONIC.
+	Begin    *Task          `json:"begin,omitempty"`    // Begin is set in the first Order of each Task.
+	Deadline int64          `json:"deadline,omitempty"` // Deadline is when to kill the process tree, in nanoseconds of CLOCK_MONOTONIC.
 	Ask      uint64         `json:"ask,omitempty"`      // Ask requests a Report whose field Alive is set, as proof that the supervisor responds.
 	Stop     *time.Duration `json:"stop,omitempty"`     // Stop sends SIGTERM now, and SIGKILL after this duration.
 	Signal   syscall.Signal `json:"signal,omitempty"`   // a signal to send to the current step's process group
@@ -56,14 +56,14 @@ type Task struct {
 	// Attached connects the task's only step to the supervisor's three standard streams. If Terminal is set too, they become the step's terminal.
 	Attached bool `json:"attached,omitempty"`
 	Terminal bool `json:"terminal,omitempty"`
-	// Again allows the supervisor to stay alive for another task afterwards, and to decline this task; see End.
+	// Again marks the supervisor as reusable: it may stay alive for another Task after this one. It may also decline this Task; see End.
 	Again bool `json:"again,omitempty"`
 }
 
 // Shell is the program that runs a script which has no #! line.
 const Shell = "/bin/sh"
 
-// Report is one line to the agent.
+// Report is a message from the supervisor to the agent, sent as one line of JSON.
 type Report struct {
 	Begun bool   `json:"begun,omitempty"` // the first step has been started
 	Alive uint64 `json:"alive,omitempty"`
@@ -77,14 +77,14 @@ type End struct {
 	Number syscall.Signal `json:"number,omitempty"` // the numeric value of the signal in Signal
 	Step   string         `json:"step,omitempty"`   // the step that this result is about
 	Err    string         `json:"err,omitempty"`    // the error if a step could not be started
-	Limit  string         `json:"limit,omitempty"`  // the limit that the tree exceeded
+	Limit  string         `json:"limit,omitempty"`  // the resource limit that the task's processes exceeded
 	Late   bool           `json:"late,omitempty"`   // the deadline passed
 	// Forced reports that processes were still running at the end of the grace period of Order.Stop, and were killed.
 	Forced bool `json:"forced,omitempty"`
 	// Again reports that the supervisor stays alive for another task. It waits for a new output pipe, and then for the next Begin.
 	Again bool `json:"again,omitempty"`
-	// Declined reports that nothing was run, because the supervisor's settings were changed by an earlier task, or
-	// while it waited.
+	// Declined means that the supervisor refused the task, because its own process settings have changed.
+	// That can happen during an earlier task, or while it is idle.
 	Declined bool `json:"declined,omitempty"`
 }
 
@@ -132,7 +132,7 @@ func Supervise() error {
 				s.end.Err = err.Error()
 			}
 		}
-		// The settings are only checked for readability here. They are compared with the initial ones when the next task begins.
+		// Check only that this process's settings can still be read. They are compared with their initial values when the next task starts.
 		s.end.Again = served < maxTasks && s.release() && initial.readable()
 		if err := s.report(Report{End: &s.end}); err != nil || !s.end.Again {
 			return err
@@ -141,8 +141,8 @@ func Supervise() error {
 	return nil
 }
 
-// nextTask waits for the next task, and skips the orders that came too late for the last one. It returns
-// nil when the agent has no more.
+// nextTask waits for the agent to send the next task, discarding late messages about the previous one.
+// It returns nil when the agent has no more tasks.
 func nextTask(orders <-chan Order) *Task {
 	if receiveOutput() != nil {
 		return nil
@@ -155,7 +155,7 @@ func nextTask(orders <-chan Order) *Task {
 	return nil
 }
 
-// readOrders decodes the agent's orders into the channel orders, and closes the channel when the agent is gone.
+// readOrders decodes the agent's messages and sends them on the channel. It closes the channel when the agent is gone.
 func readOrders(in *json.Decoder, orders chan<- Order) {
 	defer close(orders)
 	for {
@@ -167,7 +167,7 @@ func readOrders(in *json.Decoder, orders chan<- Order) {
 	}
 }
 
-// killEvery is how often the kill is repeated while something of the tree is left.
+// killEvery is how often the kill is repeated while any process of the process tree remains.
 const killEvery = 10 * time.Millisecond
 
 type supervisor struct {
@@ -182,7 +182,7 @@ type supervisor struct {
 	next     int           // the index of the next step
 	named    chan struct{} // closed once the line that announces the current step is written; nil if none is pending
 	pid      int           // the pid of the current step's first process; 0 once it has exited
-	stopping bool          // the tree has had SIGTERM, and its grace period runs
+	stopping bool          // the process tree has been sent SIGTERM, and is in its grace period
 	dying    bool          // nothing more is started; the tree is being killed
 	end      End
 }
@@ -212,7 +212,7 @@ func (s *supervisor) prepare() error {
 			return err
 		}
 	}
-	// Programs are looked up as the job would: in its directory, along its path.
+	// Look up programs as the job would, using its working directory and PATH.
 	for _, kv := range s.task.Env {
 		if len(kv) > 5 && kv[:5] == "PATH=" {
 			if err := os.Setenv("PATH", kv[5:]); err != nil {
@@ -260,7 +260,8 @@ func (s *supervisor) run(orders <-chan Order) {
 			s.end.Late = s.end.Late || !s.dying
 			s.kill("")
 		case <-s.grace.C:
-			s.end.Forced = !s.dying && (s.client == nil || s.pid != 0) // after a client has exited, only the runtime's helpers are left
+			// Once the container runtime's client has exited, only its helper processes remain, and killing those is not a forced stop.
+			s.end.Forced = !s.dying && (s.client == nil || s.pid != 0)
 			s.kill("")
 		case <-s.named:
 			s.named = nil
@@ -279,7 +280,7 @@ func (s *supervisor) run(orders <-chan Order) {
 	}
 }
 
-// terminate asks the tree to exit, and has it killed after the grace period.
+// terminate asks the process tree to exit, and arranges for it to be killed after the grace period.
 func (s *supervisor) terminate(grace time.Duration) {
 	switch {
 	case s.client != nil && s.client.StopSignal != 0:
@@ -304,7 +305,7 @@ func (s *supervisor) advance() {
 	}
 	if s.next >= len(s.task.Steps) {
 		s.dying = true
-		s.watch.again(0) // Schedule the listing of the tree. Most tasks leave no process behind, so the method run usually returns before this timer fires.
+		s.watch.again(0) // Schedule a scan for leftover processes. Most tasks leave none, so s.run usually returns before the timer fires.
 		return
 	}
 	name := s.task.Steps[s.next].Name
@@ -376,8 +377,8 @@ func startStep(argv []string, task Task, input *os.File) (int, error) {
 	return pid, nil
 }
 
-// reap collects exited children and reports whether none is left. Orphans become children, so no child
-// means no descendant.
+// reap collects exited children, and reports whether no child is left. Orphans are reparented to this
+// process, so having no children means having no descendants.
 func (s *supervisor) reap() (childless bool) {
 	for {
 		var ws syscall.WaitStatus

@@ -59,8 +59,8 @@ func raisePriority() {
 	}
 }
 
-// fork calls the function start with the thread's priority temporarily reset to the process's original one, which the child inherits.
-// The caller must have locked its thread.
+// fork calls start() at the process's original scheduling priority, so that the child does not inherit
+// the supervisor's raised priority. The caller must have locked its OS thread.
 func fork(start func() (pid int, err error)) (pid int, err error) {
 	if unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_NORMAL, Nice: niceness()}, 0) == nil {
 		defer func() { _ = unix.SchedSetAttr(0, &highestPriority, 0) }()
@@ -128,8 +128,8 @@ func terminateTree(group int) {
 	}
 }
 
-// signalIn signals a process if it is still a descendant. Its pid may have been reused since it was
-// listed, so it is pinned by a pidfd before its parent is checked again.
+// signalIn signals a process if it is still a descendant. The pid may have been reused since the
+// processes were listed, so signalIn first opens a pidfd, and then checks the parent again.
 func signalIn(tree map[int]bool, pid int, sig unix.Signal) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
@@ -156,8 +156,7 @@ func parentOf(pid int) int {
 	return ppid
 }
 
-// descendants lists the processes below root, including zombies. It may stop once their number exceeds the argument
-// most.
+// descendants returns the ids of all descendants of the process root, including zombies. It may stop early once it has found more than `most`.
 func descendants(root, most int) map[int]bool {
 	found, _ := walkTree(root, most)
 	return found
@@ -200,12 +199,11 @@ func childrenFile(pid, tid int) string {
 const (
 	lookAgain   = time.Millisecond
 	quietLooks  = 2           // consecutive scans that must find nothing, because one scan can miss a fork
-	execTimeout = time.Second // how long a process may be without an environment, as within execve
+	execTimeout = time.Second // how long a process's environment variables may appear empty, as they do during execve
 )
 
-// KillByLease kills the processes whose initial environment variables contain one of the lease ids, and waits for them to exit.
-// Nothing else identifies the processes of a supervisor that was killed. It repeats until it finds none, or until the timeout in the parameter bound has
-// passed.
+// KillByLease kills the processes whose initial environment variables contain one of the lease ids, and waits for them to exit. Nothing
+// else identifies the processes of a supervisor that was killed. It repeats until it finds none, or until the given timeout has passed.
 func KillByLease(leases []string, bound time.Duration) error {
 	marks := make([]string, len(leases))
 	for i, lease := range leases {
@@ -214,8 +212,8 @@ func KillByLease(leases []string, bound time.Duration) error {
 	return KillMarked(marks, bound)
 }
 
-// KillMarked kills the processes whose initial environment contains one of marks, each given as NAME=VALUE. It repeats until it finds none, or until the
-// timeout bound has passed.
+// KillMarked kills the processes whose initial environment contains one of the given NAME=VALUE
+// entries. It repeats until it finds none, or until the timeout has passed.
 func KillMarked(marks []string, bound time.Duration) error {
 	quiet := 0
 	for began := time.Now(); time.Since(began) < bound; {
@@ -239,8 +237,8 @@ func KillMarked(marks []string, bound time.Duration) error {
 	return errors.New("leftover processes could not be killed")
 }
 
-// killOnce scans every process once, and kills those whose environment contains one of the NAME=VALUE entries in marks. The result unclear is true if one of
-// them could not be classified yet.
+// killOnce scans all processes once, and kills those that have one of the given NAME=VALUE environment
+// variables. The second result is true if it could not yet tell whether some process matches.
 func killOnce(marks []string, bound time.Duration) (found, unclear bool, err error) {
 	procs, err := os.ReadDir("/proc")
 	if err != nil {
@@ -281,7 +279,7 @@ func killOnce(marks []string, bound time.Duration) (found, unclear bool, err err
 	return found, unclear, nil
 }
 
-// awaitEnd waits until the process behind a pidfd has exited, but no longer than the duration bound.
+// awaitEnd waits until the process that a pidfd refers to has exited, or until the timeout expires.
 func awaitEnd(fd int, bound time.Duration) {
 	for until := time.Now().Add(bound); ; {
 		left := time.Until(until)
@@ -295,8 +293,8 @@ func awaitEnd(fd int, bound time.Duration) {
 	}
 }
 
-// hasMark reports whether a process's environment contains one of the NAME=VALUE entries in marks. The result starting is true for an empty environment, as in
-// the middle of execve, so the process must be checked again.
+// hasMark reports whether a process's environment contains one of the NAME=VALUE entries in marks. The second
+// result is true if the environment is empty, as it is during execve. The caller must then check again later.
 func hasMark(pid int, marks []string) (has, starting bool) {
 	dir := "/proc/" + strconv.Itoa(pid)
 	b, err := os.ReadFile(dir + "/environ")

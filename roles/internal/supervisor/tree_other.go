@@ -19,10 +19,11 @@ func fork(start func() (int, error)) (int, error) { return start() }
 
 func stepAttributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
 
-// untilMono cannot compare clocks of two processes here: the agent alone enforces the deadline.
+// untilMono returns a practically infinite duration, because the monotonic clocks of two processes
+// cannot be compared on this platform. Only the agent enforces the deadline.
 func untilMono(int64) time.Duration { return 365 * 24 * time.Hour }
 
-// DeadlineIn returns a deadline that untilMono ignores.
+// DeadlineIn returns a placeholder deadline. On these systems, untilMono ignores it.
 func DeadlineIn(d time.Duration) int64 { return int64(d) }
 
 // settings is empty, because a process's settings cannot be compared on these systems. A supervisor therefore runs only one task.

@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// RequireStall runs a service whose work hangs until resume is called. It requires that the actor at the path services/test plus suffix is reported as
-// stalled, and recovers once the work is done. The caller opens the backend, because only tests in roles may import one.
+// RequireStall runs a service actor whose work hangs until resume is called. It asserts that the actor at "services/test"+suffix is reported
+// as stalled, and recovers once the work is done. The caller must supply the backend, because under roles/ only test files may import one.
 func RequireStall(t *testing.T, backend cluster.Backend, run func(context.Context) error, suffix string, resume func()) {
 	t.Helper()
 	trees := cluster.NewService(cluster.ServiceConfig{Backend: backend})

@@ -63,8 +63,8 @@ func ParseKeys(text []byte) (keys Keys, err error) {
 	return keys, nil
 }
 
-// readKeys returns the keys that can be read, and why the others cannot. A fleet needs no key before its first secret,
-// so it is no error if the only file does not exist.
+// readKeys returns the readable keys, and an error that describes the others. If there is only one key
+// file and it does not exist, that is not an error: a fleet needs no key until it stores its first secret.
 func readKeys(refs []config.SecretRef) (keys Keys, err error) {
 	for _, ref := range refs {
 		text, unread := ref.Read()

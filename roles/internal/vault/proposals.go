@@ -8,7 +8,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 )
 
-// Proposal describes a version that may become a secret's value.
+// Proposal describes a new version of a secret that is not yet its current value.
 type Proposal struct {
 	Name     string `json:"name"`
 	Version  int64  `json:"version"`
@@ -36,7 +36,7 @@ func (w Write) QueueProposed(b *pgx.Batch) {
 
 const markProposedSQL = `UPDATE forge.secret_versions SET proposed = $5 WHERE (kind, scope, name, version) = ($1, $2, $3, $4)`
 
-// QueueAccept makes the version the secret's value, unless somebody has set a newer one.
+// QueueAccept queues a statement that makes the given version the secret's current value, unless a newer version has been set.
 func (p Proposal) QueueAccept(b *pgx.Batch, scope Scope, by string) {
 	b.Queue(`SELECT forge.lock_secrets()`)
 	b.Queue(markProposedSQL, scope.Kind, scope.Name, p.Name, p.Version, false)

@@ -20,10 +20,10 @@ type KeyUse struct {
 	Held     bool `db:"-"`
 }
 
-// Usage lists this daemon's keys in their order, and then those that it lacks.
+// Usage describes the use of each encryption key. This daemon's keys come first, in order, followed by the keys that it lacks.
 type Usage []KeyUse
 
-// Missing names the keys that this daemon lacks; "" if there is none.
+// Missing names the encryption keys that this daemon lacks. It is "" if none is missing.
 func (u Usage) Missing() string {
 	var ids []string
 	for _, k := range u {
@@ -34,7 +34,7 @@ func (u Usage) Missing() string {
 	return strings.Join(ids, ", ")
 }
 
-// Usage compares the keys that can be read with those in use.
+// Usage lists the encryption keys. For each, it reports whether this daemon has the key, and how many secret versions use it.
 func (v *Vault) Usage(ctx context.Context) (Usage, error) {
 	var used, all Usage
 	err := v.Store.Batch(ctx, func(b *pgx.Batch) {
@@ -59,8 +59,8 @@ const staleSQL = `
 SELECT kind, scope, name, version, key_id, ciphertext FROM forge.secret_versions
  WHERE key_id <> $1 AND (kind, scope, name, version) > ($2, $3, $4, $5) ORDER BY kind, scope, name, version LIMIT 64`
 
-// EncryptAgain re-encrypts every stored version with the first key, and returns how many it has changed.
-// Each page commits by itself, so an interrupted call can be repeated. A row that cannot be decrypted causes an error only after all others are done.
+// EncryptAgain re-encrypts every stored secret version with the first configured key, and returns how many it changed. It commits in
+// batches, so an interrupted call can be repeated. If a row cannot be decrypted, it finishes the others before returning the error.
 func (v *Vault) EncryptAgain(ctx context.Context) (moved int, err error) {
 	keys, err := v.writingKeys()
 	if err != nil {

@@ -34,11 +34,11 @@ var (
 // keyLacking is the SQLSTATE that forge.require_secret_keys raises if the daemon lacks a key that is in use.
 const keyLacking = "FY701"
 
-// Kind is the kind of a secret's owner (its Scope). Users can list and set only the two below. A subsystem may declare its own, and the check
-// of the keys and their rotation then cover its values too.
+// Kind is the type of a secret's owner. Users can list and set secrets only for Repository and Environment.
+// A subsystem may declare its own Kind, and key checks and key rotation then cover those secrets too.
 type Kind string
 
-// The kinds that users set.
+// These are the kinds of scope in which users can set secrets.
 const (
 	Repository  Kind = "repository"
 	Environment Kind = "environment"
@@ -60,8 +60,8 @@ type Vault struct {
 // Keys returns the keys that can be read, and why the others cannot.
 func (v *Vault) Keys() (Keys, error) { return readKeys(v.Refs) }
 
-// writingKeys returns the keys for a write, of which there is at least one.
-// It fails if any key cannot be read, because that might be the first key, which must encrypt.
+// writingKeys returns the encryption keys for a write. It returns at least one. It fails if any key is
+// unreadable, because that could be the first key, which is the one that must be used to encrypt.
 func (v *Vault) writingKeys() (Keys, error) {
 	keys, err := v.Keys()
 	switch {
@@ -74,7 +74,7 @@ func (v *Vault) writingKeys() (Keys, error) {
 	return keys, nil
 }
 
-// CanStore says why this daemon could not encrypt a value; nil if it can.
+// CanStore returns nil if this daemon can encrypt values, and otherwise an error that says why not.
 func (v *Vault) CanStore() error {
 	_, err := v.writingKeys()
 	return err
@@ -86,12 +86,13 @@ SELECT s.kind, s.scope, s.name, s.version, coalesce(v.key_id, ''), v.ciphertext
   FROM forge.secrets s LEFT JOIN forge.secret_versions v ON (v.kind, v.scope, v.name, v.version) = (s.kind, s.scope, s.name, s.version) AND NOT s.removed
  WHERE (s.kind, s.scope) = ($1, $2) AND s.name = ANY ($3)`
 
-// highestSQL selects the highest stored version of each name. That may be a proposed one.
+// highestSQL selects the highest stored version of each named secret, including versions that are only proposed.
 const highestSQL = `
 SELECT coalesce(jsonb_object_agg(name, version), '{}')
   FROM (SELECT name, max(version) AS version FROM forge.secret_versions WHERE (kind, scope) = ($1, $2) AND name = ANY ($3) GROUP BY name) v`
 
-// putSQL updates a secret's row only if that still has an earlier version. Otherwise it writes a NULL version, which fails the transaction on purpose.
+// putSQL updates a secret's row only if the stored version is older than the new one. Otherwise it
+// writes a NULL version, to make the transaction fail.
 const putSQL = `
 WITH s AS (
   INSERT INTO forge.secrets AS s (kind, scope, name, version, set_by) VALUES ($1, $2, $3, $4, $7)
@@ -120,7 +121,7 @@ func QueuePrune(b *pgx.Batch) {
 
 // Write is a change of secrets that has been encrypted, but not stored yet.
 type Write struct {
-	Changed []string // the names that get a new version, sorted; the others have their value already
+	Changed []string // the sorted names of the secrets that get a new version; unchanged secrets are omitted
 
 	scope    Scope
 	by       string
@@ -129,8 +130,8 @@ type Write struct {
 	replaces map[string]int64 // the present version of each secret that has a value
 }
 
-// Prepare encrypts values as the next versions. It is for a caller that stores them in its own transaction, such as a
-// fenced one. That transaction fails if somebody else has set one of the names meanwhile.
+// Prepare encrypts the values as the secrets' next versions, without storing them. The caller stores them in its
+// own transaction, which may be fenced. That transaction fails if one of the secrets was set in the meantime.
 func (v *Vault) Prepare(ctx context.Context, scope Scope, values map[string]string, by string) (Write, error) {
 	keys, err := v.writingKeys()
 	if err != nil {
@@ -207,8 +208,8 @@ SELECT v.kind, v.scope, v.name, v.version, v.key_id, v.ciphertext FROM forge.sec
  WHERE (s.kind, s.scope, s.name) = ($1, $2, $3) AND NOT s.removed AND NOT v.proposed
    AND (v.version = s.version OR s.kind <> 'environment' OR NOT forge.secret_refused(s.scope, s.name, v.version)) ORDER BY v.version DESC`
 
-// Previous returns the newest earlier value of a secret that differs from the present one, and has not made a restart
-// fail. The result number is its version, or 0 if there is none.
+// Previous returns a secret's previous value and its version number, which is 0 if there is none. It
+// skips values that equal the current one, or that caused a restart to fail.
 func (v *Vault) Previous(ctx context.Context, scope Scope, name string) (value string, number int64, err error) {
 	var rows []version
 	if err := v.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &rows, earlierSQL, scope.Kind, scope.Name, name) }); err != nil || len(rows) == 0 {

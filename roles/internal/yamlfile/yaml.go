@@ -63,7 +63,8 @@ var (
 	bareTag   = regexp.MustCompile(`^(&\S+\s+)?!(\s|$)`)
 )
 
-// splicing names the lists into which an alias of another list is flattened. That is unambiguous, because none of them can contain a list.
+// splicing names the list fields in which a YAML alias to another list is expanded in place. That is
+// unambiguous, because none of these fields allows nested lists.
 var splicing = []string{"steps", "needs", "after", "labels", "secrets", "cache", "outputs", "paths", "branches", "tags", "files"}
 
 type converter struct {

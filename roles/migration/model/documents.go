@@ -10,9 +10,10 @@ type Kind string
 
 // The kinds of step.
 const (
-	// Backfill changes rows. It starts by itself once every member's build has the step.
+	// Backfill is a step that changes rows. It starts automatically once every member's binary contains the step.
 	Backfill Kind = "backfill"
-	// Contract drops schema that only older binaries need. It waits until every member has the step, and also for `forgeyard migrate up`.
+	// Contract is a migration step that drops schema which only older binaries need. It runs only after
+	// every member's binary includes the step and an operator has run `forgeyard migrate up`.
 	Contract Kind = "contract"
 )
 
@@ -24,12 +25,12 @@ const (
 	Done    State = "done"
 	Running State = "running" // nothing blocks the step
 	Queued  State = "queued"  // the step waits for an earlier one
-	Ready   State = "ready"   // a contract step that waits only for `forgeyard migrate up`
+	Ready   State = "ready"   // the step drops old schema, and waits only for the operator to run `forgeyard migrate up`
 	Blocked State = "blocked"
 	Failing State = "failing" // its last try failed; it is retried
 )
 
-// Progress is a step's row in PostgreSQL.
+// Progress is the progress of a migration step, as stored in PostgreSQL.
 type Progress struct {
 	RequestedBy string     `json:"requested_by,omitempty"`
 	LastKey     string     `json:"last_key,omitempty"`
@@ -52,10 +53,11 @@ type StepStatus struct {
 
 // Schema is the version of one module's additive schema migrations.
 type Schema struct {
-	Module      string `json:"module"`
-	Database    int64  `json:"database"`
-	Build       int64  `json:"build"`                  // the version in the responding daemon's build
-	OldestBuild string `json:"oldest_build,omitempty"` // the oldest build that can use the database; set once a contract step has dropped old schema
+	Module   string `json:"module"`
+	Database int64  `json:"database"`
+	Build    int64  `json:"build"` // the schema version of the responding daemon's binary
+	// OldestBuild is the oldest Forgeyard version that can use the database; set once a migration has dropped old schema.
+	OldestBuild string `json:"oldest_build,omitempty"`
 }
 
 // Status is the answer of GET /v1/migrations and POST /v1/migrations/up.

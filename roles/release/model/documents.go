@@ -18,7 +18,7 @@ type Meta struct {
 // Mode is the permission of a published file.
 type Mode string
 
-// The two modes.
+// These are the only two file modes that a release's files can have.
 const (
 	Regular    Mode = "0644"
 	Executable Mode = "0755"
@@ -101,7 +101,7 @@ func (s State) Final() bool { return s == Published || s == Failed || s == Cance
 // Action is the command that requested a promotion.
 type Action string
 
-// The actions.
+// These are the actions that move a channel.
 const (
 	Promote  Action = "promote"
 	Retry    Action = "retry"
@@ -130,7 +130,7 @@ type Promotion struct {
 	CancelledBy     string        `json:"cancelled_by,omitempty"`
 	FinishedAt      *time.Time    `json:"finished_at,omitempty"`
 	Publications    []Publication `json:"publications"`
-	// Outcomes holds the version's outcome in each environment of the project. Lists leave it out.
+	// Outcomes holds the version's outcome in each environment of the project. It is omitted from lists of promotions.
 	Outcomes []service.Outcome `json:"outcomes,omitempty"`
 	// Gate explains why the channel's gate is not open yet.
 	Gate string `json:"gate,omitempty"`
@@ -139,10 +139,10 @@ type Promotion struct {
 // Delivery is the guarantee that a publisher gives.
 type Delivery string
 
-// The guarantees.
+// These are the values of Delivery.
 const (
 	ByPointer   Delivery = "pointer"       // the files are stored, and then the channel's pointer is updated by compare-and-swap
-	Inspected   Delivery = "inspected"     // a webhook whose receiver is asked whether it has the message before each retry
+	Inspected   Delivery = "inspected"     // before each retry of the webhook, the receiver is asked whether it already has the message
 	AtLeastOnce Delivery = "at-least-once" // a webhook that may arrive twice
 )
 
@@ -185,11 +185,11 @@ type CreateRequest struct {
 	Image     string      `json:"image,omitempty"`     // the folder of an OCI layout to verify and describe; needs feature version 7
 }
 
-// Selection picks outputs of a run.
+// Selection specifies which outputs of a run go into a release.
 type Selection struct {
 	Job  string `json:"job,omitempty"` // if empty, any job matches
 	Name string `json:"name"`
-	Dir  string `json:"dir,omitempty"` // folder of the release that receives its files
+	Dir  string `json:"dir,omitempty"` // the folder in the release that receives the selected output's files
 }
 
 // DeleteRequest is the body of POST /v1/releases/{project}/{version}/delete.
@@ -236,8 +236,8 @@ type PromoteRequest struct {
 	Version string `json:"version"`
 	// Expect is the version that the channel must have now; "" means that it must have none.
 	Expect *string `json:"expect,omitempty"`
-	// Overwrite is the id of a promotion that the database does not know, but that a publisher's channel pointer refers to. Giving it permits replacing that
-	// pointer.
+	// Overwrite permits replacing a publisher's channel pointer that refers to a promotion missing from
+	// the database. It must be the id of that promotion.
 	Overwrite string `json:"overwrite,omitempty"`
 }
 

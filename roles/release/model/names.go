@@ -104,8 +104,8 @@ func CheckFiles(files []File) error {
 	return nil
 }
 
-// IsRepositoryData reports whether a relative path is, or lies in, the data of a version control system. Such data
-// holds the whole history and often credentials, so a directory's release leaves it out.
+// IsRepositoryData reports whether a relative path is a version control directory, such as .git, or is inside one. Such a
+// directory holds the whole history and often credentials, so it is left out of releases that are made from a directory.
 func IsRepositoryData(name string) bool {
 	return slices.ContainsFunc(strings.Split(name, "/"), func(part string) bool { return part == ".git" || part == ".hg" || part == ".svn" })
 }

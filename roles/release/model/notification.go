@@ -18,8 +18,8 @@ const (
 	MaintenanceBegan    News = "maintenance.began"    // the subject is the environment
 	MaintenanceEnded    News = "maintenance.ended"
 	ApprovalWanted      News = "approval.wanted"
-	// GateHeld means that a promotion is waiting at its gate, because a disconnected host has not yet reported that the version passed its post-deployment
-	// watch period.
+	// GateHeld means that a promotion is waiting at its gate for a disconnected host. That host has not
+	// yet reported that the version passed its watch period.
 	GateHeld            News = "gate.held"
 	TaskFailed          News = "task.failed" // also sent for tasks that were lost or missed their schedule
 	TaskMended          News = "task.mended"
@@ -27,13 +27,13 @@ const (
 	CertificateMended   News = "certificate.mended"
 	CertificateExpiring News = "certificate.expiring" // applies to certificates supplied with tls: own
 	CertificateReplaced News = "certificate.replaced"
-	// ServiceFailing means that, after the post-deployment watch period, a service keeps crashing, is unhealthy, serves another version, or fails most
-	// requests.
+	// ServiceFailing means that, after a rollout's watch period, a service keeps crashing, is unhealthy,
+	// serves another version, or fails most requests.
 	ServiceFailing News = "service.failing"
 	ServiceMended  News = "service.mended"
-	HostLost       News = "host.lost" // the subject is the environment
+	HostLost       News = "host.lost" // the notification is about the host's environment
 	HostMended     News = "host.mended"
-	DiskLow        News = "disk.low" // the subject is one of the environments on the disk, or else the host
+	DiskLow        News = "disk.low" // the notification is about one of the environments on the disk, or else about the host
 	DiskMended     News = "disk.mended"
 	FleetFailing   News = "fleet.failing" // the health checks have found a failure of the fleet itself
 	FleetWarning   News = "fleet.warning" // the health checks warn of a coming failure
@@ -44,7 +44,7 @@ const (
 
 // Notification is a change that is reported to users. Its text fields are untrusted.
 type Notification struct {
-	ID      string    `json:"id"` // the same in every attempt
+	ID      string    `json:"id"` // stays the same when the delivery is retried
 	At      time.Time `json:"at"`
 	Kind    News      `json:"kind"`
 	Subject string    `json:"subject,omitempty"` // the environment, channel, schedule, task or domain
@@ -60,7 +60,7 @@ type Notification struct {
 	Fix     string `json:"fix,omitempty"`
 	Down    bool   `json:"down,omitempty"` // no host is known to serve the environment
 
-	// These are present if the notification is about a disk, unless a daemon of 0.9.0 or older has stored it.
+	// These fields are set if the notification is about a disk. Daemons of 0.9.0 or older do not set them.
 	Host         string   `json:"host,omitempty"`
 	Disk         string   `json:"disk,omitempty"`         // the path of a folder on the disk
 	Environments []string `json:"environments,omitempty"` // the live environments that depend on the disk

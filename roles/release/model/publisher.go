@@ -36,7 +36,7 @@ type Remover interface {
 // Opener opens the content of a file. The content is verified only once Read has returned io.EOF.
 type Opener func(context.Context) (io.ReadCloser, error)
 
-// Revision identifies one write of a pointer, as an ETag does.
+// Revision identifies one version of a published channel pointer, like an ETag.
 type Revision string
 
 // Notifier receives each published promotion, in the order of the channel's history. Its errors have the same meaning
@@ -68,7 +68,7 @@ type Pointer struct {
 	Cluster    string         `json:"cluster"`
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`
-	// Writes rises with every write, so that no two writes have the same content or ETag.
+	// Writes is a counter that increases each time the pointer is written, so that no two writes have the same content or ETag.
 	Writes int64 `json:"writes,omitempty"`
 }
 

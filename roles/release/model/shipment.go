@@ -82,7 +82,7 @@ type LiveService struct {
 	Rollout string         `json:"rollout"`
 	Version string         `json:"version"`
 	Image   string         `json:"image,omitempty"`  // a folder of the release, or a name in a registry
-	Pulled  bool           `json:"pulled,omitempty"` // whether Image is a name in a registry
+	Pulled  bool           `json:"pulled,omitempty"` // true if Image names an image in a registry, rather than a folder of the release
 	Port    int            `json:"port,omitempty"`
 	Health  service.Health `json:"health,omitzero"`
 	File    []byte         `json:"file,omitempty"` // the content of the service's file, if the request has asked for it
@@ -102,7 +102,7 @@ type RolledBackVersion struct {
 	Reason  string `json:"reason"`
 }
 
-// CommittedVersion is a version with its commit.
+// CommittedVersion is a release's version together with its Git commit.
 type CommittedVersion struct {
 	Version string `json:"version"`
 	Commit  Commit `json:"commit"`

@@ -27,7 +27,7 @@ type AgentInfo struct {
 	Held             int          `json:"held"` // the number of its active leases
 	Labels           []string     `json:"labels"`
 	Features         []string     `json:"features,omitempty"` // labels that the agent adds by itself
-	Pool             string       `json:"pool,omitempty"`     // it takes only this pool's jobs
+	Pool             string       `json:"pool,omitempty"`     // the pool whose jobs the agent takes; it takes no others
 	Trusted          bool         `json:"trusted,omitempty"`  // whether it may receive the secrets that the fleet stores
 	Build            string       `json:"build,omitempty"`
 	Session          string       `json:"session"` // identifies the agent's process

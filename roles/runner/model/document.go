@@ -75,7 +75,7 @@ func (c Counts) State() RunState {
 	return RunSucceeded
 }
 
-// Run is one submission.
+// Run is a set of jobs that were submitted together.
 type Run struct {
 	ID          string    `json:"id"` // ULID
 	Name        string    `json:"name"`
@@ -163,14 +163,14 @@ type Lease struct {
 	OutputTail string         `json:"output_tail,omitempty"`         // the last bytes of stdout and stderr, bad UTF-8 replaced; see MaxTails
 }
 
-// Artifact is a stored output of an attempt. It becomes available when the attempt succeeds or, with `when: always`,
-// when the job fails with this attempt.
+// Artifact is a stored output of an attempt. It becomes available when the attempt succeeds. With
+// `when: always`, it is also available if the job's last attempt fails.
 type Artifact struct {
 	Job    string `json:"job"`
 	Name   string `json:"name"`
 	Path   string `json:"path"` // below the working directory
 	Digest string `json:"digest"`
-	Size   int64  `json:"size"` // bytes of the stored form, a tar in zstd
+	Size   int64  `json:"size"` // the size in bytes of the stored archive, a zstd-compressed tar
 	// Image is true if the artifact is a container image. Digest is then the digest of its index.json, and Size is the total size of its blobs.
 	Image   bool      `json:"image,omitempty"`
 	Attempt int       `json:"attempt"`

@@ -32,17 +32,18 @@ var featureLabels = []string{
 	FeatureImages,
 }
 
-// These reserved environment variables carry job fields, as names separated by commas. They are hidden from the job's steps.
+// These reserved environment variables encode extra fields of a job. Each value is a comma-separated list of names. The job's steps do not see them.
 const (
 	SecretsVariable = "FORGEYARD_JOB_SECRETS"
 	alwaysVariable  = "FORGEYARD_JOB_ALWAYS"
 )
 
-// These reserved variables have "=" in their names. Every release refuses such a name from a user, so not even an older daemon stores a forged value.
+// These reserved variables have "=" in their names. Every Forgeyard version rejects such a name in
+// user input, so a user cannot forge a value even through an older daemon.
 const (
 	imageVariable         = "=image"
 	servicesVariable      = "=services" // JSON
-	cachesVariable        = "=caches"   // one on each line
+	cachesVariable        = "=caches"   // the value has one cache per line
 	cacheScopeVariable    = "=cache-scope"
 	cacheFallbackVariable = "=cache-fallback"
 	jobNameVariable       = "=job-name"
@@ -146,7 +147,7 @@ func SplitFeatures(labels []string) (own, features []string) {
 
 var secretName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,127}$`)
 
-// ValidSecretName reports whether s may name a secret, which is both a variable and a file.
+// ValidSecretName reports whether s is a valid name for a secret. The name is used both for an environment variable and for a file.
 func ValidSecretName(s string) bool { return secretName.MatchString(s) }
 
 func (j JobSpec) validateSecrets() error {

@@ -76,7 +76,8 @@ func (j JobSpec) validateWhen() error {
 	return nil
 }
 
-// orderFinalJobs makes each job with a `when` condition and no dependencies run last. It then waits for every job that does not itself depend on such a job.
+// orderFinalJobs makes the final jobs run last. A job is final if it has a `when` condition and no
+// dependencies. It is made to wait for every job that does not itself depend on a final job.
 func orderFinalJobs(jobs []JobSpec) {
 	final := map[string]bool{}
 	for _, j := range jobs {
@@ -102,7 +103,7 @@ func orderFinalJobs(jobs []JobSpec) {
 	}
 }
 
-// WithDependents returns the named jobs and all that wait for one of them, directly or not.
+// WithDependents returns the named jobs, and all jobs that depend on them directly or indirectly.
 func WithDependents(jobs []JobSpec, names map[string]bool) map[string]bool {
 	dependents := map[string][]string{}
 	for _, j := range jobs {
@@ -126,7 +127,8 @@ func WithDependents(jobs []JobSpec, names map[string]bool) map[string]bool {
 	return all
 }
 
-// InMatrix reports whether job is called name, or was expanded from the matrix of that name, as "test (linux, 1.26)" is from "test".
+// InMatrix reports whether the two names are equal, or the first is a matrix expansion of the second.
+// For example, "test (linux, 1.26)" is an expansion of "test".
 func InMatrix(job, name string) bool {
 	return job == name || len(job) > len(name)+2 && job[:len(name)+2] == name+" (" && job[len(job)-1] == ')'
 }

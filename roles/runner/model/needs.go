@@ -11,7 +11,7 @@ import (
 // MaxInputBytes limits the total length of the names and paths of a job's inputs. Each input counts inputEnvelope bytes extra.
 const MaxInputBytes = 96 << 10
 
-// inputEnvelope is the overhead of an input in an offer, in bytes, for its digest and encoding.
+// inputEnvelope is the number of extra bytes that each input adds to a job offer, for its digest and encoding.
 const inputEnvelope = 96
 
 // validateNeeds refuses dependencies that cannot be satisfied, and two inputs of one job with the same path. at maps

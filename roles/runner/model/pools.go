@@ -61,7 +61,7 @@ func (c Confinement) Apply(s RunSpec) RunSpec {
 	return s
 }
 
-// PoolLabel is the stored label of a pool.
+// PoolLabel returns the label that represents an agent pool in the database.
 func PoolLabel(pool string) string { return poolLabelPrefix + pool }
 
 // PoolOf returns the pool among stored labels, or "" if there is none.

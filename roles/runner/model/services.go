@@ -16,9 +16,9 @@ const MaxServices = 8
 // Service is a container that is started before a job's steps, and removed after them.
 type Service struct {
 	Image string            `json:"image"`
-	Port  int               `json:"port"`           // the steps begin once it listens on this TCP port
+	Port  int               `json:"port"`           // the job's steps start once the container listens on this TCP port
 	Env   map[string]string `json:"env,omitempty"`  // added to the image's variables
-	Argv  []string          `json:"argv,omitempty"` // in place of the image's command; its entry point stays
+	Argv  []string          `json:"argv,omitempty"` // replaces the image's CMD, but not its ENTRYPOINT
 }
 
 // ServiceVariables returns the names of the variables that tell a job where a service is: DB_HOST and DB_PORT for "db".

@@ -30,7 +30,7 @@ const (
 	MaxLabels         = 32
 	MaxLabel          = 64
 	MaxQueue          = 64
-	MaxNeeds          = 64 // for each job
+	MaxNeeds          = 64 // the maximum number of jobs that one job may depend on
 	MaxOutputs        = 32 // for each job
 	MaxSecrets        = 64 // for each job
 	MaxOutputPath     = 512
@@ -68,7 +68,7 @@ type RunSpec struct {
 	Source string    `json:"source,omitempty"`
 	Jobs   []JobSpec `json:"jobs"` // 1 to MaxJobs
 
-	Concurrency *Concurrency `json:"concurrency,omitempty"` // nil: the run waits for no other
+	Concurrency *Concurrency `json:"concurrency,omitempty"` // nil if the run never waits for other runs
 }
 
 // Step is one command of a job: a program with its arguments, or a shell script.
@@ -93,7 +93,7 @@ type JobSpec struct {
 	Outputs  []Output `json:"outputs,omitempty"`  // the files in the working directory that are stored when the job ends
 	Priority int      `json:"priority,omitempty"` // -100 to 100, higher first
 	Timeout  Duration `json:"timeout,omitempty"`  // 0 means DefaultTimeout
-	// the maximum number of attempts, including those whose lease was lost; 1 to MaxAttemptLimit, or 0 for the default
+	// AttemptLimit is the maximum number of attempts, including those whose lease was lost. It is 1 to MaxAttemptLimit, or 0 for the default.
 	AttemptLimit int      `json:"attempt_limit,omitempty"`
 	Retries      int      `json:"retries,omitempty"`       // how often a failed attempt is repeated, 0 to MaxRetries
 	After        []string `json:"after,omitempty"`         // jobs that must succeed first, as with Needs, but whose outputs this job does not get
@@ -412,9 +412,9 @@ func (o Output) IsPattern() bool { return strings.ContainsAny(o.Path, "*?{") }
 // When is the condition under which an output is kept or a job runs.
 type When string
 
-// The values of When.
+// These are the values of When.
 const (
 	OnSuccess When = "success"
 	Always    When = "always"  // keeps an output even after a failure or timeout; runs a job whatever its dependencies' results
-	OnFailure When = "failure" // only for a job: if a job that it waits for, directly or not, has failed
+	OnFailure When = "failure" // OnFailure runs a job if one of its direct or indirect dependencies has failed. It is valid only for jobs.
 )

@@ -26,12 +26,12 @@ func Admits(agent, job []string) bool {
 // With the zero value, only the jobs that use a stored secret need a trusted agent.
 type Protection struct {
 	Released []string // the jobs whose outputs are released
-	Prefer   bool     // a protected job waits for a trusted agent if one could run it
-	Require  bool     // a protected job waits for a trusted agent even if none could run it
+	Prefer   bool     // if true, a job that should run on a trusted agent waits for one, provided that some trusted agent could run it
+	Require  bool     // if true, a job that should run on a trusted agent always waits for one, even if no existing trusted agent could run it
 }
 
-// SeparateCaches renames the cache scopes in a job's stored variables, so that an agent finds no cache that it had
-// before it was trusted. token is new each time that the agent becomes trusted.
+// SeparateCaches appends token to the cache scopes in a job's variables. An agent gets a new token
+// each time it becomes trusted, so it never reuses a cache from when it was untrusted.
 func SeparateCaches(env map[string]string, token string) {
 	for _, name := range []string{cacheScopeVariable, cacheFallbackVariable} {
 		if env[name] != "" && token != "" {

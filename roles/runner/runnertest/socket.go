@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Endpoint opens a loopback socket with the identity s. It allows every request from peers of the kind accept, or no
-// peers if that is empty. It is closed when the test finishes.
+// Endpoint opens a transport endpoint on loopback with the identity s, and closes it when the test
+// finishes. It allows every request from peers of the given kind. If the kind is empty, it allows no peers.
 func Endpoint(t testing.TB, ca *pki.Authority, s pki.Subject, accept pki.Kind) *transport.Endpoint {
 	t.Helper()
 	issued, err := ca.Issue(s, pki.Validity{})

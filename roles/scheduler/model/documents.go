@@ -30,19 +30,19 @@ type QueuesDocument struct {
 // Survey holds the queue statistics: the jobs that wait for an agent, and the number of active leases. An autoscaler
 // should use Labels, which counts the jobs that any agent with those labels could take.
 type Survey struct {
-	Depth      int                  `json:"depth"`       // jobs that wait
+	Depth      int                  `json:"depth"`       // the number of waiting jobs
 	OldestWait runnermodel.Duration `json:"oldest_wait"` // the longest wait of any job, by the database's clock
 	Active     int                  `json:"active_leases"`
-	Queues     []QueueDepth         `json:"queues"`                // the deepest first, at most Listed
+	Queues     []QueueDepth         `json:"queues"`                // the longest queues first; the constant Listed limits their number
 	MoreQueues *Rest                `json:"more_queues,omitempty"` // the sum of the queues that are not listed
-	Labels     []LabelDepth         `json:"labels"`                // the deepest first, at most Listed
+	Labels     []LabelDepth         `json:"labels"`                // sorted by the number of waiting jobs, highest first; at most Listed entries
 	MoreLabels *Rest                `json:"more_labels,omitempty"` // the sum of the label sets that are not listed
 }
 
-// Rest sums up the entries that a list leaves out.
+// Rest holds the totals of the entries that are omitted from a truncated list.
 type Rest struct {
-	Count      int                  `json:"count"` // queues, or sets of labels
-	Depth      int                  `json:"depth"` // jobs that wait in them
+	Count      int                  `json:"count"` // the number of omitted entries, which are queues or label sets
+	Depth      int                  `json:"depth"` // the total number of waiting jobs in the omitted entries
 	OldestWait runnermodel.Duration `json:"oldest_wait"`
 }
 
@@ -72,7 +72,7 @@ type RoleState struct {
 // ReasonCode identifies why a job is waiting. The set of codes is fixed.
 type ReasonCode string
 
-// The reasons.
+// These are the reasons why a job may be waiting.
 const (
 	WaitsForScheduler ReasonCode = "scheduler" // no scheduler is leasing jobs; the document's Scheduler says why
 	WaitsForCancel    ReasonCode = "cancel"    // its cancellation was requested and is not complete
@@ -91,13 +91,13 @@ type Reason struct {
 	Message string      `json:"message"`
 	Needs   []NeedState `json:"needs,omitempty"`
 	Agents  []AgentFit  `json:"agents,omitempty"`
-	Until   *time.Time  `json:"until,omitempty"`  // database time
-	Ahead   int         `json:"ahead,omitempty"`  // jobs of the same queue that come first, at most AheadShown
+	Until   *time.Time  `json:"until,omitempty"`  // when the wait ends, by the database's clock
+	Ahead   int         `json:"ahead,omitempty"`  // the number of jobs ahead of this one in its queue, capped at AheadShown
 	More    bool        `json:"more,omitempty"`   // whether the count hit its limit, so that more jobs than Ahead may come first
 	Queues  int         `json:"queues,omitempty"` // other queues with waiting jobs
 }
 
-// NeedState is a dependency of a job that has not succeeded.
+// NeedState is the state of one of a job's dependencies. It is used for dependencies that have not succeeded.
 type NeedState struct {
 	Job   string `json:"job"`
 	State string `json:"state"`
@@ -121,7 +121,7 @@ type JobWhy struct {
 	Reasons []Reason `json:"reasons"` // most relevant first; empty if the job is running
 }
 
-// Summary returns the most relevant reason, or "" if no job waits. noAgent reports that no agent can take that job now.
+// Summary returns the most relevant reason why a job is waiting, or "" if none is. The result noAgent is true if no agent can take that job now.
 func (d WhyDocument) Summary() (reason string, noAgent bool) {
 	for _, j := range d.Jobs {
 		for _, r := range j.Reasons {

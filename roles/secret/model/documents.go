@@ -17,7 +17,7 @@ const MaxValue = 64 << 10
 // ErrInvalid (FY-SECRET-001) means that a name, a value or a scope is refused.
 var ErrInvalid = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-SECRET-001", Message: "the secret is refused"}
 
-// CheckName checks a secret's name. Its error does not quote the name, which may be a value by mistake.
+// CheckName validates a secret's name. The error does not quote the name, because the user may have passed the secret's value by mistake.
 func CheckName(name string) error {
 	if !runs.ValidSecretName(name) {
 		return ErrInvalid.Because("a secret's name is not valid").Hinted("write it like a variable, such as DATABASE_URL, in at most 128 characters")
@@ -25,7 +25,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// CheckValue checks what is to be stored under a name.
+// CheckValue validates a secret's name and value.
 func CheckValue(name, value string) error {
 	switch err := CheckName(name); {
 	case err != nil:
@@ -50,7 +50,7 @@ func Entered(text string) string {
 	return text
 }
 
-// Meta begins every document.
+// Meta holds the fields with which every API document begins.
 type Meta struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
@@ -58,7 +58,7 @@ type Meta struct {
 
 // Scope says to whom a secret belongs. Exactly one field is set.
 type Scope struct {
-	Repository  string `json:"repository,omitempty"`  // the repository whose builds' jobs get the secret
+	Repository  string `json:"repository,omitempty"`  // the repository whose builds get the secret
 	Environment string `json:"environment,omitempty"` // the environment, as PROJECT/NAME, whose service gets the secret
 }
 
@@ -89,13 +89,13 @@ type List struct {
 	Secrets []Secret `json:"secrets"`
 }
 
-// SetRequest stores values, all of them or none.
+// SetRequest asks to store several secrets atomically.
 type SetRequest struct {
 	Scope
 	Values map[string]string `json:"values"` // by name
 }
 
-// RemoveRequest removes secrets, all of them or none.
+// RemoveRequest asks to remove several secrets atomically.
 type RemoveRequest struct {
 	Scope
 	Names []string `json:"names"`
@@ -116,7 +116,7 @@ type Change struct {
 	RevertedTo int64    `json:"reverted_to,omitempty"` // the version whose value a revert has brought back
 }
 
-// Key is a key that the daemon has, or that stored versions need.
+// Key describes an encryption key that the daemon holds, or that stored secrets need.
 type Key struct {
 	ID       string `json:"id"`
 	Held     bool   `json:"held"`     // whether the daemon has the key
@@ -124,7 +124,7 @@ type Key struct {
 	Versions int    `json:"versions"` // the number of secret versions that are encrypted with the key
 }
 
-// Keys is what one daemon knows of the keys.
+// Keys describes the secret encryption keys, as one daemon sees them.
 type Keys struct {
 	Meta
 	Keys    []Key    `json:"keys"`
@@ -148,5 +148,5 @@ type Trust struct {
 	Unknown bool `json:"unknown,omitempty"`
 }
 
-// UsedByAccess is the entry of Secret.UsedBy for the password of an environment's access rule.
+// UsedByAccess appears in Secret.UsedBy if the secret is the password that restricts access to an environment.
 const UsedByAccess = "the access rule"

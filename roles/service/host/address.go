@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
 )
 
-// ChangeAddress gives the keeper that runs in dir a new KeeperConfig.PrivateAddress, and restarts no service. The change lasts
-// until the keeper's process ends. Until then its ports stay open on the former address too.
+// ChangeAddress sets KeeperConfig.PrivateAddress of the keeper running in dir, without restarting any
+// service. The change lasts until the keeper exits. Until then the keeper also listens on the old address.
 func ChangeAddress(ctx context.Context, dir, address string) error {
 	ip := net.ParseIP(address)
 	if ip == nil || ip.IsUnspecified() {

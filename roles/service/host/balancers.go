@@ -23,7 +23,7 @@ import (
 // readBalancersEvery is how often the file of load balancer settings is read again.
 const readBalancersEvery = time.Second
 
-// balancers combines the load balancer settings of the flags with those of the file. It is not safe for concurrent use.
+// balancers merges the load balancer settings from the command line with those from a file. It is not safe for concurrent use.
 type balancers struct {
 	flags model.Balancers
 	log   *slog.Logger
@@ -42,7 +42,8 @@ func newBalancers(cfg KeeperConfig) (*balancers, error) {
 	return &balancers{flags: flags, log: cfg.Logger}, nil
 }
 
-// follow applies the settings before it returns, and again after each change of the file, until stop is called.
+// follow applies the load balancer settings from the file to the proxy. It then reapplies them in the
+// background whenever the file changes, until stop is called.
 func (b *balancers) follow(file string, proxy *front.Front) (stop func()) {
 	_ = proxy.SetBalancers(b.flags) // The error is ignored, because newBalancers has already validated the flags.
 	b.reload(file, proxy)
@@ -83,7 +84,7 @@ func (b *balancers) reload(file string, proxy *front.Front) {
 	b.log.Info("the proxy has new settings", "trusted_proxies", now.TrustedProxies, "proxy_protocol", now.ProxyProtocol)
 }
 
-// parse returns the settings that result from the file's text. A list that the file lacks comes from the flags.
+// parse parses the file with the load balancer settings. A setting that the file omits defaults to its command-line flag.
 func (b *balancers) parse(text []byte) (model.Balancers, error) {
 	var settings model.Balancers
 	if text = bytes.TrimSpace(bytes.TrimPrefix(text, []byte("\ufeff"))); len(text) > 0 {

@@ -57,7 +57,7 @@ func BenchmarkCompressionBesideCaddy(b *testing.B) {
 	}
 }
 
-// compressedLoad sums up several rounds of requests.
+// compressedLoad holds the totals of several rounds of requests in the compression benchmark.
 type compressedLoad struct {
 	answers, bytes atomic.Int64
 	took, cpu      time.Duration

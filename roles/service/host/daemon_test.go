@@ -54,7 +54,7 @@ type received struct {
 	blobs       map[string][]byte
 	faults      map[string]fetchFault // the faults to inject, by the digest of the download; each happens once
 	offsets     []int64               // the offset of each fetch
-	breakAfter  int                   // a fetch ends after this many bytes; 0: never
+	breakAfter  int                   // each download is cut off after this many bytes; 0 disables that
 }
 
 func newDaemon(t testing.TB, conn net.PacketConn, validity pki.Validity) *daemon {
@@ -168,7 +168,7 @@ func (r *received) serveFile(ctx context.Context, s *transport.Stream, f wire.Fe
 	}
 }
 
-// instance returns a revision of a service. Its files' contents are given by name; one that starts with #! is executable.
+// instance returns an instance of the service s. The files map holds each file's content by name. A file that starts with #! is executable.
 func (d *daemon) instance(version, listen string, s model.Service, files map[string]string) wire.Instance {
 	for _, setting := range []*model.Duration{&s.Health.Within, &s.Timeout, &s.Drain} {
 		if *setting == 0 {

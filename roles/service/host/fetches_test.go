@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// fetchFault is what the daemon does instead of answering a request.
+// fetchFault is a failure that the fake daemon injects into a download.
 type fetchFault func(context.Context, *transport.Stream)
 
 var fetchFaults = map[string]fetchFault{

@@ -39,7 +39,7 @@ type KeeperConfig struct {
 	Secrets  string // the folder with the secret files, named PROJECT/NAME/SECRET; default: Dir/secrets
 	Bind     string // the IP address on which public ports listen if their `listen` setting has none; default: all addresses
 	Users    bool   // run each environment as a user of its own; needs root
-	LinkUser string // the account of the link, if it is not the keeper's
+	LinkUser string // the Unix user that the link process runs as, if different from the keeper's
 	Logger   *slog.Logger
 	// PrivateAddress is the IP address at which other hosts reach this one. `listen: private:PORT` and `uses` need it; default: Bind.
 	PrivateAddress string
@@ -62,8 +62,8 @@ type KeeperConfig struct {
 	Replace <-chan os.Signal
 }
 
-// Keep runs the keeper. When ctx ends it drains and stops the services. If a balancer checks the host, the keeper first
-// serves on until that balancer has removed the host: for up to 30 s, or as long as model.BalancerWaitFile says.
+// Keep runs the keeper. When ctx is done, it drains and stops the services. If a load balancer checks the host, the keeper first
+// keeps serving until the balancer has removed the host. That wait is limited to 30 s, or to the time in model.BalancerWaitFile.
 func Keep(ctx context.Context, cfg KeeperConfig) error {
 	if _, err := netip.ParseAddr(cfg.Bind); cfg.Bind != "" && err != nil {
 		return errSetup.Because("--bind: %q is not an IP address", cfg.Bind).Hinted("give one without a port, such as 10.0.0.31")
@@ -141,7 +141,7 @@ func privateAddress(cfg KeeperConfig) (string, error) {
 // socketFolder returns the folder of the keeper's socket. Its permissions decide who may give orders to the keeper.
 func socketFolder(dir string) string { return filepath.Join(dir, "link") }
 
-// atSocket calls the function use with a path of the keeper's socket. It goes through /proc, because the path of a socket has at most 107 bytes.
+// atSocket calls use() with a short path to the keeper's socket. The path goes through /proc, because a socket path is limited to 107 bytes.
 func atSocket(dir string, use func(path string) error) error {
 	folder, err := os.Open(socketFolder(dir))
 	if err != nil {
@@ -184,7 +184,7 @@ func listen(dir, linkUser string) (listener *net.UnixListener, err error) {
 // LinkConfig configures Link. All fields are required.
 type LinkConfig struct {
 	Endpoint *transport.Endpoint // the QUIC endpoint, which uses the host's certificate
-	Daemons  []string            // the addresses at which the daemons accept agents
+	Daemons  []string            // the addresses of the daemons' ports for agents and hosts
 	Dir      string              // the keeper's folder
 	Build    string
 	Logger   *slog.Logger

@@ -18,11 +18,11 @@ type UserChange struct {
 	Dir         string // the keeper's folder
 	Environment string
 	Account     string // an account on this machine; if empty, the user is unchanged
-	Namespace   bool   // give its containers a user namespace, and its files the ids of that namespace
+	Namespace   bool   // run the environment's containers in a user namespace, and change its files' owners to match
 }
 
-// ChangeUser changes the file ownership of the data and the volumes of a stopped environment, and finishes a conversion that was interrupted.
-// It returns the name or the id of the user, and whether Podman gives the environment's containers a user namespace.
+// ChangeUser changes the owner of a stopped environment's data and volumes. It also finishes an earlier change that was
+// interrupted. It returns the user's name or id, and whether Podman runs the environment's containers in a user namespace.
 func ChangeUser(c UserChange) (user string, namespace bool, err error) {
 	if err := model.CheckName(c.Environment); err != nil {
 		return "", false, err

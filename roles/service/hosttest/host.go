@@ -118,7 +118,7 @@ func (h *Host) FillDisk(full bool) {
 // sends meanwhile waits in the socket. The keeper's timers and its services continue.
 func (h *Host) HangKeeper(hung bool) { h.booted().socket.hang(hung) }
 
-// RunsBefore reports whether a `before` of the environment is running.
+// RunsBefore reports whether the environment's `before` command is running.
 func (h *Host) RunsBefore(environment string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -162,7 +162,7 @@ func (h *Host) StartKeeper() {
 	}
 }
 
-// privateAddress returns the IP address of the link's socket, or "" if that has a name.
+// privateAddress returns the IP address in a host:port string, or "" if the host part is not an IP address.
 func privateAddress(socket string) string {
 	if ip, _, _ := net.SplitHostPort(socket); net.ParseIP(ip) != nil {
 		return ip
@@ -233,7 +233,7 @@ func (h *Host) Reboot() {
 	h.StartLink()
 }
 
-// Stop ends the link, which tells its daemon, and then the keeper and its processes. Reboot starts the host again.
+// Stop shuts the host down: first the link, which notifies its daemon, and then the keeper and its processes. Reboot starts the host again.
 func (h *Host) Stop() {
 	h.endLink()
 	h.KillKeeper()

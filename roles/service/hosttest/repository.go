@@ -30,7 +30,8 @@ func prepareVolumes(c hostprocess.Command, p program) (err error) {
 		err = errors.Join(err, os.MkdirAll(c.Folder.Volumes(name), 0o700))
 	}
 	if from, to, copies := strings.Cut(p["copy"], ":"); copies && err == nil {
-		old, _ := os.ReadDir(c.Folder.Volumes(to)) // a volume is a mount or a link, so a service can only empty it
+		// Empty the volume instead of deleting it. A real volume is a mount or a link, which a service cannot delete.
+		old, _ := os.ReadDir(c.Folder.Volumes(to))
 		for _, entry := range old {
 			err = errors.Join(err, os.RemoveAll(c.Folder.Volumes(to, entry.Name())))
 		}

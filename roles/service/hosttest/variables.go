@@ -2,7 +2,7 @@
 
 package hosttest
 
-// Variables returns the value that each live `run` process of an environment has for a variable.
+// Variables returns the value of one variable in each live `run` process of an environment.
 func (h *Host) Variables(environment, name string) (values []string) {
 	for _, p := range h.booted().processesOf(environment) {
 		values = append(values, p.env[name])

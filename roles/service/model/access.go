@@ -75,8 +75,8 @@ func (s Settings) checkAccess() error {
 	return nil
 }
 
-// checkRanges validates address ranges that a user has entered. Unlike ParseRanges, it refuses a single address with a prefix so short that
-// /32 or /128 must have been meant. ParseRanges accepts that, because hosts must keep enforcing stored rules.
+// checkRanges validates address ranges that a user has entered. It rejects an entry such as 203.0.113.7/0, where /32 or /128
+// must have been meant. ParseRanges accepts such entries, because hosts must keep enforcing the rules that are already stored.
 func checkRanges(entries []string) error {
 	ranges, err := ParseRanges(entries)
 	if err != nil {

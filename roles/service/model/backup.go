@@ -49,7 +49,7 @@ type BackupSteps struct {
 	Load []string `json:"load,omitempty"`
 	// Volumes lists the volumes to copy. If it is empty, all volumes and the data folder are copied.
 	Volumes []string `json:"volumes,omitempty"`
-	// Stop makes the service stop for the duration of the copy.
+	// Stop stops the service while the backup copies its files.
 	Stop bool `json:"stop,omitempty"`
 }
 
@@ -64,8 +64,8 @@ const (
 	BackupTask      = "@backup"
 	BackupCheckTask = "@backup-check" // frees the space of deleted snapshots, and checks the repository
 	BackupInitTask  = "@backup-init"  // creates the repository, and runs only on request
-	// BackupAcceptTask resumes the deletion of old snapshots, which is suspended after a failed check or a snapshot
-	// that is much smaller than the earlier ones. It runs only on request.
+	// BackupAcceptTask resumes the deletion of old backups. Deletion is suspended when a check fails, or
+	// when a backup is much smaller than the earlier ones. The task runs only on request.
 	BackupAcceptTask = "@backup-accept"
 )
 
@@ -209,8 +209,7 @@ func (s Service) CheckBackupFits(settings Settings) error {
 	return s.CheckCopyIsSafe()
 }
 
-// CheckSecretsApart returns an error if the service names a secret that belongs to the environment's backup. The
-// settings must have a backup.
+// CheckSecretsApart returns an error if the service asks for a secret that the environment's backup uses. settings.Backup must not be nil.
 func (s Service) CheckSecretsApart(settings Settings) error {
 	for i, name := range s.Secrets {
 		if slices.Contains(settings.Backup.Secrets, name) {
@@ -221,8 +220,8 @@ func (s Service) CheckSecretsApart(settings Settings) error {
 	return nil
 }
 
-// CheckCopyIsSafe returns an error if the service's files cannot be copied while it runs, and it configures neither a
-// dump nor a stop.
+// CheckCopyIsSafe returns an error for a tcp service that sets neither backup.dump nor backup.stop.
+// The files of such a service cannot be backed up safely while it runs.
 func (s Service) CheckCopyIsSafe() error {
 	if protocol, _ := s.web(); protocol == ProtocolTCP && len(s.Backup.Dump) == 0 && !s.Backup.Stop {
 		return errors.New("protocol: copying the files of a running tcp service does not give a consistent backup; " +

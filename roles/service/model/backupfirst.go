@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// MigrationBackup is a backup that precedes the command `before` of a rollout.
+// MigrationBackup is a backup that a rollout takes ahead of its `before` command.
 type MigrationBackup struct {
 	Environment string `json:"environment"` // the environment whose data is backed up
-	Task        string `json:"task"`        // BackupTask, or a task of that environment's service
-	Version     string `json:"version"`     // the version whose migration it precedes
-	Command     string `json:"command"`     // the id of the task's run
+	Task        string `json:"task"`        // the task that takes the backup: BackupTask, or a task that the environment's service defines
+	Version     string `json:"version"`     // the version whose migration runs after this backup
+	Command     string `json:"command"`     // the id of the command that executes Task
 	// At is when the backup was requested, so the backup has all earlier writes. It is zero until the backup has succeeded.
 	At       time.Time `json:"at,omitzero"`
-	Snapshot string    `json:"snapshot,omitempty"` // set only for BackupTask
+	Snapshot string    `json:"snapshot,omitempty"` // the backup that was taken; set only for BackupTask
 }
 
 // maxBackupsFirst limits the entries of Policy.BackupFirst.

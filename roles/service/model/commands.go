@@ -21,7 +21,7 @@ const (
 	CommandMissed    CommandState = "missed" // it never started
 )
 
-// Final reports whether a command stays in this state.
+// Final reports whether this is a terminal state of a command.
 func (s CommandState) Final() bool { return s != CommandWaiting && s != CommandRunning }
 
 // Command is one run of a task, or one invocation of `env exec`.
@@ -62,8 +62,8 @@ type TaskStatus struct {
 	Cron   string     `json:"cron,omitempty"`
 	Zone   string     `json:"zone,omitempty"`
 	NextAt *time.Time `json:"next_at,omitempty"`
-	Open   *Command   `json:"open,omitempty"` // the run that is waiting or running, if any
-	Last   *Command   `json:"last,omitempty"` // the newest run that has finished
+	Open   *Command   `json:"open,omitempty"` // the execution of the task that is waiting or running, if any
+	Last   *Command   `json:"last,omitempty"` // the most recent execution that has finished
 }
 
 // ExecRequest is the request body of `env exec`.

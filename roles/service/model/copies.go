@@ -17,7 +17,7 @@ func (s Settings) RunsBackground() bool {
 	return *s.Background
 }
 
-// Counts returns the number of copies of each process of a service for which the environment overrides that number.
+// Counts returns the environment's overrides of how many copies to run, by process name. If background work is off, every process except web gets 0.
 func (s Settings) Counts(service Service) map[string]int {
 	if s.RunsBackground() {
 		return s.Count

@@ -31,7 +31,8 @@ type BackupStatus struct {
 	Last       *Snapshot  `json:"last,omitempty"` // the newest complete snapshot
 	NextAt     *time.Time `json:"next_at,omitempty"`
 	Overdue    bool       `json:"overdue,omitempty"`
-	// Fork describes snapshots of a rival backup history in the repository. After a restore, the fleet could not choose between the histories by itself.
+	// Fork describes the snapshots of a second, diverging backup history in the repository. After a
+	// restore, the fleet would be unable to choose between the histories automatically.
 	Fork string `json:"fork,omitempty"`
 }
 
@@ -57,8 +58,7 @@ type RestoreRequest struct {
 	To       string `json:"to,omitempty"`       // the target host; defaults to the one that holds the environment's data now
 	From     string `json:"from,omitempty"`     // the environment whose backup is restored; defaults to this one
 	Version  string `json:"version,omitempty"`  // the release to start; defaults to the one that is live, or was live last
-	// OldHomeIsOff is the user's confirmation that the disconnected host that holds the environment's data no longer
-	// runs the service.
+	// OldHomeIsOff is the user's confirmation that the environment's old home, which is disconnected, no longer runs the service.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 }
 
@@ -80,12 +80,10 @@ type MoveRequest struct {
 	To string `json:"to"` // the target host
 }
 
-// HomeRequest is the request body of `env home`, which selects the one host that runs the service and holds its data,
-// without copying any data there.
+// HomeRequest is the request body of `env home`. That command chooses the environment's home host, without copying any data there.
 type HomeRequest struct {
 	Host string `json:"host"`
-	// OldHomeIsOff is the user's confirmation that the disconnected host that holds the environment's data no longer
-	// runs the service.
+	// OldHomeIsOff is the user's confirmation that the environment's disconnected home host no longer runs the service.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 }
 

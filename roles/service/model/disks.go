@@ -36,7 +36,7 @@ type DiskContent struct {
 	Path        string      `json:"path,omitempty"` // the folder that holds the files
 	Bytes       int64       `json:"bytes"`
 	Files       int64       `json:"files"`
-	// Partial says that not everything could be measured, so the numbers are lower bounds. Those of ContentOther are upper bounds then.
+	// Partial is true if not everything could be measured. The numbers are then lower bounds, except those of ContentOther, which are upper bounds.
 	Partial bool `json:"partial,omitempty"`
 }
 
@@ -59,7 +59,7 @@ const (
 	ContentOther     ContentKind = "other" // the rest of the used space
 )
 
-// Share returns the part of the disk that a content takes, from 0 to 1. It counts inodes if those are scarcer than space.
+// Share returns the fraction of the disk that c uses, from 0 to 1. It counts inodes instead of bytes if only inodes are scarce.
 func (d Disk) Share(c DiskContent) float64 {
 	if d.LacksOnlyInodes() {
 		return float64(c.Files) / float64(d.Inodes)
@@ -72,8 +72,8 @@ func (d Disk) LacksOnlyInodes() bool {
 	return d.lowOnInodes() && !Disk{Free: d.Free, Size: d.Size}.Low()
 }
 
-// NearlyLow reports whether the disk's free space or inodes are below 1.5 times the threshold of Low.
-// The alarm of such a disk stays open, so that it does not flap at the threshold.
+// NearlyLow is like Low, with thresholds that are 1.5 times as high. An open alarm is not cleared
+// while NearlyLow is true, so that it does not flap at the threshold.
 func (d Disk) NearlyLow() bool {
 	d.Free, d.FreeInodes = d.Free/3*2, d.FreeInodes/3*2
 	return d.Low()

@@ -26,8 +26,8 @@ type Host struct {
 	Environments []string   `json:"environments"`        // the environments that it serves
 	// Stopping is set while a connected host is shutting down in an orderly way. It still serves, but gets no new rollouts or commands.
 	Stopping bool `json:"stopping,omitempty"`
-	// Capabilities lists the features that the host's keeper, the program that runs its services, supports in addition
-	// to those of the first release.
+	// Capabilities lists the features that the host's keeper supports beyond those of the first Forgeyard
+	// version. The keeper is the program that runs the host's services.
 	Capabilities []string `json:"capabilities,omitempty"`
 	// Disks lists the host's file systems with their free space. It is set while the host is connected, unless the host
 	// or its daemon runs a Forgeyard release that is too old to report them.
@@ -85,7 +85,7 @@ const (
 	Aborted    State = "aborted"    // it was aborted before it began
 )
 
-// Final reports whether a rollout stays in this state.
+// Final reports whether this is a terminal state of a rollout.
 func (s State) Final() bool { return s != Waiting && s != Running }
 
 // Phase is the stage that a running rollout is in.
@@ -120,11 +120,11 @@ type PhaseStart struct {
 
 // RolloutRequest is the request body for a deploy, rollback, restart or stop.
 type RolloutRequest struct {
-	// Version is the release to deploy or to roll back to. For a deploy it defaults to the live version, or else to the
-	// version in the release channel that the environment follows. For a rollback it defaults to the previous version.
+	// Version is the release to deploy or to roll back to. A deploy defaults to the live version or, if
+	// there is none, to the version of the followed channel. A rollback defaults to the previous version.
 	Version string `json:"version,omitempty"`
 	Absent  *int   `json:"absent,omitempty"` // how many disconnected hosts may be left out; overrides the environment's policy
-	// SkipBackup lets a deployment migrate without the backups of Policy.BackupFirst.
+	// SkipBackup lets a rollout run its migration without first taking the backups that Policy.BackupFirst lists.
 	SkipBackup bool `json:"skip_backup,omitempty"`
 }
 
@@ -156,19 +156,18 @@ type Rollout struct {
 	// To is the target host of a restore or a move, and Snapshot is the snapshot that was restored there.
 	To       string `json:"to,omitempty"`
 	Snapshot string `json:"snapshot,omitempty"`
-	// Backups lists the backups that the rollout took before its migration.
-	// For a rollback, it lists the backups taken before the migration of the version that is rolled back, except in lists of rollouts.
+	// Backups lists the backups that the rollout took before its migration. A rollback instead shows the
+	// pre-migration backups of the version that it undoes, but not when it appears in a list of rollouts.
 	Backups []MigrationBackup `json:"backups,omitempty"`
 	// The remaining fields are omitted in lists.
 	Hosts   []HostStatus `json:"hosts,omitempty"` // the hosts' current reports; set only for the environment's latest rollout
 	Receipt *Receipt     `json:"receipt,omitempty"`
-	// EarlierBackups lists the backups of the first failed attempt since the previous deployment.
-	// Those in Backups may already contain the changes of that attempt's migration.
+	// EarlierBackups lists the backups from the first rollout that failed since the last successful one.
+	// They predate that rollout's migration, whose changes may already be in Backups.
 	EarlierBackups []MigrationBackup `json:"earlier_backups,omitempty"`
 	// UndoneBy is the id of the rollback that undid this rollout.
 	UndoneBy string `json:"undone_by,omitempty"`
-	// WatchFailure says on which host, and why, the revision failed during the period after the rollout in which a
-	// failure causes a rollback.
+	// WatchFailure says on which host, and why, the revision failed during the watch period after its rollout.
 	WatchFailure string `json:"watch_failure,omitempty"`
 	// WatchFailureHost is the name of the host in WatchFailure.
 	WatchFailureHost string `json:"watch_failure_host,omitempty"`
@@ -195,8 +194,8 @@ type HostStatus struct {
 	Unkept string `json:"unkept,omitempty"`
 	// Stopping is set while a connected host is shutting down in an orderly way.
 	Stopping bool `json:"stopping,omitempty"`
-	// Exited says that the host has carried out the environment's stop, and that no process of the environment runs there any more: no web
-	// process, worker, migration, task or command. A backup does not count. Hosts of 0.9.0 or older never set it.
+	// Exited reports that the host has finished stopping the environment. No web process, worker, migration,
+	// task or command of it is running, although a backup may be. Hosts of 0.9.0 or older never set it.
 	Exited bool `json:"exited,omitempty"`
 	// Remains says what still runs on a host that has been told to stop the environment. Current is false meanwhile.
 	Remains string `json:"remains,omitempty"`
@@ -208,7 +207,7 @@ type HostStatus struct {
 	ProcessRestarts string `json:"process_restarts,omitempty"`
 	// Disk is the fullest of the disks that the environment depends on.
 	Disk *Disk `json:"disk,omitempty"`
-	// Usage has the host's memory, and this environment's processes there.
+	// Usage reports the host's memory, and the resource usage of this environment's processes on that host.
 	Usage *Usage `json:"usage,omitempty"`
 }
 
@@ -262,8 +261,7 @@ type Environment struct {
 	Live     *Rollout     `json:"live,omitempty"`    // the last rollout that went live
 	Latest   *Rollout     `json:"latest,omitempty"`  // a later rollout: the one in progress, or else the newest
 	Hosts    []HostStatus `json:"hosts"`
-	// Behind is the reason why the environment is neither running nor deploying the version that was published in the
-	// release channel that it follows.
+	// Behind explains why the environment lags behind its channel, that is, why it is neither running nor deploying the channel's version.
 	Behind string `json:"behind,omitempty"`
 	// Failure is the last error of a rollout or of tasks that cannot make progress. The failing step is retried
 	// automatically. It is omitted in lists.
@@ -308,8 +306,8 @@ type Plan struct {
 	Version     string `json:"version"`
 	Revision    string `json:"revision,omitempty"`
 	Service     Kind   `json:"service,omitempty"`
-	// Protocol is the protocol between the proxy and the service, and is set only if the service is behind the proxy.
-	// The plan's field Service is then "http", even for another protocol.
+	// Protocol is the protocol that the proxy uses to reach the service. It is set only for a service
+	// behind the proxy. For such a service, the Service field is "http" whatever the protocol.
 	Protocol    Protocol `json:"protocol,omitempty"`
 	LiveVersion string   `json:"live_version,omitempty"`
 	Changes     []string `json:"changes"`

@@ -75,7 +75,7 @@ type Domain struct {
 // Works reports whether visitors are served at the domain.
 func (d Domain) Works() bool { return d.State == DomainReady || d.State == DomainWarning }
 
-// HasFailedBy reports whether a domain that does not work yet has no chance of working by the deadline, so that waiting is useless.
+// HasFailedBy reports whether a domain that does not work yet cannot start working before the deadline. Waiting for it is then pointless.
 func (d Domain) HasFailedBy(deadline, now time.Time) bool {
 	return d.State == DomainFailing || now.After(deadline) || d.Certificate == nil && d.NextOrder.After(deadline)
 }
@@ -173,8 +173,7 @@ type Mount struct {
 // imagePrefix marks a folder in the `static` section of service.yaml as being inside the container image.
 const imagePrefix = "image:"
 
-// inImage returns the folder inside the container image that an entry of the `static` section names, and reports
-// whether it names one.
+// inImage reports whether an entry of the `static` section refers to a folder inside the container image, and returns that folder's path.
 func inImage(folder string) (string, bool) {
 	return strings.TrimPrefix(folder, imagePrefix), strings.HasPrefix(folder, imagePrefix+"/")
 }

@@ -9,8 +9,8 @@ func (s Service) InitializesVolumes() bool {
 	return len(s.Volumes) > 0 && (s.Protocol == ProtocolTCP || s.Switch == StopFirst)
 }
 
-// FirstStartWithin returns the timeout for becoming healthy that replaces the setting health.within when the service
-// starts on new volumes. It is longer because a database then initializes its files, and may load a dump.
+// FirstStartWithin returns how long the service may take to become healthy when it starts on new volumes.
+// That can be longer than health.within, because a database must initialize its files and may load a dump.
 func (s Service) FirstStartWithin() Duration {
 	if !s.InitializesVolumes() {
 		return s.Health.Within

@@ -5,20 +5,21 @@ package model
 // Rule names one of the two rules that decide who may visit an environment.
 type Rule string
 
-// These are the rules of an environment.
+// These are the values of Rule.
 const (
 	AccessRule      Rule = "access"
 	MaintenanceRule Rule = "maintenance"
 )
 
-// KeptRule is a change of an access rule or of maintenance that a restored database has lost. The host keeps enforcing it until the rule is set again.
+// KeptRule is a change to an access rule or to maintenance that a host still enforces, although a
+// restored database has lost it. It applies until the rule is set again.
 type KeptRule struct {
 	Host string `json:"host"`
 	Rule Rule   `json:"rule"`
-	On   bool   `json:"on"` // false if the change has removed the rule
+	On   bool   `json:"on"` // true if the host enforces the rule, and false if the host knows that the rule was removed
 }
 
-// Explain says what the host does, and how to store the same rule in the database again.
+// Explain returns two messages for the user: which rule the host enforces, and how to record that rule in the restored database.
 func (k KeptRule) Explain(environment string) (state, fix string) {
 	switch {
 	case k.Rule == MaintenanceRule && k.On:

@@ -66,7 +66,7 @@ func (e Environment) CheckLogProcess(process string) error {
 	return fmt.Errorf("%s has no process or task %q; it has %s", e.Name, process, strings.Join(names, ", "))
 }
 
-// LogLine is one line of either log.
+// LogLine is one line of a service's output or of its request log.
 type LogLine struct {
 	Host    string `json:"host"`
 	Time    string `json:"time"` // in the layout LogTime

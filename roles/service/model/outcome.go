@@ -30,7 +30,9 @@ type Outcome struct {
 	Fate        Fate   `json:"outcome"`
 	Reason      string `json:"reason,omitempty"`
 	Rollout     string `json:"rollout,omitempty"`
-	Watched     bool   `json:"watched,omitempty"` // whether it stayed live through the period of automatic rollback, or until a newer version went live
-	Retried     bool   `json:"retried,omitempty"` // whether it was reverted through no fault of its own, so that following the channel deploys it again
-	Follows     string `json:"follows,omitempty"` // the release channel that the environment deploys from
+	Watched     bool   `json:"watched,omitempty"` // whether the version stayed live until its watch period ended or a newer version went live
+	// Retried is true if the rollout was reverted for a reason unrelated to the release. An environment
+	// that follows the channel then deploys the release again.
+	Retried bool   `json:"retried,omitempty"`
+	Follows string `json:"follows,omitempty"` // the release channel that the environment deploys from
 }

@@ -44,7 +44,7 @@ type Task struct {
 	Cron    string   `json:"cron,omitempty"` // if empty, the task runs only on request
 	Zone    string   `json:"zone,omitempty"` // the time zone of Cron; defaults to UTC
 	Timeout Duration `json:"timeout,omitempty"`
-	Hosts   []string `json:"hosts,omitempty"` // labels that its host must have in addition to the environment's
+	Hosts   []string `json:"hosts,omitempty"` // labels that the task's host must have, in addition to the environment's labels
 	Args    []string `json:"args,omitempty"`  // arguments for the image's ENTRYPOINT, instead of Run
 }
 
@@ -97,9 +97,8 @@ func (r Revision) On(h Host) Revision {
 	return r
 }
 
-// withProcesses applies the defaults, and the environment's counts and limits. It also copies the settings of the
-// process named "web", which receives the requests, into the service's top-level fields, where a service with a single
-// process has them.
+// withProcesses applies the defaults, and the environment's process counts and limits. It also copies the settings of the process
+// "web", which receives the requests, into the service's top-level fields. That is where a single-process service keeps them.
 func (s Service) withProcesses(settings Settings) Service {
 	if len(s.Processes) == 0 {
 		s.Limits = settings.Limits[Web].Or(s.Limits)

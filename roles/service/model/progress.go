@@ -4,8 +4,8 @@ package model
 
 import "slices"
 
-// Reached returns the last step that a host has reached in the rollout. A host that has failed and reverted no longer
-// reports a step, so its step is derived from the last phase before the revert.
+// Reached returns the last step that host h reached in the rollout. A host that failed and reverted
+// reports no step, so Reached infers one from the phase before the revert.
 func (r Rollout) Reached(h HostStatus) Step {
 	i := slices.IndexFunc(r.Phases, func(p PhaseStart) bool { return p.Phase == Revert })
 	if h.Step != NoStep || i < 1 || slices.Contains(r.Absent, h.Name) {

@@ -57,8 +57,8 @@ type Service struct {
 	Protocol Protocol          `json:"protocol,omitempty"`
 	Proxy    Proxy             `json:"proxy,omitzero"`
 
-	// Hosts that support only feature version 5 (0.5.0) do not know the following fields. ShmSize is the size of each
-	// container's /dev/shm. It defaults to the container's memory limit, but at least 1GiB.
+	// ShmSize is the size of each container's /dev/shm. It defaults to the container's memory limit, but at least
+	// 1GiB. Hosts that support only feature version 5 (0.5.0) know neither this field nor the following ones.
 	ShmSize Memory `json:"shm_size,omitempty"`
 	// Hostname is the host name of each container. For a service with volumes it defaults to the environment's name.
 	Hostname string `json:"hostname,omitempty"`
@@ -92,9 +92,9 @@ const (
 type Health struct {
 	// HTTP is a path that must respond with 2xx or 3xx. If it is empty, an HTTP service only has to accept connections.
 	HTTP string `json:"http,omitempty"`
-	// Within is the time from the start in which the process must first become healthy.
+	// Within is how long the process may take, from its start, to become healthy for the first time.
 	Within Duration `json:"within,omitempty"`
-	// Steady is how long the process must then stay healthy. It is never nil in a revision.
+	// Steady is how long the process must stay healthy after it first becomes healthy. It is never nil in a revision.
 	Steady *Duration `json:"steady,omitempty"`
 
 	// Host is the Host header of the probe. It defaults to the address that is probed.
@@ -108,7 +108,7 @@ type Health struct {
 	// Command runs in the process's container, like an image's HEALTHCHECK, and must exit with 0. Its Timeout and Interval
 	// default to 30 s. It is a pointer so that Health stays comparable.
 	Command *[]string `json:"command,omitempty"`
-	// FrontPage requires a process that gets requests to answer GET / with a status below 500. HTTP takes precedence.
+	// FrontPage requires the web process to answer GET / with a status below 500. The HTTP field takes precedence.
 	FrontPage *bool `json:"front_page,omitempty"`
 }
 
@@ -203,7 +203,7 @@ func hashOf[T any](v T) string {
 // Step is a stage of a rollout that a host has reached, or is told to reach. Each step implies the earlier ones.
 type Step string
 
-// These are the steps, in order.
+// These are the steps of a rollout on one host, in order.
 const (
 	NoStep    Step = ""
 	Staged    Step = "staged"    // the files are downloaded, verified and unpacked; secrets and disk are checked
@@ -217,7 +217,7 @@ const (
 // Steps returns the steps in order.
 func Steps() []Step { return []Step{NoStep, Staged, Prepared, Ready, Applied, Verified, Committed} }
 
-// Reaches reports whether s is other or a later step.
+// Reaches reports whether s equals the given step or comes after it.
 func (s Step) Reaches(other Step) bool {
 	for _, step := range Steps() {
 		if step == other || step == s {

@@ -36,10 +36,10 @@ type Settings struct {
 	Home       *bool             `json:"home,omitempty"` // if false, the service is not pinned to one host, and every host runs it on its own volumes
 	Backup     *Backup           `json:"backup,omitempty"`
 	Access     *Access           `json:"access,omitempty"` // if absent, everybody may visit
-	// CopyOf marks the environment as a disposable copy of another one of its project.
+	// CopyOf marks the environment as a disposable copy of another environment in the same project.
 	CopyOf string `json:"copy_of,omitempty"`
-	// Background set to false turns workers off with the next rollout, and the schedules of tasks immediately. It defaults to
-	// false in a copy, and to true elsewhere.
+	// Background enables the service's workers and scheduled tasks. Setting it to false stops the
+	// schedules at once, and the workers at the next rollout. It defaults to true unless CopyOf is set.
 	Background *bool `json:"background,omitempty"`
 }
 
@@ -50,15 +50,15 @@ const DefaultServiceFile = "service.yaml"
 // connected.
 type Policy struct {
 	Canary    int      `json:"canary,omitempty"` // the number of hosts that get the new revision first
-	Soak      Duration `json:"soak,omitempty"`   // how long those first hosts serve the new revision before the others are updated
+	Soak      Duration `json:"soak,omitempty"`   // how long the canary hosts serve the new revision before the others are updated
 	MaxErrors Amount   `json:"max_errors,omitempty"`
 	Batch     Amount   `json:"batch,omitempty"`  // how many hosts are updated at a time; defaults to all
 	Absent    int      `json:"absent,omitempty"` // the number of disconnected hosts that may be left out
 	// Watch is the period after a revision goes live in which its failure causes an automatic rollback. It defaults to
 	// DefaultWatch.
 	Watch *Duration `json:"watch,omitempty"`
-	// BackupFirst lists the environments that are backed up before the service's `before` runs. An entry ENV:TASK runs
-	// that task instead. It is a pointer so that a Policy stays comparable.
+	// BackupFirst lists the environments to back up before the service's `before` command runs. An entry of the
+	// form ENV:TASK runs that task instead of a backup. The field is a pointer so that a Policy stays comparable.
 	BackupFirst *[]string `json:"backup_first,omitempty"`
 }
 

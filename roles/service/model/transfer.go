@@ -8,8 +8,7 @@ import (
 	"io"
 )
 
-// MaxTransfer is the maximum size of the input in one request, and of the output that a host buffers until the caller
-// confirms it.
+// MaxTransfer limits a command's input per request. It also limits the output that a host buffers until the caller acknowledges it.
 const MaxTransfer = 8 << 20
 
 // CommandInputProgress is the response to input that was sent as raw bytes.

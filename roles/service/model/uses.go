@@ -18,7 +18,7 @@ const PrivateAddress = "private"
 // 2544).
 const LocalAddress = "198.18.0.1"
 
-// ListensPrivately reports whether a `listen` names the host's private address.
+// ListensPrivately reports whether the value of a `listen` setting refers to the host's private address.
 func ListensPrivately(listen string) bool { return strings.HasPrefix(listen, PrivateAddress+":") }
 
 // usedName matches a name that is valid as a host name and, in upper case, as the prefix of a variable.
@@ -62,7 +62,8 @@ func (r Revision) UsedVariables() map[string]string {
 	return variables
 }
 
-// UsedHosts returns the IP address of each environment that the revision uses, by the name that its containers resolve.
+// UsedHosts maps each host name in the setting `uses` to the IP address of the environment that it
+// stands for. The revision's containers resolve these names.
 func (r Revision) UsedHosts() map[string]string {
 	hosts := map[string]string{}
 	for name, address := range r.Addresses {

@@ -13,7 +13,7 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// ErrBusy refuses a change of variables until another rollout and its watch have ended. The request may be repeated.
+// ErrBusy means that variables cannot be changed until another rollout and its watch period have finished. The request may be retried.
 var ErrBusy = &access.Fault{
 	Status: http.StatusConflict, Code: "FY-SVC-019", Message: "another change of the environment is in progress",
 	Hint: "nothing was changed; try again when that has ended",
@@ -27,7 +27,8 @@ type VariableRequest struct {
 	Unset         []string          `json:"unset,omitempty"`
 	Absent        *int              `json:"absent,omitempty"`    // how many disconnected hosts may be left out; overrides the environment's policy
 	EndWatch      bool              `json:"end_watch,omitempty"` // whether to proceed although the previous rollout is still being watched
-	// DiscardUnkept allows a restart that deletes the files in a VOLUME of the image which the service does not keep.
+	// DiscardUnkept allows a restart even if it deletes files. This concerns files in a VOLUME that the
+	// image declares but the service does not persist.
 	DiscardUnkept bool `json:"discard_unkept,omitempty"`
 }
 
@@ -71,8 +72,8 @@ type VariableOutcome string
 
 // These are the values of VariableOutcome.
 const (
-	VariablesRollingOut VariableOutcome = "rolling_out" // the change is stored if its rollout goes live
-	VariablesStored     VariableOutcome = "stored"      // the environment runs nothing, so its next deployment applies the change
+	VariablesRollingOut VariableOutcome = "rolling_out" // the change to the variables is stored only if its rollout goes live
+	VariablesStored     VariableOutcome = "stored"      // the environment runs nothing, so its next rollout applies the change
 	VariablesLive       VariableOutcome = "live"        // the live revision has these values already
 )
 
@@ -91,7 +92,7 @@ type VariableSource string
 // These are the values of VariableSource.
 const (
 	FromCommand  VariableSource = "command"  // forgeyard env var set
-	FromSettings VariableSource = "settings" // env or uses in the environment's file
+	FromSettings VariableSource = "settings" // the field `env` or `uses` in the environment's file
 	FromService  VariableSource = "service"  // secrets in the release's service.yaml
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// ErrUnkept refuses a restart that would delete what the service has written to a VOLUME of its image.
+// ErrUnkept means that a restart was refused because it would delete files that the service wrote to a VOLUME of its image.
 var ErrUnkept = &access.Fault{
 	Status: http.StatusConflict, Code: "FY-SVC-018", Message: "a restart would delete files of the service",
 	Hint: "nothing was changed; to delete those files, repeat the request with discard_unkept",
@@ -71,7 +71,7 @@ func (s Service) InVolume(file string) bool {
 	return slices.ContainsFunc(names(s.Volumes), func(name string) bool { return isBelow(file, path.Clean(s.Volumes[name])) })
 }
 
-// unkept returns the folders among an image's VOLUME entries that the service does not keep.
+// unkept returns those of an image's VOLUME paths for which the service has no volume.
 func (s Service) unkept(declared map[string]struct{}) (lost []string) {
 	for _, folder := range names(declared) {
 		if at := path.Clean("/" + folder); !s.InVolume(at) {
@@ -90,7 +90,7 @@ func (s Service) LosesData(declared map[string]struct{}) bool {
 	})
 }
 
-// UnkeptVolumes returns a warning if an image declares a VOLUME that the service does not keep, and otherwise "".
+// UnkeptVolumes returns a warning if a container image declares a VOLUME for which the service has no volume, and otherwise "".
 func (s Service) UnkeptVolumes(declared map[string]struct{}) string {
 	lost := s.unkept(declared)
 	if len(lost) == 0 {

@@ -13,7 +13,7 @@ import (
 
 var variableReference = regexp.MustCompile(`\$\{?([A-Za-z_][A-Za-z0-9_]*)`)
 
-// Warnings lists the entries of the service's file that have no effect, and the variables that no shell expands.
+// Warnings lists the entries of service.yaml that have no effect, and any variable references that no shell will expand.
 func (r Revision) Warnings() []string {
 	s, warnings := r.Service, slices.Clone(r.Ignored)
 	check := func(field string, argv []string) error {

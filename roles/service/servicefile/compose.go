@@ -41,8 +41,8 @@ func composeAdvice(field string) string {
 	return ""
 }
 
-// readCompose rewrites a service's volumes in place, and refuses the fields of Compose. It returns a sentence for each
-// entry that has no effect.
+// readCompose handles Docker Compose syntax in a service file. It converts the volumes in place, and
+// rejects Compose-only fields. It returns a warning for each entry that has no effect.
 func readCompose(service *ron.Value) (ignored []string, err error) {
 	if err := refuseComposeFields(*service); err != nil {
 		return nil, err
@@ -76,8 +76,8 @@ func refuseComposeFields(v ron.Value) error {
 	return nil
 }
 
-// readVolumes turns each spelling of volumes into a map from names to paths.
-// An entry that cannot be mounted is skipped with a warning instead of an error, because files with such entries are already deployed and must keep working.
+// readVolumes converts each accepted syntax of `volumes` into a map from names to paths. An entry that cannot be mounted is
+// skipped with a warning. It is not an error, because files with such entries are already deployed and must keep working.
 func readVolumes(v *ron.Value) (ignored []string, err error) {
 	if v.Kind == ron.String {
 		v.Kind, v.Items = ron.List, []ron.Value{*v}
@@ -136,7 +136,8 @@ func readVolumeItem(item ron.Value) (ron.Field, error) {
 	return yamlfile.Field(name, yamlfile.Like(item, ron.String, path)), nil
 }
 
-// removeMountOptions removes an ending such as :rw,z from a path in an image, if every volume behaves that way anyway.
+// removeMountOptions strips Docker mount options, such as :rw,z, from a volume's path. It returns an
+// error for an option that differs from how every volume behaves anyway.
 func removeMountOptions(v *ron.Value) error {
 	path, options, found := strings.Cut(v.Text, ":")
 	if !found || !strings.HasPrefix(path, "/") { // Only a path in an image can have options. Without an image the path is relative, and may contain a colon.

@@ -15,14 +15,14 @@ import (
 // Protection is a setting that must not be lost merely because a file omits it.
 type Protection struct {
 	Field string // its path in the file, with dots between the levels
-	Loss  string // what happens without it
+	Loss  string // the consequence of removing the setting
 	// IsSet reports whether the protection is set in the settings.
 	IsSet func(model.Settings) bool
 	// Copy copies the protection from one Settings value to another, even if it is unset.
 	Copy func(to *model.Settings, from model.Settings)
 }
 
-// Protections lists all protective settings.
+// Protections lists the environment settings that are dangerous to remove, such as `access` and `backup`.
 func Protections() []Protection {
 	return []Protection{{
 		Field: "access", Loss: "everybody may visit the site",
@@ -50,7 +50,7 @@ func Protections() []Protection {
 // EnvironmentFile is the content of an environment's file.
 type EnvironmentFile struct {
 	Settings model.Settings
-	// Removes has the Field of each protection that the file sets to "none".
+	// Removes lists the field names of the protections that the file turns off with the value "none".
 	Removes []string
 }
 

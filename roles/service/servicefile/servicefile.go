@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ReadService reads a service.yaml and validates it with the function check. Errors name the file and, where there is one, the line.
+// ReadService reads a service.yaml, and validates it by calling check. Errors include the file name and, if known, the line.
 func ReadService(path string, r io.Reader, check func(model.Service) error) (model.Service, error) {
 	var ignored []string
 	kind := yamlfile.Document{Noun: "service", Needs: "a service needs run, or activate if it consists only of files"}
@@ -33,7 +33,7 @@ func ReadEnvironment(path string, r io.Reader) (model.Settings, error) {
 	return file.Settings, err
 }
 
-// readDocument parses and decodes a file. It calls the function prepare with the parsed document, and the function check with the decoded value.
+// readDocument parses and decodes a file. It calls prepare after parsing, and check after decoding.
 func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepare func(*ron.Value) error, check func(T) error) (out T, err error) {
 	src, err := io.ReadAll(io.LimitReader(r, ron.MaxSize+1))
 	if err != nil {
@@ -174,14 +174,14 @@ func loosenService(name string, v *ron.Value) error {
 	return nil
 }
 
-// loosenNamed expands the shorthand in a map whose keys the user chooses, so that a key is never taken for a field.
+// loosenNamed expands shorthand forms in a map with user-chosen keys. It never treats such a key as a field name.
 func loosenNamed(name string, v *ron.Value) error {
 	for i := range v.Fields {
 		entry, field := &v.Fields[i].Value, ""
 		switch {
 		case name == "count":
 			field = name
-		case entry.Kind == ron.Variant && entry.Name == "null": // `web:` runs the image's command
+		case entry.Kind == ron.Variant && entry.Name == "null": // an empty `web:` entry runs the image's default command
 			entry.Kind, entry.Name = ron.Map, ""
 		case entry.Kind == ron.String, entry.Kind == ron.List: // `worker: celery worker`, as in a Procfile
 			run := yamlfile.Field("run", *entry)
@@ -194,8 +194,7 @@ func loosenNamed(name string, v *ron.Value) error {
 	return nil
 }
 
-// loosenBackup expands the shorthand in the `backup` section of either file, as for the fields of the same names
-// elsewhere.
+// loosenBackup expands the shorthand forms in the `backup` section of service.yaml or an environment's file. It uses the same rules as loosenService.
 func loosenBackup(v *ron.Value) error {
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return f.Value.Kind == ron.Variant && f.Value.Name == "null" })
 	for i, f := range v.Fields {

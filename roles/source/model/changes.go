@@ -6,16 +6,16 @@ package model
 type Changes struct {
 	Meta
 	Repository string          `json:"repository"`
-	From       string          `json:"from"`           // the commit of the build that is compared with
+	From       string          `json:"from"`           // the commit of the other build in the comparison
 	To         string          `json:"to"`             // the commit of this build
 	Commits    []ChangedCommit `json:"commits"`        // newest first
 	More       bool            `json:"more,omitempty"` // whether there are more commits than those listed
 }
 
-// ChangedCommit is a commit that only one of two builds has in its history. Its texts are untrusted.
+// ChangedCommit is a commit that only one of two compared builds has in its history. Its title and author are untrusted input.
 type ChangedCommit struct {
 	Commit  string `json:"commit"`
 	Title   string `json:"title"`
 	Author  string `json:"author"`
-	Removed bool   `json:"removed,omitempty"` // only the other build has the commit
+	Removed bool   `json:"removed,omitempty"` // true if the commit is only in the build being compared against
 }

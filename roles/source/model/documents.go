@@ -26,7 +26,7 @@ type Repository struct {
 	NoWebhook     string     `json:"no_webhook,omitempty"` // why no webhook is installed
 	HookedAt      *time.Time `json:"hooked_at,omitempty"`  // when the last webhook came
 	PolledAt      *time.Time `json:"polled_at,omitempty"`  // when its refs were last read
-	Error         string     `json:"error,omitempty"`      // why its refs cannot be read now
+	Error         string     `json:"error,omitempty"`      // why the repository's refs cannot be read now
 	FailingSince  *time.Time `json:"failing_since,omitempty"`
 	LastBuild     int64      `json:"last_build"` // the number of the latest build, or 0 if there is none
 	Schedules     []Schedule `json:"schedules,omitempty"`
@@ -82,7 +82,7 @@ func (s State) Final() bool { return s != Waiting && s != Pending && s != Runnin
 // Event is what triggers a build.
 type Event string
 
-// The events.
+// These are the events that can start a build.
 const (
 	PushEvent     Event = "push" // a push to a branch
 	TagEvent      Event = "tag"
@@ -94,7 +94,7 @@ const (
 // Events lists every event.
 func Events() []Event { return []Event{PushEvent, TagEvent, PullEvent, ScheduleEvent, ManualEvent} }
 
-// PullRequest is what a build knows of its pull request. Its texts are untrusted.
+// PullRequest describes the pull request of a build. Its text fields are untrusted.
 type PullRequest struct {
 	Number int64  `json:"number"`
 	Title  string `json:"title"`
@@ -104,7 +104,7 @@ type PullRequest struct {
 	Fork   bool   `json:"fork"`   // whether it comes from a fork, so that its author needed no right to push
 }
 
-// Build is one commit of one ref, from its build file to its release.
+// Build is the processing of one commit on one ref, from reading its build file to creating its release.
 type Build struct {
 	Meta
 	ID          string       `json:"id"` // ULID
@@ -131,7 +131,7 @@ type Build struct {
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
 	Statuses    []Status     `json:"statuses,omitempty"` // left out in lists
 	Rollouts    []Rollout    `json:"rollouts,omitempty"` // left out in lists
-	// The pages at the forge; absent for plain Git.
+	// These are links to the forge's web pages. They are absent for a plain Git server.
 	CommitURL      string `json:"commit_url,omitempty"`
 	PullRequestURL string `json:"pull_request_url,omitempty"`
 }
@@ -149,13 +149,13 @@ type Release struct {
 	Version   string `json:"version"`
 	Channel   string `json:"channel,omitempty"`
 	Promotion string `json:"promotion,omitempty"`
-	Note      string `json:"note,omitempty"` // why it was not promoted
+	Note      string `json:"note,omitempty"` // why the release was not promoted
 }
 
 // StatusState is the state of a commit status.
 type StatusState string
 
-// The states that GitHub and Gitea share.
+// These are the commit status states that both GitHub and Gitea support.
 const (
 	StatusPending StatusState = "pending"
 	StatusSuccess StatusState = "success"
@@ -185,7 +185,7 @@ type StartRequest struct {
 	Ref        string `json:"ref,omitempty"` // a branch, a tag or a full ref; "" means the default branch
 }
 
-// Cause is the reason why a push has no build result yet, or else the final state of its build.
+// Cause says why a push has no build result yet. For a finished build, it is the build's final state.
 type Cause string
 
 // The causes. For a finished build, the cause is its state.
@@ -202,7 +202,7 @@ const (
 	CauseInProgress  Cause = "in_progress"
 )
 
-// Explanation answers "I pushed and nothing happened".
+// Explanation tells a user why a push has produced no build result.
 type Explanation struct {
 	Meta
 	Repository string `json:"repository"`

@@ -16,21 +16,21 @@ func FileNames() []string { return []string{".forgeyard.yaml", ".forgeyard.yml"}
 // File is a parsed build file. It describes a run, and the events and filters that decide when it is built.
 type File struct {
 	Run     runs.RunSpec      `json:"-"`
-	Only    map[string]Filter `json:"-"`  // by job
+	Only    map[string]Filter `json:"-"`  // the `only` filter of each job, by job name
 	On      *Triggers         `json:"on"` // nil selects every branch, tag and pull request
 	Release []ReleaseSpec     `json:"release"`
 	Git     bool              `json:"git"` // jobs get a .git with history and tags
 }
 
-// Triggers selects the events that are built. `build start` always builds.
+// Triggers selects the events that start a build. `forgeyard build start` ignores it.
 type Triggers struct {
 	Push        *PushTrigger `json:"push"`
 	PullRequest *PullTrigger `json:"pull_request"`
 	Schedule    []Schedule   `json:"schedule"`
 }
 
-// PushTrigger selects pushes. Without branches and tags it selects all pushes. With only one of the two, it selects
-// none of the other kind.
+// PushTrigger selects the pushes that start a build. If Branches and Tags are both empty, every ref
+// matches. If only Branches is set, no tag matches, and vice versa.
 type PushTrigger struct {
 	Branches Patterns `json:"branches"`
 	Tags     Patterns `json:"tags"`
@@ -43,7 +43,8 @@ type PullTrigger struct {
 	Paths    Patterns `json:"paths"`
 }
 
-// Filter limits a job or a release. Each field that is given must match, except that either Branches or Tags is enough.
+// Filter selects the builds in which a job runs or a release is made. Every field that is set must
+// match. If both Branches and Tags are set, one of the two is enough.
 type Filter struct {
 	Events   []Event  `json:"events"`
 	Branches Patterns `json:"branches"` // never matches a pull request's branch, whose name its author chooses
@@ -78,7 +79,7 @@ func (f Filter) allows(c Change) bool {
 	return len(f.Paths) == 0 || c.Paths == nil || slices.ContainsFunc(*c.Paths, f.Paths.matchPath)
 }
 
-// refusal says why the triggers do not select the change; "" if they do.
+// refusal explains why the build file's triggers do not match event c. It returns "" if they match.
 func (t *Triggers) refusal(c Change) string {
 	switch {
 	case t == nil || c.Event == ManualEvent || c.Event == ScheduleEvent:
@@ -104,11 +105,11 @@ type Selection struct {
 	Jobs     []runs.JobSpec
 	Left     []string // names of the jobs that are filtered out
 	Releases []ReleaseSpec
-	Filtered string // why there is no job; "" if there is one
+	Filtered string // why all jobs were filtered out; "" if any job remains
 }
 
-// leftOut returns the jobs that `only` filters out, and the `when: failure` jobs that depend only on those. Otherwise a
-// deployment's rollback job would lose its needs and run after any failure, and the jobs after it would always run.
+// leftOut returns the jobs that `only` filters out. It includes any `when: failure` job whose dependencies are all filtered out. Such a job, for
+// example a deploy job's rollback, would otherwise lose its `needs` and run after any failure. The jobs that depend on it would then always run.
 func (f File) leftOut(c Change) map[string]bool {
 	jobs, left := map[string]runs.JobSpec{}, map[string]bool{}
 	for _, j := range f.Run.Jobs {
@@ -187,7 +188,7 @@ func (f File) UsesPaths() bool {
 	return uses || slices.ContainsFunc(f.Release, func(r ReleaseSpec) bool { return len(r.Only.Paths) > 0 })
 }
 
-// Limits of a build file.
+// These constants are the limits of a build file.
 const (
 	MaxReleases  = 16
 	MaxSchedules = 16

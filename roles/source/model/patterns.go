@@ -78,7 +78,7 @@ var (
 	notInRef          = regexp.MustCompile(`[\s~:]`)
 )
 
-// patternAdvice says why a pattern of refs would not select what its author means; "" if it would.
+// patternAdvice explains a likely mistake in a branch or tag pattern. It returns "" if it finds none.
 func patternAdvice(field, pattern string) string {
 	switch {
 	case regularExpression.MatchString(pattern):
@@ -93,8 +93,8 @@ func patternAdvice(field, pattern string) string {
 	return ""
 }
 
-// doubts returns warnings about ref patterns that probably do not match what their author meant, and reports whether the filter can
-// still select any ref. If it can, the filter is not refused, because it worked in Forgeyard before 0.4.0.
+// doubts returns warnings about ref patterns that are probably mistakes. It also reports whether the filter can
+// still select any ref. Such a filter is accepted despite the warnings, because it worked in Forgeyard before 0.4.0.
 func (f Filter) doubts() (doubts []string, selects bool) {
 	judge := func(field string, patterns Patterns) {
 		for i, written := range patterns {
@@ -112,7 +112,7 @@ func (f Filter) doubts() (doubts []string, selects bool) {
 	return doubts, selects
 }
 
-// Warnings returns a warning for each pattern in a valid file that does not select what its author probably means.
+// Warnings returns a warning for each pattern that is valid, but probably does not match what its author intended.
 func (f File) Warnings() (warnings []string) {
 	add := func(place string, filter Filter) {
 		doubts, _ := filter.doubts()

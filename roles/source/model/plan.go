@@ -15,7 +15,7 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Plan is a build's run and releases, as determined by its file and its repository's rights.
+// Plan describes the run and the releases of a build. It is derived from the build file and the repository's permissions.
 type Plan struct {
 	Run         runs.RunSpec     `json:"run"` // the run, without its source tree
 	Confinement runs.Confinement `json:"confinement"`
@@ -25,8 +25,8 @@ type Plan struct {
 	Version     string           `json:"version,omitempty"` // the version of the releases; if "", it is derived from the build's ref
 }
 
-// NewPlan applies a repository's rights to the selected part of a build file. The warnings list what the file requested
-// but was denied. The parameter describe is the output of `git describe` for the commit.
+// NewPlan applies a repository's permissions to the selected part of a build file. The warnings list
+// what the file requested but was denied. `describe` is the output of `git describe` for the commit.
 func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defaultBranch string) (p Plan, warnings []string) {
 	someSecrets, maySecret := rights.SecretsOf(b.Ref, defaultBranch)
 	p = Plan{
@@ -34,18 +34,20 @@ func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defau
 		Confinement: runs.Confinement{Pool: rights.Pool, NoSecrets: !someSecrets},
 		Git:         f.Git, Submodules: rights.Submodules,
 	}
-	// Each ref has its own caches, and starts from a copy of the default branch's. A fork shares neither caches nor groups.
+	// Each ref has its own caches, which start as a copy of the default branch's. A pull request from a
+	// fork shares neither caches nor concurrency groups.
 	c, scope := &p.Confinement, func(ref Ref) string { return "repository:" + b.Repository + " " + string(ref) }
 	c.CacheScope, c.GroupScope = scope(b.Ref), scope("")
 	if main := BranchRef(defaultBranch); b.PullRequest != nil && b.PullRequest.Fork {
 		c.Pool, c.GroupScope = rights.ForkPool, scope(b.Ref)
-		// This fallback scope contains no caches. It is set only because an agent treats a scope without a fallback like the
-		// default branch's, and lets it evict that branch's caches.
+		// Set a fallback scope, although it contains no caches. Without one, the agent would treat this build
+		// as a build of the default branch, and let it evict that branch's caches.
 		c.CacheFallback = scope("")
 	} else if b.Ref != main {
 		c.CacheFallback = scope(main)
 	}
-	// Refs without rights get separate concurrency groups. Otherwise any branch could cancel or block a deployment by naming its group.
+	// Use separate concurrency groups for refs that may neither use secrets nor make releases, except for
+	// the default branch. Otherwise any branch could cancel or block a deploying job by naming its group.
 	mayRelease := slices.ContainsFunc(rights.Releases, func(r ReleaseRight) bool { return r.Refs.Matches(b.Ref, defaultBranch) })
 	if c.GroupScope == scope("") && !someSecrets && !mayRelease && b.Ref != BranchRef(defaultBranch) {
 		c.GroupScope = scope("without rights")

@@ -78,7 +78,7 @@ func (r Ref) Event() Event {
 	return PushEvent
 }
 
-// RefsNamed returns the refs that a person may mean by name, the likeliest first.
+// RefsNamed returns the full Git refs that a short name may stand for, most likely first.
 func RefsNamed(name string) []Ref {
 	if strings.HasPrefix(name, "refs/") {
 		return []Ref{Ref(name)}

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// CheckReleases refuses the entries of one build if two name one project with different files.
+// CheckReleases returns an error if two release entries of one build have the same project but different files.
 func CheckReleases(entries []ReleaseSpec) error {
 	for i, r := range entries {
 		for _, earlier := range entries[:i] {
@@ -22,7 +22,7 @@ func CheckReleases(entries []ReleaseSpec) error {
 	return nil
 }
 
-// maxExamples limits the number of example refs against which a pair of release entries is checked.
+// maxExamples limits how many sample Git refs checkReleasePairs tries when it looks for a conflict between two release entries.
 const maxExamples = 16
 
 // checkReleasePairs checks each pair of release entries for a conflict, using example refs derived from their own

@@ -24,14 +24,14 @@ type Rights struct {
 	// PreferTrusted restricts the jobs that make a release to a trusted agent, if one could run them. It is not set for repositories that were added before
 	// feature version 5.
 	PreferTrusted bool `json:"prefer_trusted,omitempty"`
-	// RequireTrusted makes those jobs wait for a trusted agent even if none could run them.
+	// RequireTrusted makes the jobs that build a release wait for a trusted agent, even if no suitable one exists.
 	RequireTrusted bool `json:"require_trusted,omitempty"`
 }
 
 // SecretRight allows the builds of some refs to use secrets.
 type SecretRight struct {
 	Refs  RefPattern `json:"refs"`
-	Names []string   `json:"names,omitempty"` // empty means every secret
+	Names []string   `json:"names,omitempty"` // the names of the secrets; empty means all
 }
 
 // ReleaseRight lets the builds of some refs create releases of a project, and promote them to a channel.
@@ -41,7 +41,7 @@ type ReleaseRight struct {
 	Channel string     `json:"channel,omitempty"` // if "", the builds may not promote
 }
 
-// DefaultRights are those of a new repository: no ref releases, and only the default branch gets secrets.
+// DefaultRights are the permissions of a new repository. No ref may create releases, and only the default branch gets secrets.
 func DefaultRights() Rights {
 	return Rights{Labels: []string{}, Secrets: []SecretRight{{Refs: DefaultBranch}}, Submodules: []string{}, Releases: []ReleaseRight{}, PreferTrusted: true}
 }
@@ -59,8 +59,8 @@ type RightsRequest struct {
 	RequireTrusted *bool `json:"require_trusted,omitempty"`
 }
 
-// RefPattern selects branches ("branch:release/*"), tags ("tag:v*"), or the default branch. One pattern never matches
-// both kinds, or whoever may push a branch could name it like a protected tag. No pattern matches a pull request or a merge queue.
+// RefPattern selects branches ("branch:release/*"), tags ("tag:v*"), or the default branch. A pattern never matches both branches and tags,
+// because otherwise anyone who may push a branch could name it like a protected tag. No pattern matches a pull request or a merge queue.
 type RefPattern string
 
 // DefaultBranch selects the branch that the forge calls the default.
@@ -68,8 +68,8 @@ const DefaultBranch RefPattern = "default-branch"
 
 var looksLikeTag = regexp.MustCompile(`^([vV][0-9*?\[]|[0-9])`)
 
-// ParseRefPattern reads a pattern as people write it. Without "branch:" or "tag:" it means tags if it begins like a
-// version (v*, v1.*, 2.*), and branches otherwise.
+// ParseRefPattern parses a user's pattern for branches or tags. Without the prefix "branch:" or "tag:",
+// a pattern matches tags if it begins like a version (v*, v1.*, 2.*). Otherwise it matches branches.
 func ParseRefPattern(text string) RefPattern {
 	switch ref := Ref(text); {
 	case RefPattern(text) == DefaultBranch, strings.HasPrefix(text, "branch:"), strings.HasPrefix(text, "tag:"):
@@ -95,7 +95,7 @@ func (p RefPattern) Matches(ref Ref, defaultBranch string) bool {
 	return p == DefaultBranch && defaultBranch != "" && ref.Branch() == defaultBranch
 }
 
-// matches reports whether a name exists and fits a glob pattern, in which only ** crosses a slash.
+// matches reports whether name is not empty and matches a glob pattern. Only ** matches across a slash.
 func matches(pattern, name string) bool {
 	return name != "" && doublestar.MatchUnvalidated(pattern, name)
 }
@@ -140,7 +140,7 @@ func CheckRepositoryName(name string) error {
 	return nil
 }
 
-// maxRights bounds each list of rights.
+// maxRights is the maximum length of each list in a RightsRequest.
 const maxRights = 64
 
 // Check returns an error if the request is invalid.

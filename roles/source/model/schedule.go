@@ -18,8 +18,8 @@ type Schedule struct {
 	NextAt *time.Time `json:"next_at,omitempty" ron:"-"` // set only in responses
 }
 
-// Next returns the first due time after t. A time that is skipped when daylight saving starts is due right after the
-// change. A time that is repeated when it ends is due once, unless the schedule runs every hour.
+// Next returns the first due time after t. If the start of daylight saving time skips a scheduled time, it is due right after
+// the change. If the end of daylight saving time repeats one, it is due only once, unless the schedule runs every hour.
 func (s Schedule) Next(t time.Time) (time.Time, error) {
 	return crontab.Schedule{Cron: s.Cron, Zone: s.Zone}.Next(t)
 }

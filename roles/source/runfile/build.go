@@ -26,8 +26,8 @@ type buildFields struct {
 	only map[int]ron.Value // each job's `only` field, by the job's index
 }
 
-// takeBuildFields removes and returns the build fields. loosen must already have turned the document's jobs into a
-// list.
+// takeBuildFields removes the fields that only builds use (on, release, git and only) from run, and
+// returns them. Call loosen first, which turns the jobs into a list.
 func takeBuildFields(run *ron.Value) buildFields {
 	b := buildFields{top: *run, only: map[int]ron.Value{}}
 	b.top.Fields = take(run, "on", "release", "git")
@@ -55,7 +55,7 @@ func take(v *ron.Value, names ...string) (taken []ron.Field) {
 	return taken
 }
 
-// decode fills f.Build from the fields and the valid f.Spec.
+// decode fills in f.Build from the fields in b and from f.Spec, which must already be valid.
 func (b buildFields) decode(path string, f *File, made matrices) error {
 	loosenBuild("", &b.top)
 	f.Build = model.File{Run: f.Spec, Only: map[string]model.Filter{}}

@@ -117,7 +117,7 @@ func (e *expander) expand(job ron.Value, name string, matrix ron.Value) (jobs []
 	return jobs, nil
 }
 
-// The placeholders of GitHub Actions and of Buildkite.
+// placeholder matches a matrix placeholder in the syntax of GitHub Actions or Buildkite.
 var placeholder = regexp.MustCompile(`\$?\{\{\s*matrix\.([\w-]+)\s*\}\}`)
 
 // substitute returns a copy of v in which the placeholders are replaced by the combination's values. A key that only other combinations have is replaced by "".
@@ -209,8 +209,8 @@ func combinationsOf(matrix ron.Value) ([]combination, error) {
 	return all, nil
 }
 
-// extend adds the settings of an `include` entry to each combination whose original values it does not contradict. It
-// reports whether there was such a combination.
+// extend adds the settings of a matrix's `include` entry to each compatible combination, and reports
+// whether there was one. A combination is compatible if the entry contradicts none of its original values.
 func extend(combinations []combination, entry []setting) (extended bool) {
 	for i := range combinations {
 		c := &combinations[i]
@@ -229,7 +229,7 @@ func extend(combinations []combination, entry []setting) (extended bool) {
 	return extended
 }
 
-// maxSettings bounds the keys of a matrix and of one of its entries.
+// maxSettings is the maximum number of keys in a job matrix, and in each of its entries.
 const maxSettings = 32
 
 func product(axes ron.Value) ([]combination, error) {
@@ -262,7 +262,7 @@ func product(axes ron.Value) ([]combination, error) {
 	return all, nil
 }
 
-// entriesOf reads include or exclude, if it is given.
+// entriesOf reads a matrix's `include` or `exclude` list, if present.
 func entriesOf(given []ron.Field) (entries [][]setting, err error) {
 	for _, f := range given {
 		items := f.Value.Items
@@ -335,7 +335,7 @@ func (m matrices) resolve(jobs []runner.JobSpec) (notes []string) {
 	return notes
 }
 
-// members replaces the names of matrices by those of their jobs.
+// members replaces the name of each matrix job with the names of its expanded jobs.
 func (m matrices) members(names []string) (all []string) {
 	for _, name := range names {
 		if members, isMatrix := m[name]; isMatrix {
@@ -347,7 +347,7 @@ func (m matrices) members(names []string) (all []string) {
 	return all
 }
 
-// sharedPath returns a path at which two of the jobs leave an output; "" if there is none.
+// sharedPath returns an output path that two of the jobs have in common, or "" if there is none.
 func sharedPath(jobs []string, outputs map[string][]runner.Output) string {
 	owner := map[string]string{}
 	for _, job := range jobs {

@@ -20,10 +20,10 @@ import (
 // MaxSize bounds a run file, in bytes.
 const MaxSize = ron.MaxSize
 
-// File is a valid run, and notes for its author.
+// File is a parsed and validated run file, with notes for its author.
 type File struct {
 	Spec  runner.RunSpec
-	Build model.File // the run with the fields that only builds use
+	Build model.File // the same run, plus the fields that only builds use
 	Notes []string
 }
 

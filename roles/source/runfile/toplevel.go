@@ -38,8 +38,7 @@ func shareEnv(run *ron.Value) error {
 	return nil
 }
 
-// checkTopLevel rejects an unknown top-level field. Its message lists all valid fields, whereas the decoder knows only
-// those of a run.
+// checkTopLevel rejects an unknown top-level field. Its message lists all valid fields. The decoder's message would list only the fields of a run.
 func checkTopLevel(run ron.Value) error {
 	known := []string{"name", "on", "env", "jobs", "release", "git", "concurrency", "queue", "source"}
 	for _, f := range run.Fields {

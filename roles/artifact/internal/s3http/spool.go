@@ -26,7 +26,7 @@ type onDisk struct{ *os.File }
 
 func (f onDisk) Close() error { return errors.Join(f.File.Close(), os.Remove(f.Name())) }
 
-// Hold reads an upload to its end and buffers it. It returns any error from the reader, or from writing to the temporary directory spool.
+// Hold reads a whole upload and buffers it. It returns any error from reading it, or from writing it to the spool directory.
 func Hold(upload io.Reader, spool string) (Held, error) {
 	var start bytes.Buffer
 	if _, err := io.CopyN(&start, upload, SpoolAbove); errors.Is(err, io.EOF) {

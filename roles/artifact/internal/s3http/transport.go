@@ -148,7 +148,7 @@ type ServerClock struct{ date atomic.Pointer[time.Time] }
 
 type serverClockKey struct{}
 
-// WithServerClock returns a context whose requests set the returned clock.
+// WithServerClock returns a derived context and a ServerClock. Requests that use the context record the server's time in that clock.
 func WithServerClock(ctx context.Context) (context.Context, *ServerClock) {
 	clock := &ServerClock{}
 	return context.WithValue(ctx, serverClockKey{}, clock), clock
@@ -163,7 +163,7 @@ func (c *ServerClock) read(resp *http.Response) {
 // ErrNoDate means that no answer has had a Date header.
 var ErrNoDate = errors.New("the artifact store's answers have no Date header, so the age of its files is unknown")
 
-// Now returns the server's time of the last answer, or ErrNoDate.
+// Now returns the server's time from the Date header of the last response, or ErrNoDate.
 func (c *ServerClock) Now() (time.Time, error) {
 	if date := c.date.Load(); date != nil {
 		return *date, nil

@@ -27,7 +27,7 @@ func uploadSlowly(t *testing.T, readAtMost int) (*http.Response, error) {
 				return
 			}
 			if read == size {
-				// Discard the rest of the request. The header was counted as part of the body, so that many bytes remain.
+				// Discard the rest of the request. The byte count above includes the HTTP header, so the end of the body is still unread.
 				go func() { _, _ = io.Copy(io.Discard, server) }()
 				<-time.After(time.Second)
 				_, _ = io.WriteString(server, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")

@@ -17,7 +17,7 @@ import (
 // ErrUnlisted means that a listing lacks an object that exists.
 var ErrUnlisted = errors.New("the bucket does not list an object that was just written")
 
-// Try creates the object, makes each kind of request on it, and removes it.
+// Try checks that the bucket works. It creates o, makes each kind of S3 request on it, and removes it.
 func (o Object) Try(ctx context.Context) error {
 	create := func(opts minio.PutObjectOptions) error {
 		_, err := o.Client.Client.PutObject(ctx, o.Bucket, o.Key, strings.NewReader(o.Key), int64(len(o.Key)), opts)

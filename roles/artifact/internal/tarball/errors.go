@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// The reasons to refuse an archive; the message names the entry.
+// These errors are the reasons to refuse an archive. Their messages name the offending entry.
 var (
 	// ErrEscape (FY-TAR-001) means that a path is absolute, leaves the tree with "..", or passes through a link.
 	ErrEscape = &access.Fault{
@@ -31,7 +31,7 @@ var (
 	ErrLimit = &access.Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-TAR-006", Message: "the archive is larger than allowed"}
 	// ErrArchive (FY-TAR-007) means that the input is not an archive, or is damaged.
 	ErrArchive = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-007", Message: "the archive cannot be read"}
-	// ErrDestination (FY-TAR-008) means that the directory to unpack into holds something already.
+	// ErrDestination (FY-TAR-008) means that the destination directory is not empty.
 	ErrDestination = &access.Fault{Status: http.StatusConflict, Code: "FY-TAR-008", Message: "the directory to unpack into is not empty"}
 )
 

@@ -46,7 +46,7 @@ func (l Limits) raw() int64 {
 	return l.Bytes + int64(l.Entries)*perEntry + 1<<20
 }
 
-// maxName is what file systems allow for one component of a path, in bytes.
+// maxName is the file systems' limit on the length of one path component, in bytes.
 const maxName = 255
 
 // kind is the type of an archive's entry.
@@ -186,7 +186,7 @@ func Inside(at, target string) bool {
 	if target == "" || strings.HasPrefix(target, "/") || strings.ContainsRune(target, 0) {
 		return false
 	}
-	room := strings.Count(at, "/") // the number of directories above the link, and so of the ".." that it may use
+	room := strings.Count(at, "/") // the depth of the link's directory, which limits how many ".." its target may use
 	descending := false
 	for part := range strings.SplitSeq(target, "/") {
 		switch part {

@@ -29,7 +29,7 @@ type Packed struct {
 
 // PackOptions select what PackTree packs. The zero value packs as Pack does.
 type PackOptions struct {
-	Paths  []string // below the root; none means all of it
+	Paths  []string // the paths to pack, relative to the root; if empty, the whole tree is packed
 	Limits Limits
 	Modes  bool // keep permission bits, except write permission for group and others
 	Times  bool // keep the modification times of files, so that make(1) can tell what is out of date

@@ -84,7 +84,7 @@ func decompress(r io.Reader) (*zstd.Decoder, error) {
 	return z, nil
 }
 
-// prepare makes dest, or checks that it is empty.
+// prepare creates the directory dest. If dest already exists, it must be empty.
 func prepare(dest string) (made bool, err error) {
 	err = os.Mkdir(dest, 0o755)
 	if err == nil || !errors.Is(err, fs.ErrExist) {
@@ -221,7 +221,7 @@ func (u *unpacker) leave() {
 	}
 }
 
-// writeError marks a failure of the file system that is unpacked into.
+// writeError marks an error from the destination file system during unpacking.
 type writeError struct{ err error }
 
 func (e *writeError) Error() string { return e.err.Error() }

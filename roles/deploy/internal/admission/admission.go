@@ -72,7 +72,7 @@ func (m Modules) pinned(ctx context.Context, prefix string, f func(context.Conte
 	return store.ErrNotAdmitted
 }
 
-// Call runs any live module.
+// Call runs the named policy module of the live revision.
 func (m Modules) Call(ctx context.Context, module string, input []byte) (output []byte, err error) {
 	err = m.pinned(ctx, module, func(ctx context.Context, g *participant.Generation) (err error) {
 		output, err = g.Call(ctx, module, input)
@@ -180,8 +180,8 @@ func (m Modules) AdmitRun(ctx context.Context, spec runner.RunSpec, store func(a
 	})
 }
 
-// AdmitPromotion asks the admission modules, and returns the revision that admitted the promotion. It first rereads the live
-// revision from PostgreSQL, because its caller does not retry if the revision turns out to be stale.
+// AdmitPromotion asks the admission policy modules whether p is allowed, and returns the revision of those modules. It
+// first rereads the live revision from PostgreSQL, because the caller does not retry if the revision turns out to be stale.
 func (m Modules) AdmitPromotion(ctx context.Context, p guest.Promotion) (revision string, err error) {
 	m.Node.Refresh(ctx)
 	err = m.pinned(ctx, bundle.AdmissionPrefix, func(ctx context.Context, g *participant.Generation) error {

@@ -40,7 +40,7 @@ var (
 	signatureParameter = access.Header("X-Hub-Signature-256", "The HMAC of the body, instead of a token.")
 )
 
-// Route is the hook route.
+// Route returns the API route POST /v1/hooks/{name}.
 func (h Hooks) Route() access.Route {
 	h.large = make(chan struct{}, maxLargeBodies)
 	return access.Route{

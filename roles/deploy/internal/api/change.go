@@ -170,8 +170,8 @@ func (a *API) promote(w http.ResponseWriter, r *http.Request, request record.Req
 	switch {
 	case err != nil:
 		return d, err
-	// A repeated request must match the first one. For a rollback, do not compare the revisions, because the revision to roll back to changes once the first
-	// request has gone live.
+	// A request that reuses an idempotency key must match the original request. For a rollback, do not
+	// compare the revisions: the rollback's target changes once the original request has gone live.
 	case t.Rollback != request.Rollback || t.Forced != request.Forced || !t.Rollback && t.Identity != request.Identity:
 		return d, errKeyReused
 	case created:

@@ -26,7 +26,7 @@ func appendCanonical(out []byte, value any) []byte {
 	switch v := value.(type) {
 	case map[string]any:
 		out = append(out, '{')
-		// Keys are ASCII, where byte order equals the RFC's UTF-16 order.
+		// The keys are ASCII, so sorting by bytes gives the UTF-16 order that canonical JSON requires.
 		for i, key := range slices.Sorted(maps.Keys(v)) {
 			if i > 0 {
 				out = append(out, ',')
@@ -49,7 +49,7 @@ func appendCanonical(out []byte, value any) []byte {
 	return fmt.Append(out, value)
 }
 
-// appendString escapes only what the RFC escapes. encoding/json also escapes U+2028 and U+2029.
+// appendString appends s with only the escapes that canonical JSON allows. encoding/json cannot be used, because it also escapes U+2028 and U+2029.
 func appendString(out []byte, s string) []byte {
 	const special, letters = "\"\\\b\f\n\r\t", `"\bfnrt`
 	out = append(out, '"')

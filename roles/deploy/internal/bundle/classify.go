@@ -12,7 +12,7 @@ import (
 // Class is the deployment strategy that a new bundle needs.
 type Class string
 
-// The classes.
+// These are the values of Class.
 const (
 	Direct     Class = "direct_candidate" // running daemons can load the bundle without a restart
 	Structural Class = "structural"       // the bundle can only be deployed by replacing the daemons

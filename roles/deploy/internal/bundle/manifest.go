@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// Limits of a bundle. Sizes are in bytes.
+// These constants are the limits of a bundle. Sizes are in bytes.
 const (
 	MaxArtifact = 32 << 20
 	MaxModule   = 8 << 20

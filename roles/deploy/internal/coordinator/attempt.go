@@ -172,8 +172,8 @@ func (a *attempt) decide(ctx context.Context) error {
 	case store.Classify(err) == store.NotApplied:
 		return a.rollback(ctx, failure{model.CodeDecision, err.Error()})
 	case err != nil:
-		// The commit may have succeeded, so nothing may be rolled back. The store has already revoked this coordinator's guard. The next coordinator locks
-		// this one out of the database, and then reads the definite outcome.
+		// The transaction may have committed, so do not roll anything back. This coordinator's guard is already
+		// revoked. The next coordinator will fence it off, and then read the actual outcome from the database.
 		return err
 	case standing.State != model.Live:
 		return a.rollback(ctx, *cmp.Or(interrupted(standing), &failure{model.CodeDecision, "PostgreSQL did not accept the decision"}))
@@ -242,8 +242,8 @@ func verdict(rollbacks []answer) record.Verdict {
 	return v
 }
 
-// recover closes a deployment that an earlier coordinator left open. It finalizes the deployment if it
-// has gone live, and otherwise rolls it back. It never continues the phases.
+// recover finishes a deployment that an earlier coordinator left incomplete. It finalizes the
+// deployment if it went live, and otherwise rolls it back. It never resumes the remaining phases.
 func (a *attempt) recover(ctx context.Context) error {
 	if a.target.State == model.Live {
 		return a.finalize(ctx)

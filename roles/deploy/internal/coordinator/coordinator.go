@@ -144,7 +144,7 @@ func RollingInFlight(t model.Target) string {
 	return "rolling deployment " + t.ID + " is in flight; wait for it, or run: forgeyard deploy abort"
 }
 
-// scope returns the holder of the cluster-wide lock DeploymentGlobalSwitch. Use it only when no deployment is open.
+// scope returns a handle for the cluster-wide lock DeploymentGlobalSwitch. Use it only when no deployment is in progress.
 func (c *Coordinator) scope() scope.Holder {
 	return scope.Holder{Scope: fsm.DeploymentGlobalSwitch, Operations: c.cfg.Scopes, View: c.cfg.Fleet.View, Timeout: c.cfg.Fleet.Timeout}
 }

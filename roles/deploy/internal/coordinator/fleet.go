@@ -21,7 +21,7 @@ import (
 // ErrNoParticipant is returned by Call for a daemon that does not serve transport.FamilyDeploy.
 var ErrNoParticipant = errors.New("it has no deployment participant: it is still starting, or its build is too old")
 
-// Fleet calls the participants. Any daemon may use it to inspect them.
+// Fleet sends deployment calls to the cluster's nodes. Any daemon may use it to inspect them.
 type Fleet struct {
 	Call         func(context.Context, fsm.NodeID, participant.Method, participant.Request) (participant.Reply, error)
 	View         func() cluster.View
@@ -189,7 +189,7 @@ func (f Fleet) Preconditions(nodes []model.NodeStatus, live bundle.Digest, candi
 	return p.list()
 }
 
-// settling reports whether a node is about to become ready by itself.
+// settling reports whether any node is not ready yet, but is expected to become ready without intervention.
 func settling(nodes []model.NodeStatus) bool {
 	return slices.ContainsFunc(nodes, func(n model.NodeStatus) bool {
 		r := n.Report

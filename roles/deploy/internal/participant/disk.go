@@ -144,8 +144,8 @@ func (n *Node) writeFence() error {
 	return writeDurably(n.fencePath(), text)
 }
 
-// readFence reads the deployment state that the previous process left on disk, and reports whether that process ran modules or was in a deployment. If so,
-// or if the file is unreadable, this process must not assume that no modules are live.
+// readFence reads the deployment state that the previous daemon process left on disk. It returns true if that process ran policy
+// modules or was in a deployment, or if the file is unreadable. The caller must then assume that policy modules may be live.
 func (n *Node) readFence() (deployed bool) {
 	text, err := os.ReadFile(n.fencePath())
 	if errors.Is(err, fs.ErrNotExist) {

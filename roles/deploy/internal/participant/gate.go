@@ -90,8 +90,8 @@ func (n *Node) unready() string {
 	return ""
 }
 
-// Serving returns the loaded modules that were last known to be live here, and never
-// those of a deployment in progress. The caller must release them.
+// Serving returns the policy modules that this node last knew to be live. It never returns those of a
+// deployment in progress. The caller must release its reference to the result.
 func (n *Node) Serving() *Generation {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -105,8 +105,8 @@ func (n *Node) serving() *Generation {
 	return n.current
 }
 
-// Acquire returns the live modules for a request. The prefix selects, by name, the modules that the request needs. The caller must release them. During a
-// deployment, Acquire waits and then returns whichever revision is live.
+// Acquire returns the live policy modules for a request that needs those whose names begin with prefix. During a
+// deployment it waits, and then returns whichever revision is live. The caller must release the returned Generation.
 func (n *Node) Acquire(ctx context.Context, prefix string) (g *Generation, held bool, err error) {
 	n.refreshUntilIncluded(ctx)
 	var limit <-chan time.Time
@@ -131,8 +131,8 @@ func (n *Node) Acquire(ctx context.Context, prefix string) (g *Generation, held 
 	}
 }
 
-// refreshUntilIncluded rereads the live revision for each request while this node is still joining. Deployments do
-// not include such a node, so it would otherwise keep answering with the old modules.
+// refreshUntilIncluded reloads the live policy modules on each request while this node is still joining
+// the cluster. Deployments skip a joining node, so it would otherwise keep using the old modules.
 func (n *Node) refreshUntilIncluded(ctx context.Context) {
 	if n.included.Load() {
 		return
@@ -145,8 +145,7 @@ func (n *Node) refreshUntilIncluded(ctx context.Context) {
 	}
 }
 
-// mayHaveModule reports whether any revision that may turn out to be live has a module with the prefix. The caller must hold
-// mu.
+// mayHaveModule reports whether a module with the given prefix exists in any revision that could be live. The caller must hold mu.
 func (n *Node) mayHaveModule(prefix string) bool {
 	names := slices.Concat(n.live.Modules, n.serving().Manifest.Names())
 	for _, t := range n.open {

@@ -55,7 +55,7 @@ func replace(field **Generation, g *Generation) {
 	old.Release()
 }
 
-// staging is one load of a bundle. Its result is set, under the node's lock, before done is closed.
+// staging tracks one attempt to load a bundle. The fields generation and err are set under the node's lock, before the channel done is closed.
 type staging struct {
 	identity   bundle.Identity
 	done       chan struct{}
@@ -110,8 +110,8 @@ func (n *Node) stage(ctx context.Context, want bundle.Identity) (*Generation, er
 	}
 }
 
-// loaded returns a revision if it is already compiled. It ignores the current modules if a
-// rollback to them could not be verified. The caller must hold mu.
+// loaded returns the compiled modules of a revision, or nil if the node does not have them in memory.
+// It ignores the current modules if a rollback to them could not be verified. The caller must hold mu.
 func (n *Node) loaded(revision bundle.Digest) *Generation {
 	held := []*Generation{n.current, n.predecessor}
 	for _, s := range n.staged {

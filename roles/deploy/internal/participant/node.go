@@ -51,7 +51,7 @@ type Config struct {
 	Now     func() time.Time
 }
 
-// Node is the participant's state. It outlives the actors, so a restart of one loses no rollback data.
+// Node is this daemon's state as a participant in deployments. It outlives the actors, so restarting an actor loses no rollback data.
 type Node struct {
 	cfg     Config
 	mailbox chan func()
@@ -62,11 +62,12 @@ type Node struct {
 	work   tasks.Children
 
 	downloads atomic.Int64 // bundles written to the cache
-	included  atomic.Bool  // set once the node has read the live revision as a member, after which every deployment includes it
+	// included is set once the node has read the live revision while it was a cluster member. From then on, every deployment includes this node.
+	included atomic.Bool
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced on every change that requests may wait for
-	version uint64        // counts those changes; the result of a database read is discarded if the count changed during the read
+	version uint64        // incremented whenever n.changed is closed; a database read is discarded if this changed during the read
 
 	current     *Generation
 	predecessor *Generation

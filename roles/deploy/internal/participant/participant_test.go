@@ -82,7 +82,7 @@ func (r *rig) call(m Method, request Request) error {
 	return err
 }
 
-// prepared stages and prepares a deployment, and then makes the given calls.
+// prepared calls Stage and Prepare for a deployment, and then the given methods.
 func (r *rig) prepared(deployment string, then ...Method) Request {
 	request := r.request(deployment)
 	require.NoError(r.t, r.call(Stage, request))

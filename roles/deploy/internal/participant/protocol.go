@@ -24,7 +24,7 @@ const (
 	Rollback Method = "rollback"
 )
 
-// Methods lists every call.
+// Methods lists all methods of the deployment protocol.
 func Methods() []Method {
 	return []Method{Inspect, Stage, Prepare, Apply, Verify, Commit, Finalize, Rollback}
 }
@@ -46,8 +46,8 @@ type Request struct {
 	Generation fsm.Generation
 	Epoch      fsm.Epoch
 	Binding    Binding
-	// Token is what Prepare returned. Rollback and Finalize work without it, because a coordinator has no token if it has taken over from another one, or
-	// has lost the reply to Prepare.
+	// Token is the token that Prepare returned. It is optional for Rollback and Finalize, because the
+	// coordinator may have lost the reply to Prepare, or taken over from another coordinator.
 	Token []byte
 }
 

@@ -116,7 +116,8 @@ func (n *Node) expired(t *transaction) bool { return n.cfg.Now().Sub(t.began) >=
 
 func (n *Node) setState(t *transaction, s model.TransactionState) { n.update(func() { t.state = s }) }
 
-// prepare makes the node unready, and keeps the previous modules loaded for a rollback. A repeated call replaces the token.
+// prepare marks the node as not ready, and keeps the previous modules loaded for a rollback. It
+// returns a random token for the deployment. Calling it again replaces that token.
 func (n *Node) prepare(b Binding) (token []byte, err error) {
 	token = make([]byte, 32)
 	_, _ = rand.Read(token) // rand.Read never fails.
@@ -169,7 +170,7 @@ func (n *Node) begin(b Binding) (*transaction, error) {
 	return t, nil
 }
 
-// appliedTransaction returns the applied transaction, of which there is at most one. The caller must hold mu.
+// appliedTransaction returns the open deployment transaction that this node has applied, or nil. There is at most one. The caller must hold mu.
 func (n *Node) appliedTransaction() *transaction {
 	for _, t := range n.open {
 		if t.applied() {
@@ -290,9 +291,9 @@ func (n *Node) outcomeOf(deployment string) (model.NodeOutcome, bool) {
 
 var errUndecided = errors.New("a deployment is still in progress on this node")
 
-// resolve finishes this node's part in each deployment that has a final state in PostgreSQL, is missing there, or expired before its commit. The parameter
-// "states" holds the deployments' states in PostgreSQL, and readIn is the cluster's recovery generation before they were read. Both are zero if PostgreSQL
-// is unavailable.
+// resolve finalizes or rolls back this node's part of each deployment that is over. A deployment is over if it has a final
+// state in PostgreSQL, was lost in a database recovery, or expired before its commit. The map holds the deployments' states
+// from PostgreSQL, and readIn is the cluster's generation before they were read. Both are zero if PostgreSQL is unavailable.
 func (n *Node) resolve(ctx context.Context, states map[string]model.State, readIn fsm.Generation) {
 	for _, t := range n.transactions() {
 		state, known := states[t.binding.Deployment]

@@ -26,7 +26,7 @@ type Work struct {
 	Images  []model.Target // the daemon binaries that are waiting to be deployed, oldest first
 }
 
-// Scan finds the coordinator's work.
+// Scan returns the deployment requests that are in progress or ready to start.
 func (db DB) Scan(ctx context.Context, g cluster.RoleGuard) (w Work, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(targetsSQL + `WHERE t.kind IN ('modules', 'image') AND t.id IN (
@@ -51,8 +51,8 @@ func (db DB) Scan(ctx context.Context, g cluster.RoleGuard) (w Work, err error) 
 	return w, err
 }
 
-// supersedeSQL marks a waiting target (a request to deploy a bundle) as superseded if a newer one exists. That includes a request whose insert committed
-// only after the newer one's deployment had started.
+// supersedeSQL marks each waiting deployment request as superseded if a newer request exists. This
+// also catches an older request that was committed only after the newer deployment had started.
 const supersedeSQL = `
 UPDATE forge.deploy_targets SET state = 'superseded', cause = 'a newer target was promoted'
  WHERE state = 'built' AND kind = 'modules'
@@ -76,8 +76,8 @@ SELECT $2, id, $3, $4, $5, 'prepare', CASE WHEN $7 THEN '[]' ELSE jsonb_build_ar
 
 const concludeSQL = `SELECT forge.deploy_conclude($1, $2, $3, $4, $5, $6, $7)`
 
-// Claim starts the deployment of a request (a target). It sets the request's state to deploying and stores the deployment, provided that the request is
-// still the newest and still waiting. A forced request goes live, with its receipt, in the same transaction.
+// Claim starts deploying a deployment request (a target), if it is still the newest one and still waiting. It sets the request's
+// state to deploying, and stores the deployment. A forced request also goes live and gets its receipt in the same transaction.
 func (db DB) Claim(ctx context.Context, g cluster.RoleGuard, t model.Target, d model.Deployment, tokenTTL time.Duration) (claimed bool, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(supersedeSQL)
@@ -122,8 +122,8 @@ type Verdict struct {
 	RollbackVerified bool
 }
 
-// Conclude writes a deployment's outcome and receipt, and returns the resulting status. That status differs from the outcome in v if a node has marked the
-// deployment as timed out, or if an abort was requested before it could go live.
+// Conclude writes a deployment's outcome and receipt, and returns the resulting status. The status can differ from
+// v.Outcome in two cases: a node marked the deployment as timed out, or someone aborted it before it went live.
 func (db DB) Conclude(ctx context.Context, g cluster.RoleGuard, deployment string, v Verdict) (s Standing, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(concludeSQL, deployment, v.Outcome, v.Code, store.Text(v.Cause, maxCause), v.Nodes, v.Canary, v.RollbackVerified)

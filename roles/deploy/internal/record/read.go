@@ -65,8 +65,8 @@ func (db DB) Pending(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state IN ('built', 'deploying', 'rolling') ORDER BY t.state = 'built', t.seq DESC LIMIT 1`))
 }
 
-// Predecessor returns the deployment request to which a rollback would return. That is the most recent one that went live before the given one and has a
-// different revision. It returns nil if there is none.
+// Predecessor returns the deployment request that a rollback of the given one would restore, or nil.
+// That is the latest earlier request that went live with a different revision.
 func (db DB) Predecessor(ctx context.Context, live model.Target) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE `+isLiveSQL+` AND t.seq < $1 AND t.revision <> $2 ORDER BY t.seq DESC LIMIT 1`, live.Seq, live.Revision))
 }

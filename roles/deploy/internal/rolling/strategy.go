@@ -49,7 +49,7 @@ type Config struct {
 	StepTimeout time.Duration
 
 	Changed func()
-	Stored  func(context.Context, model.Phase) // called with a step's action after it was committed
+	Stored  func(context.Context, model.Phase) // Stored is called after a step has been committed, with the step's action.
 	Ended   func(model.State)
 	Logger  *slog.Logger
 	Now     func() time.Time

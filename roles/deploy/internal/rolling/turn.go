@@ -30,7 +30,8 @@ import (
 )
 
 const (
-	// providerTries is how often a provider may fail in one step. A restore is retried until its timeout instead.
+	// providerTries is how many provider failures one step tolerates. It does not apply to restoring a
+	// node's previous binary, which is retried until it times out.
 	providerTries = 3
 	observeEvery  = time.Second
 	// inspectTimeout is short because a call to a process that has just stopped gets no answer.
@@ -40,7 +41,7 @@ const (
 var errNoProvider = errors.New(
 	"no rolling provider is configured; upgrade a fleet of forgeyard init with forgeyard fleet upgrade, or set deploy.provider on every daemon")
 
-// providerError is a failed call of the provider. Every other error of a step is a reason to wait.
+// providerError wraps an error from a call to the provider. After any other error, the rolling deployment waits and retries the step.
 type providerError struct{ error }
 
 // stoppedError says that the new process has exited, so that waiting is pointless.
@@ -264,8 +265,8 @@ func (t turn) replace(ctx context.Context) error {
 	return wrapProviderError(t.cfg.Provider.Replace(ctx, request))
 }
 
-// restore restarts the node on its previous binary, once the cluster can lose the node without losing its
-// quorum. It need not wait if the node is stopped or still runs that binary.
+// restore restarts the node on its previous binary. It returns an error if stopping the node would
+// break the quorum, unless the node is already stopped or still runs that binary.
 func (t turn) restore(ctx context.Context) error {
 	request := t.request(t.step.Previous)
 	if unsafe := t.canStop(ctx, t.step.Node); unsafe != nil {

@@ -15,7 +15,7 @@ import (
 // waitError is a reason to wait that does not count against the step's timeout.
 type waitError struct{ error }
 
-// knownAction reports whether this build knows a step's action. A newer build may have stored an unknown one.
+// knownAction reports whether this binary knows a step's action. A newer Forgeyard version may have stored an unknown one.
 func knownAction(a model.Action) bool {
 	return slices.Contains([]model.Action{
 		model.Stage, model.Drain, model.Replace, model.Verify, model.Restore, model.VerifyRestore, model.Undrain, model.Done,
@@ -31,7 +31,7 @@ func errNoSpareVoter(s model.RollingStep, unsafe error) error {
 	return waitError{fmt.Errorf("%s will be restored once it can be stopped without losing the quorum: %w", s.Name, unsafe)}
 }
 
-// maintenance returns a waitError while no node may be drained or replaced.
+// maintenance returns a waitError if cluster maintenance forbids draining or replacing nodes.
 func (l *Strategy) maintenance() error {
 	if m := l.cfg.Fleet.View().Maintenance; access.Deployment.BlockedBy(m) {
 		return waitError{fmt.Errorf("the cluster is in maintenance: %s; the deployment continues when that ends", m)}

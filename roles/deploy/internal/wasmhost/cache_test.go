@@ -26,7 +26,8 @@ func requireAnswer(t *testing.T, g loader.Generation, want string) {
 	require.Equal(t, want, string(out))
 }
 
-// restart loads a module on a new host, requires its answer, and returns the host's log.
+// restart loads a module into a new wasmhost.Host that uses the cache in dir. It asserts that the
+// module gives the expected answer, and returns what was logged.
 func restart(t *testing.T, dir, answer string) string {
 	t.Helper()
 	var log bytes.Buffer
@@ -37,7 +38,7 @@ func restart(t *testing.T, dir, answer string) string {
 	return log.String()
 }
 
-// cached returns the files of a module's entry.
+// cached returns the paths of a module's compiled code and of its digest file in the cache.
 func cached(t *testing.T, dir, answer string) (code, digest string) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, fmt.Sprintf("%x-*", sha256.Sum256(deploytest.Answering(answer))), "code", "*", "*"))

@@ -14,7 +14,7 @@ import (
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 )
 
-// The exports of a module.
+// These are the names that a policy module exports.
 const (
 	exportAlloc      = "forgeyard_alloc" // takes a size, and returns the address of a buffer for the input
 	exportCall       = "forgeyard_call"  // takes the input's address and size, and returns the answer's address<<32 | size
@@ -70,7 +70,7 @@ func signature(f api.FunctionDefinition) string {
 	return names(f.ParamTypes()) + " -> " + names(f.ResultTypes())
 }
 
-// The sections that checkSizes looks into.
+// These are the WebAssembly sections that checkSizes inspects.
 const (
 	sectionTable = 4
 	sectionCode  = 10

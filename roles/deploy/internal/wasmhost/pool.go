@@ -14,7 +14,7 @@ const (
 	compileDeadline = 5 * time.Minute
 	// startDeadline is the minimum timeout for initializing an instance.
 	startDeadline = 2 * time.Second
-	// spareIdle is how long an idle worker process is kept if another one is enough to serve the calls.
+	// spareIdle is how long a surplus worker process may stay idle before it is stopped.
 	spareIdle = time.Minute
 )
 

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// startSelf starts this program at a low priority. /proc/self/exe is this build even after an upgrade has replaced its file.
+// startSelf starts a copy of this program at a low priority. /proc/self/exe refers to the running binary even after an upgrade has replaced its file.
 func startSelf(cmd *exec.Cmd) error {
 	cmd.Path = "/proc/self/exe"
 	// Kill the worker when the daemon dies, because it cannot notice a closed pipe during a call.

@@ -80,8 +80,8 @@ func (p *program) start(ctx context.Context) error {
 
 func (p *program) call(ctx context.Context, input []byte) ([]byte, error) {
 	output, err := p.exchange(ctx, input)
-	// Discard the instance after a trap, which leaves its memory in an unknown state. WebAssembly memory never shrinks, so also discard an instance that has
-	// used up a quarter of its room to grow. Otherwise a later call could run out of memory.
+	// Discard the instance after a trap, which leaves its memory in an unknown state. Also discard it once it has used
+	// a quarter of its memory headroom. WebAssembly memory never shrinks, so a later call could otherwise run out.
 	if err != nil || p.instance.IsClosed() || int64(p.instance.Memory().Size())-p.startSize > (p.limit-p.startSize)/4 {
 		_ = p.instance.Close(ctx) // This cannot fail, because the instance has no open files.
 		p.instance, p.alloc, p.handle = nil, nil, nil

@@ -40,7 +40,7 @@ const (
 type request struct {
 	Op         operation
 	Key        moduleKey
-	Data       []byte     // the code, or the input
+	Data       []byte     // the WebAssembly code to compile, or the input of a call
 	CacheEntry cacheEntry // set only for opCompile
 	Unload     []moduleKey
 }

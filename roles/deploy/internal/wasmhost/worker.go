@@ -19,8 +19,8 @@ const (
 	niceness = 5
 	// cancelGrace lets a short call finish after it was cancelled, which is cheaper than starting a new worker.
 	cancelGrace = 100 * time.Millisecond
-	// A worker that is starved of CPU is killed after stallFactor times the deadline, plus stallMargin. With the default
-	// deadline and the largest payload, that is just below the minute in which the API must answer.
+	// A worker that is starved of CPU is killed after stallFactor*deadline + stallMargin. With the default
+	// deadline and the largest payload, that is just under the API's one-minute timeout.
 	stallFactor = 7
 	stallMargin = 5 * time.Second
 )
@@ -133,7 +133,7 @@ func (p *pipes) grant(wait time.Duration) error {
 	return errors.Join(p.requests.SetWriteDeadline(until), p.replies.SetReadDeadline(until))
 }
 
-// extended reports whether err is only a wall-clock timeout and the worker still has CPU time left, so that the wait should continue.
+// extended reports whether to keep waiting despite err. That is so if err is only a wall-clock timeout and the worker has CPU time left.
 func (p *pipes) extended(err error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		return false

@@ -41,7 +41,7 @@ func TestRemoveWaitsUntilTheContainerIsGone(t *testing.T) {
 
 func TestRemoveVerifiesThatPodmanRemovedTheContainer(t *testing.T) {
 	calls := filepath.Join(t.TempDir(), "calls")
-	const podman = `echo "$1" >>"$0"; [ "$1" = rm ] || [ "$(grep -c rm "$0")" -lt 2 ]` // the second removal works
+	const podman = `echo "$1" >>"$0"; [ "$1" = rm ] || [ "$(grep -c rm "$0")" -lt 2 ]` // a fake Podman that removes the container only on the second `rm`
 	require.NoError(t, Remove([]string{"sh", "-c", podman, calls, "rm", "--depend", "x"}, nil))
 	text, err := os.ReadFile(calls)
 	require.NoError(t, err)

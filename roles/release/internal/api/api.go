@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Sizes of a page.
+// These are the page sizes of lists.
 const (
 	defaultLimit = 50
 	maxLimit     = 500

@@ -15,13 +15,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// Automation does what the routes do, for a caller inside the daemon.
+// Automation offers the operations of the release API to callers inside the daemon.
 type Automation struct{ api api }
 
 // NewAutomation returns an Automation that uses cfg.
 func NewAutomation(cfg Config) Automation { return Automation{api{cfg}} }
 
-// Create makes a release of a run's outputs, each named JOB/NAME. It does nothing if that run has made it already.
+// Create creates a release from a run's outputs, each named JOB/NAME. It does nothing if the release was already created from that run.
 func (x Automation) Create(ctx context.Context, project, version, run string, outputs []string) error {
 	existing, err := x.api.release(ctx, project, version)
 	if err == nil && existing.Run == run || err != nil && !errors.Is(err, access.ErrNotFound) {
@@ -36,9 +36,10 @@ func (x Automation) Create(ctx context.Context, project, version, run string, ou
 	return err
 }
 
-// Prepare runs the admission check on a promotion. It returns the promotion's id and a function, "queue", that adds the statements which store the promotion
-// to the caller's transaction. Those statements store nothing if the channel has advanced meanwhile. They first cancel the channel's current promotion if it
-// waits at a gate, or if it is Pending and listed in "replaces". While any other promotion is in flight, "queue" is nil.
+// Prepare runs the admission check on a promotion, and returns the promotion's id. The returned function queue adds
+// the statements that store the promotion to the caller's transaction. They store nothing if the channel has advanced
+// meanwhile. If the channel already has a promotion in flight, queue is normally nil. The exceptions are a promotion
+// that waits at a gate, and a Pending one that is listed in the parameter replaces: the statements cancel it first.
 func (x Automation) Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error) {
 	c, err := x.api.channel(ctx, channelName{project, channel})
 	if err != nil {
@@ -61,7 +62,7 @@ func (x Automation) Prepare(ctx context.Context, project, channel, version, key 
 	}, nil
 }
 
-// EnsureChannel creates a channel without publishers and approvals, unless it exists.
+// EnsureChannel creates a channel if it does not exist. The new channel has no publishers and requires no approvals.
 func (x Automation) EnsureChannel(ctx context.Context, project, channel string) error {
 	return x.api.write(ctx, func(b *pgx.Batch) {
 		b.Queue(`INSERT INTO forge.channels (project, name) VALUES ($1, $2) ON CONFLICT DO NOTHING`, project, channel)

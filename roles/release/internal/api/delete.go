@@ -54,8 +54,8 @@ func (a api) delete(w http.ResponseWriter, r *http.Request) (int, any, error) {
 // pruneBatch is how many releases one transaction of a prune looks at.
 const pruneBatch = 500
 
-// pruneSQL takes the oldest releases first, so that two prunes lock their rows in one order. Ordering by the project too, with BETWEEN in place of an
-// equality, makes the planner use the project's index and not search the releases of all projects.
+// pruneSQL deletes releases oldest first, so that concurrent prunes lock rows in the same order. It also orders by project, and compares
+// the project with BETWEEN instead of =. That makes PostgreSQL use the index on the project instead of scanning all projects' releases.
 const pruneSQL = `
 SELECT version, coalesce(CASE WHEN $5 THEN forge.release_needed(project, version, true) ELSE forge.delete_release(project, version, true, $6) END, ''), ordinal
   FROM (SELECT project, version, ordinal FROM forge.releases
@@ -68,7 +68,7 @@ SELECT version, coalesce(CASE WHEN $5 THEN forge.release_needed(project, version
 var pruneAfterParameter = access.Query[string]("after",
 	"Prune only one batch. Leave this empty for the first batch, and then pass the value of next from the previous response.")
 
-// prune commits each batch by itself, so a prune that is interrupted keeps its progress.
+// prune deletes in batches and commits each one separately, so that an interruption loses no progress.
 func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	var in model.PruneRequest
 	if err := access.ReadJSON(w, r, &in); err != nil {
@@ -144,8 +144,7 @@ func pruneRule(in model.PruneRequest) (keep int, age time.Duration, err error) {
 	return keep, age, nil
 }
 
-// deletion builds the response to a delete or prune request. An entry of found counts as deleted if its field Why is empty, and as still needed
-// otherwise.
+// deletion builds the response to a delete or prune request. It lists a release as deleted if its Why field is empty, and as still needed otherwise.
 func deletion(project string, found []model.Need) model.Deletion {
 	doc := model.Deletion{Meta: meta("ReleaseDeletion"), Project: project, Deleted: []string{}, Needed: []model.Need{}}
 	for _, n := range found {

@@ -53,8 +53,8 @@ func (a api) checkGate(ctx context.Context, n channelName, after string) (string
 	return after, nil
 }
 
-// yields reports whether a request for a version may replace the channel's unfinished promotion. Only a Pending promotion can be replaced. In addition,
-// either the parameter "replaceable" must be true, or the promotion must be subject to a gate and be neither a rollback nor for the same version.
+// yields reports whether the channel's unfinished promotion may be replaced by a request to promote version. The promotion must be Pending. If
+// replaceable is true, that is enough. Otherwise the channel must have a gate, and the promotion must be neither a rollback nor for the same version.
 func (a api) yields(ctx context.Context, c model.Channel, version string, replaceable bool) (bool, error) {
 	if c.After == "" && !replaceable {
 		return false, nil

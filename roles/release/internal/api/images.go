@@ -28,8 +28,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
-// pushedLayout returns the files of an image that a job has pushed, in a folder with the output's name. The blobs are already in the
-// store's permanent area. The run protects them from garbage collection until the release refers to them.
+// pushedLayout returns the files of an image that a job pushed, in a folder named after the job's output. The blobs are already
+// in the artifact store's permanent area. The job's run protects them from garbage collection until the release refers to them.
 func (a api) pushedLayout(ctx context.Context, o output, index io.Reader, put putFile) (files []model.File, err error) {
 	add := func(name string, d artifact.Digest, size int64) {
 		files = append(files, model.File{Name: path.Join(o.dir, o.Name, name), Digest: d, Size: size, Mode: model.Regular})

@@ -66,7 +66,7 @@ func (a api) retry(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 		expected := p.Previous
 		switch {
 		case p.State == model.Published && slices.ContainsFunc(p.Publications, func(x model.Publication) bool { return !x.Open && x.State != model.Published }):
-			// The promotion was published, but a webhook refused it or its delivery was given up. So expect the channel to have this version already.
+			// The promotion was published, and only a webhook delivery failed. So the channel should already point to this version.
 			expected = p.Version
 		case p.State != model.Failed:
 			return "", model.ErrState.Because("promotion %s is %s; only a failed one can be retried", p.ID, p.State).
@@ -79,8 +79,8 @@ func (a api) retry(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	}})
 }
 
-// rollbackSQL selects the release to roll back to. If a failed promotion has, or may have, switched a publisher away from the channel's current release, the
-// rollback returns to that current release. Otherwise it is the latest release in the channel's history that is neither current nor deleted.
+// rollbackSQL selects the release to roll back to. Normally this is the latest release in the channel's history that is neither current
+// nor deleted. But if a failed promotion may have switched a publisher to another release, it is the channel's current release.
 const rollbackSQL = `
 SELECT coalesce(CASE WHEN EXISTS (
          SELECT FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id
@@ -169,7 +169,7 @@ func (a api) repeated(ctx context.Context, o origin) (string, error) {
 	return found[0].ID, nil
 }
 
-// insertSQL stores nothing if the channel has advanced since it was read.
+// insertSQL inserts a promotion, unless the channel's sequence number has changed since the caller read it ($11).
 const insertSQL = `
 INSERT INTO forge.promotions (id, project, channel, version, previous, action, overwrite, requested_by, idempotency_key, request_digest, admitted_by, state)
 SELECT $3, c.project, c.name, $4, c.version, $5, nullif($6, ''), $7, nullif($8, ''), $9, nullif($10, ''),

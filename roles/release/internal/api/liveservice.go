@@ -15,14 +15,14 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// liveServiceSQL selects the release that environment $1 has served last, and that release's service file, whose default name is $2.
+// liveServiceSQL selects the release that environment $1 last served, and its service file. $2 is the default name of that file.
 const liveServiceSQL = `
 SELECT r.id, r.version, r.revision->'service', r.revision ? 'pull',
        coalesce((SELECT f FROM jsonb_array_elements(r.revision->'files') f WHERE f->>'name' = coalesce(e.settings->>'service', $2)), '{}')
   FROM forge.environments e JOIN forge.rollouts r ON r.id = (SELECT forge.last_served($1))
  WHERE e.name = $1 AND NOT e.deleted AND r.ordinal > e.since AND r.revision ? 'service'`
 
-// liveService describes the service that an environment has served last. It returns nil if the environment has never served one.
+// liveService describes the service that was most recently live in an environment. It returns nil if none has ever been live.
 func (a api) liveService(ctx context.Context, project, environment string, withFile bool) (*model.LiveService, error) {
 	var rows []struct {
 		Rollout, Version string

@@ -106,7 +106,7 @@ func (a api) showPromotion(_ http.ResponseWriter, r *http.Request) (int, any, er
 	return http.StatusOK, p, err
 }
 
-// change runs statements that take the promotion's id and the caller, and returns the promotion afterwards.
+// change updates the promotion named in the request with the SQL statements that fill queues. It returns the updated promotion.
 func (a api) change(r *http.Request, fill func(b *pgx.Batch, id, caller string)) (model.Promotion, error) {
 	p, err := a.promotionOf(r)
 	if err != nil {
@@ -178,8 +178,7 @@ func (a api) cancel(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	return 0, nil, refusal
 }
 
-// abandon cancels a promotion that has not begun. For one that has, it asks the coordinator to stop working on the publishers that are not done
-// yet.
+// abandon cancels a promotion that has not started. If it has started, abandon asks the coordinator to skip the publishers that are not finished.
 func (a api) abandon(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	p, err := a.change(r, func(b *pgx.Batch, id, caller string) {
 		b.Queue(cancelSQL, id, caller)

@@ -64,9 +64,8 @@ func (r recentFiles) holdersOf(files []model.File) (ordinals []int64) {
 // layersAtOnce limits the layers that are verified at the same time, because each needs a decompressor.
 const layersAtOnce = 8
 
-// protect returns the blob of each file, and makes sure that garbage collection does not delete it before the new release refers to it. It rewrites an old
-// upload to restart its grace period, unless a recent release contains the file. In that case the caller must lock that release while it inserts the new
-// one.
+// protect returns each file's blob, and protects it from garbage collection until the new release refers to it. It rewrites an old blob to restart
+// its grace period. It skips that if a recent release contains the file; the caller must then lock that release while it inserts the new one.
 func (a api) protect(ctx context.Context, files []model.File, recent recentFiles) (map[artifact.Digest]artifact.Blob, error) {
 	if len(files) == 0 {
 		return nil, nil

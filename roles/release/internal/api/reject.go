@@ -16,7 +16,7 @@ import (
 
 const (
 	rejected     = "rejected"
-	maxRejection = 500 // the maximum length of the reason, in bytes
+	maxRejection = 500 // the maximum length in bytes of the reason for a rejection
 )
 
 // reject cancels a promotion that waits for approval. One rejection is enough, and repeating it changes nothing.

@@ -159,7 +159,7 @@ type renewable struct {
 
 func (r renewable) Now(ctx context.Context) (time.Time, error) { return r.store.Now(ctx) }
 
-// difference names one file in which two different lists differ.
+// difference names one file that differs between the two lists, or returns "" if none does.
 func difference(stored, given []model.File) string {
 	for _, f := range slices.Concat(given, stored) {
 		if !slices.Contains(stored, f) || !slices.Contains(given, f) {

@@ -98,8 +98,8 @@ SELECT image, (array_agg(version ORDER BY number DESC))[1], min(since), bool_or(
    ORDER BY r.number DESC LIMIT 1000) live
  WHERE image IS NOT NULL GROUP BY image ORDER BY min(number) DESC`
 
-// planShipment tells "forgeyard ship" what it must upload. It answers only once PostgreSQL's synchronous standby has everything that was read. A
-// repeated CI job finds its release by reading alone, and could otherwise report a release that a failover then loses.
+// planShipment tells "forgeyard ship" what it must upload. Before it answers, it waits until PostgreSQL's synchronous standby has all the data that
+// it read. A rerun CI job finds its existing release without writing anything, so it could otherwise report a release that a failover then loses.
 func (a api) planShipment(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	confirm := a.DB.Confirmation()
 	status, plan, err := a.readShipmentPlan(r)

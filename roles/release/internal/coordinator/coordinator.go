@@ -71,8 +71,8 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	}
 }
 
-// reconcile marks the publications that the previous coordinator left in progress as Unknown. Before they act, the workers lock the previous coordinator out
-// of each publisher and inspect its state. Doing that here would let one dead publisher keep the role from becoming active.
+// reconcile marks the previous coordinator's unfinished publications as Unknown. It leaves it to the workers to fence the previous coordinator at
+// each publisher, and to inspect the publisher's state. If reconcile did that itself, one dead publisher could keep the role from becoming active.
 func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	var approved, promoting, unknown int
 	err := c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
@@ -134,8 +134,8 @@ func (w *workers) start(ctx context.Context, key string, t task, work loop.Work)
 	}
 }
 
-// dispatch starts a worker for each promotion, webhook delivery and file removal that is due, unless its channel, webhook or publisher already
-// has one.
+// dispatch starts a worker for each promotion, webhook delivery and file removal that is due. Each
+// channel, webhook and publisher has at most one worker at a time.
 func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *workers) error {
 	maps.DeleteFunc(w.promotions, func(key, _ string) bool { return !w.pool.Busy(key) })
 	found, removals, err := c.scan(ctx, g)
@@ -161,14 +161,14 @@ func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *work
 		}
 	}
 	if scope, _ := exclusive.StateOf(view.View, fsm.ReleaseChannelPromotion); scope != exclusive.Free {
-		// Release the cluster-wide promotion lock. That is safe: the worker for global channels is idle only if no global promotion is in progress, so no
-		// write with an unknown outcome remains.
+		// Release the cluster-wide promotion lock. This is safe because it runs only when the worker for global
+		// channels is idle. No global promotion is then in progress, so no write has an unknown outcome.
 		w.start(ctx, globalKey, task{}, func(ctx, _ context.Context) error { return c.freeScope(ctx, g) })
 	}
 	return nil
 }
 
-// task is an unfinished promotion, or the next notification of one webhook of a channel.
+// task is one work item of the coordinator: an unfinished promotion, or the next notification to send to a channel's webhook.
 type task struct {
 	ID               string
 	Project, Channel string
@@ -181,8 +181,8 @@ type task struct {
 
 func (t task) channel() string { return t.Project + "/" + t.Channel }
 
-// scanSQL finds the coordinator's work. It lists promotions in the state Promoting first, so that a
-// global promotion left by an earlier coordinator gets the worker before a new one.
+// scanSQL lists the unfinished promotions and publications. Promotions in the state Promoting come first.
+// That way, a global promotion that an earlier coordinator began is resumed before a new one starts.
 const scanSQL = `
 (SELECT p.id, p.project, p.channel, p.state, c.global, coalesce(p.cancelled_by, ''), '', c.after IS NOT NULL
    FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)

@@ -18,12 +18,12 @@ import (
 type gatedPromotion struct {
 	ID        string
 	State     model.State
-	Approvals bool // whether it has all the approvals that its channel requires
+	Approvals bool // whether the promotion has all the approvals that its channel requires
 	Gate      *outcome.Gate
 }
 
-// gatedSQL includes approved promotions, because a version can be rolled back while its promotion waits for maintenance
-// to finish.
+// gatedSQL selects the waiting promotions of channels that have a gate. It includes approved ones,
+// because a version can be rolled back while its promotion waits for cluster maintenance to finish.
 const gatedSQL = `
 SELECT p.id, p.state, (SELECT count(*) FROM forge.approvals a WHERE a.promotion_id = p.id) >= c.approvals, ` + outcome.GateSQL + `
   FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)

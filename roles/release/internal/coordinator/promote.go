@@ -90,8 +90,8 @@ type attempt struct {
 // step is one stage of a promotion at one publisher. It reports whether that publisher's channel pointer now refers to this promotion.
 type step func(*publication, model.Publisher) (moved bool, err error)
 
-// run takes every publisher through each step before the next step begins. No publisher is therefore switched to the new release until all of them have all
-// files, and most refusals come before anything is visible to users.
+// run performs the promotion's steps in order, and finishes each step at all publishers before it starts the next. So no publisher
+// switches to the new release until every publisher has all files, and most refusals happen before users can see a change.
 func (a attempt) run() error {
 	for i, s := range []step{a.resolve, a.storeFiles, a.movePointer} {
 		complete := true
@@ -144,8 +144,8 @@ func (a attempt) authorised() error {
 	return a.guard.Check()
 }
 
-// promoteGlobally runs promote while holding the cluster-wide ReleaseChannelPromotion lock. After an error the lock
-// stays held, and the next worker for global channels either continues with it or releases it.
+// promoteGlobally runs promote while holding the cluster-wide ReleaseChannelPromotion lock. After an
+// error the lock stays held. The next worker for global channels then reuses or releases it.
 func (c *Coordinator) promoteGlobally(ctx, calls context.Context, g cluster.RoleGuard, t task) error {
 	scope, err := c.takeScope(ctx, g)
 	if err != nil {
@@ -181,7 +181,7 @@ func (c *Coordinator) takeScope(ctx context.Context, g cluster.RoleGuard) (scope
 			return nil, fmt.Errorf("acquire the cluster-wide lock for global channels: %w", err)
 		}
 	}
-	// The inspection has nothing to do here. If the lock was abandoned, its promotion is still in the state Promoting. That promotion is therefore processed
-	// first, and its first step inspects the publishers.
+	// Pass a no-op to Inspect. If the previous holder abandoned the lock, its promotion is still in the
+	// state Promoting. That promotion is processed first, and its first step inspects the publishers anyway.
 	return scope, scope.Inspect(ctx, func(context.Context) error { return nil })
 }

@@ -87,7 +87,7 @@ func (c *Coordinator) pointerOf(g cluster.RoleGuard, project, channel string) mo
 	return model.Pointer{Project: project, Channel: channel, Cluster: c.cfg.Cluster.Self().Cluster.String(), Generation: g.Generation(), Epoch: g.Epoch()}
 }
 
-// load queues the reads that fill the returned promotion.
+// load adds the queries for a promotion to b. The returned promotion is filled in when the batch runs.
 func (c *Coordinator) load(b *pgx.Batch, g cluster.RoleGuard, t task) *promotion {
 	p := &promotion{pointer: c.pointerOf(g, t.Project, t.Channel)}
 	p.pointer.Promotion = t.ID
@@ -201,8 +201,7 @@ func (p *promotion) names(match func(*publication) bool) []string {
 	return names
 }
 
-// unresolved reports whether the publication x has neither succeeded nor been refused yet, and goes to a publisher that stores a channel pointer (that is,
-// not to a webhook).
+// unresolved reports whether x is an update of a channel pointer that has neither succeeded nor failed yet. It is always false for a webhook.
 func unresolved(x *publication) bool {
 	return x.Delivery == model.ByPointer && x.State != model.Published && x.State != model.Failed
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// removal is the files of one deleted release at one publisher.
+// removal identifies a deleted release whose files must be removed from one publisher.
 type removal struct{ Project, Version, Publisher string }
 
 const (
@@ -30,7 +30,7 @@ WITH RECURSIVE head AS (
     SELECT project, version, publisher FROM forge.removals WHERE open AND publisher > h.publisher ORDER BY publisher, project, version LIMIT 1) n)
 SELECT * FROM head`
 	ofRemoval = ` WHERE project = $1 AND version = $2 AND publisher = $3`
-	// filesSQL selects a deleted release's files. It also lists the project's channels, because any of them may have had a pointer at the publisher.
+	// filesSQL selects a deleted release's files. It also lists the project's channels, because the publisher may hold a pointer for any of them.
 	filesSQL = `SELECT files, ARRAY(SELECT name FROM forge.channels WHERE project = $1) FROM forge.releases WHERE project = $1 AND version = $2`
 )
 

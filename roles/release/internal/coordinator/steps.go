@@ -24,21 +24,23 @@ const (
 	slowestRate = 256 << 10 // in bytes per second; sets the extra timeout for a publisher that buffers a file
 )
 
-// Files below smallFile bytes are published filesAtOnce at a time, to hide the round trips to the store and the publisher.
+// Files smaller than smallFile bytes are published concurrently, up to filesAtOnce at a time. That
+// hides the latency of the artifact store and the publisher.
 const (
 	smallFile   = slowestRate
 	filesAtOnce = 16
 )
 
-// resolve finds out whether an earlier write of the channel's pointer took effect. It first rewrites the pointer with the same content but
-// this coordinator's epoch. After that, no earlier write can still succeed, so the content that it has read is final.
+// resolve finds out whether an earlier write of the channel's pointer took effect. It reads the pointer, and writes it back
+// with this coordinator's epoch. That makes any earlier write still in flight fail, so the value that was read is final.
 func (a attempt) resolve(x *publication, publisher model.Publisher) (moved bool, err error) {
 	if !x.inDoubt {
 		return false, nil
 	}
 	found, revision, err := a.readPointer(publisher)
 	if errors.Is(err, errForeign) {
-		x.inDoubt = false // The pointer belongs to someone else and no coordinator may replace it, so no earlier write of ours can still take effect.
+		// The publisher's pointer has a foreign owner, and no coordinator may replace it. So none of our earlier writes can still take effect.
+		x.inDoubt = false
 	}
 	if err != nil {
 		return false, err
@@ -64,7 +66,7 @@ func (a attempt) storeFiles(_ *publication, publisher model.Publisher) (moved bo
 			return publisher.PutFile(ctx, a.p.pointer.Project, a.p.pointer.Version, f, open)
 		})
 	}
-	// Large files go one at a time, because their timeout assumes that each has the link to itself.
+	// Transfer large files one at a time, because their timeout assumes that each gets the full bandwidth.
 	var small, large []model.File
 	for _, f := range a.p.pointer.Files {
 		if f.Size < smallFile {
@@ -151,8 +153,8 @@ func (a attempt) readPointer(publisher model.Publisher) (model.Pointer, model.Re
 	if err != nil || got.revision == "" {
 		return found, "", err
 	}
-	// The pointer has a later generation or epoch than ours. Usually that means that this coordinator has been replaced, and the database will then refuse
-	// to record this error.
+	// Refuse a channel pointer with a later generation or epoch than ours. It usually means that this
+	// coordinator has been replaced, in which case the database will not record the error.
 	if found.Cluster == ours.Cluster && cmp.Or(cmp.Compare(found.Generation, ours.Generation), cmp.Compare(found.Epoch, ours.Epoch)) > 0 {
 		return found, "", model.Refusef("%w: it was written in generation %d, epoch %d, after this coordinator's generation %d, epoch %d",
 			errForeign, found.Generation, found.Epoch, ours.Generation, ours.Epoch)

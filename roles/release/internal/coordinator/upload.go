@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// upload calls a publisher's method that reads a file, like the function "do". It times out only if the method reads nothing for idleTimeout.
+// upload is like do(), for a publisher method that uploads a file. Instead of a total timeout, it
+// times out only if the method reads nothing from the file for idleTimeout.
 func upload(ctx context.Context, idleTimeout time.Duration, open model.Opener, method func(context.Context, model.Opener) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -83,8 +83,8 @@ func VerifyLayer(layer model.Layer, stored io.Reader) error {
 	return nil
 }
 
-// GzipDiffID returns the digest of what a layer in gzip decompresses to. It returns the zero digest for any other bytes, and for a
-// very large layer. It supports only gzip, because other formats would need too much memory for each upload.
+// GzipDiffID returns the digest of a gzip-compressed layer's uncompressed content. It returns the zero digest if the data is not
+// valid gzip, or expands to 8 GiB or more. Other formats are not supported, because they would need too much memory for each upload.
 func GzipDiffID(stored io.Reader) artifact.Digest {
 	const limit = 8 << 30
 	plain, err := gzip.NewReader(bufio.NewReaderSize(stored, 256<<10))

@@ -36,10 +36,10 @@ type entry struct {
 	model.File
 	compression string // "+gzip", "+zstd" or ""
 	link        string // the target of a link; Docker stores a repeated layer as a link
-	document    []byte // the content, if it may be JSON
+	document    []byte // the file's content; kept only if it might be JSON
 }
 
-// Expand reads an archive of Docker's or the OCI format, which may be compressed, and returns the files of its layout.
+// Expand reads an image archive in Docker or OCI format, optionally compressed, and returns the files of the image layout.
 func Expand(archive io.Reader, put Put) ([]model.File, error) {
 	entries, manifest, err := read(archive, put)
 	if err != nil {

@@ -34,7 +34,7 @@ func archive(pairs ...string) []byte {
 	return b.Bytes()
 }
 
-// expand returns the contents of the layout's files by name.
+// expand calls Expand on an image archive, and returns the contents of the resulting files, keyed by name.
 func expand(archive []byte) (map[string]string, error) {
 	stored := map[[32]byte]string{}
 	files, err := Expand(bytes.NewReader(archive), func(r io.Reader) (model.File, error) {

@@ -44,7 +44,7 @@ func (p Platform) name() string {
 // Platforms is an image for one or more architectures.
 type Platforms []Platform
 
-// layoutReader follows a layout's indexes.
+// layoutReader walks the index files of an OCI image layout, and collects the image's platforms.
 type layoutReader struct {
 	files     []model.File
 	read      func(model.File) ([]byte, error)
@@ -98,7 +98,7 @@ func decode[T any](r *layoutReader, name string) (doc T, f model.File, err error
 	return doc, f, nil
 }
 
-// manifestOrIndex has the fields of both documents. Docker's formats have the same ones.
+// manifestOrIndex decodes either an OCI image manifest or an OCI image index. Docker's formats have the same fields.
 type manifestOrIndex struct {
 	Manifests, Layers []v1.Descriptor
 	Config            *v1.Descriptor

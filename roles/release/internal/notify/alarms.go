@@ -55,8 +55,8 @@ type change struct {
 	ended    bool
 }
 
-// isWorse reports whether a finding is more severe than when it was reported, or has spread. An alarm that an older version of Forgeyard has stored has no
-// count of affected subjects to compare.
+// isWorse reports whether a finding has become more severe or more widespread since it was reported.
+// Alarms stored by older Forgeyard versions do not record how widespread it was.
 func isWorse(f, told health.Finding) bool {
 	return f.Severity.Rank() > told.Severity.Rank() || told.Affected > 0 && f.Affected > told.Affected
 }
@@ -65,10 +65,11 @@ func isWorse(f, told health.Finding) bool {
 // message.
 type pending map[change]time.Time
 
-// alarmNews lists the alarms that one run of the health checks changes.
+// alarmNews lists the alarms whose state changed in one round of health checks.
 type alarmNews struct{ raised, ended, forgotten []health.Finding }
 
-// advance returns the alarms that one run of the health checks changes, and the new set of pending changes.
+// advance compares the latest results of the health checks with the alarms that were already reported.
+// It returns the changes to report now, and the changes that are still pending.
 func (p pending) advance(found diagnosis.Alarms, told []alarm, now time.Time) (news alarmNews, next pending) {
 	next = pending{}
 	hasLasted := func(c change) bool {
@@ -90,8 +91,8 @@ func (p pending) advance(found diagnosis.Alarms, told []alarm, now time.Time) (n
 			news.raised = append(news.raised, f)
 		}
 	}
-	// Keep a change pending when the health checks are incomplete, as happens on a busy machine. If
-	// that restarted the wait, a lasting failure might never be reported.
+	// Keep a change pending if the health checks are incomplete, which happens on a busy machine.
+	// Restarting its timer could keep a lasting failure from ever being reported.
 	for c, since := range p {
 		active := slices.ContainsFunc(found.Active, func(f health.Finding) bool { return keyOf(f) == c.alarmKey })
 		undecided := !active && !found.Ended(health.Finding{Code: c.code, Subject: c.subject})

@@ -26,8 +26,8 @@ SELECT forge.report_condition('environment/' || r.environment, r.ordinal, false,
   FROM forge.rollouts r
  WHERE r.id = $1 AND EXISTS (SELECT FROM forge.conditions l WHERE l.subject = 'environment/' || r.environment FOR UPDATE SKIP LOCKED)`
 
-// gateSuffix is added to a promotion's id to form the id of its gate notification. Its approval notification uses the
-// plain id.
+// gateSuffix is appended to a promotion's id to identify the notification about the channel's gate.
+// The id alone already identifies the notification that asks for approval.
 const gateSuffix = "-gate"
 
 const waitingSQL = `

@@ -18,7 +18,7 @@ var active = regexp.MustCompile(`(@|&|:/|\pL\.|\d\.\pL)`)
 
 const wordJoiner = "\u2060"
 
-// inert returns a text as a code span of one line in which no mention, link or markup takes effect.
+// inert formats a text as a single-line Markdown code span, so that mentions, links and markup in it have no effect.
 func inert(text string, limit int) string {
 	chars := []rune(strings.Join(strings.Fields(text), " "))
 	if len(chars) > limit {
@@ -37,7 +37,7 @@ func inert(text string, limit int) string {
 	return "`" + active.ReplaceAllString(string(chars), "${1}"+wordJoiner) + "`"
 }
 
-// inertAdvice escapes a text like inert, but the text may contain shell commands. Each command gets its own code span, and is never shortened.
+// inertAdvice is like the function inert, for text that may contain shell commands. Each command gets its own code span, and is never truncated.
 func inertAdvice(text string, limit int) string {
 	var spans []string
 	for _, part := range diagnosis.SplitAdvice(text) {
@@ -58,13 +58,13 @@ func inertAdvice(text string, limit int) string {
 	return strings.Join(spans, " ")
 }
 
-// plainCommand matches a command without anything that a shell would run, or that could end a code span.
+// plainCommand matches a command that has no characters that could make a shell run something else, or end a Markdown code span.
 var plainCommand = regexp.MustCompile(`^[\w ./:=,@*+'-]+$`)
 
 var commandWord = regexp.MustCompile(`[\w.@+-]+|:/`)
 
-// inertCommand keeps a chat from recognising mentions and links in a shell command, by inserting two single quotes
-// into them. A shell removes those quotes, both inside and outside a single-quoted string.
+// inertCommand inserts an empty pair of single quotes into each mention and link in a shell command, so that a chat does not
+// recognise them. The command still works, because a shell removes the pair both inside and outside a single-quoted string.
 func inertCommand(command string) string {
 	return commandWord.ReplaceAllStringFunc(command, func(word string) string {
 		if access.Permission(word).Known() {

@@ -28,7 +28,7 @@ const (
 	confirmEvery = 8 * time.Second
 )
 
-// Fleet reports the failures of the fleet itself.
+// Fleet sends notifications about failures of the fleet itself.
 type Fleet struct {
 	Host      module.Host
 	Doctor    diagnosis.AlarmSource

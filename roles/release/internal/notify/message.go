@@ -9,11 +9,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// Lengths in characters. Discord refuses a message of more than 2,000.
+// These length limits are in characters. Discord rejects a message longer than 2,000.
 const (
 	maxName  = 100
 	maxCause = 400
-	// maxDiskCause is the higher limit for a message about a full disk, which lists what uses the disk and includes no commit details.
+	// maxDiskCause replaces maxCause in a message about a full disk. Such a message lists what uses the
+	// disk, and has room for that because it has no commit details.
 	maxDiskCause = 550
 )
 
@@ -67,7 +68,7 @@ func headline(n model.Notification) string {
 		model.FleetRestored:       "🟡 The fleet " + subject + " was restored or recovered, and may lack its latest changes",
 		model.TestNews:            "Forgeyard can send notifications here",
 	}[n.Kind]
-	if known == "" { // A newer build has stored a kind that this one does not know.
+	if known == "" { // A newer Forgeyard version has stored a kind that this version does not know.
 		return inert(string(n.Kind), maxName) + " " + subject
 	}
 	return known

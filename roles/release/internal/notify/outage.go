@@ -25,8 +25,8 @@ import (
 // watchEvery is how often a daemon looks for an outage, and whether a heartbeat is due.
 const watchEvery = 10 * time.Second
 
-// outage tracks what this daemon has reported to one receiver. If the cause changes, the outage remains the same, and
-// the new cause is reported once it has persisted.
+// outage tracks which outage this daemon has reported to one notification receiver. A change of cause
+// does not start a new outage. The new cause is reported once it has lasted for a while.
 type outage struct {
 	told            alarm // the outage that was last reported; zero if there is none
 	began, overFrom time.Time

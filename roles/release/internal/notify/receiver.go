@@ -77,15 +77,15 @@ func (r Receiver) wants(n model.Notification) bool {
 			return ok || pattern == "*"
 		})
 	}
-	// Send a message about failed deliveries to every receiver, because the failing one may be the only one that subscribes to messages about the fleet.
+	// Report failed deliveries to every receiver, because the failing receiver may be the only one that subscribes to fleet notifications.
 	if n.Code == CodeUndelivered {
 		return true
 	}
 	if strings.HasPrefix(string(n.Kind), "fleet.") {
 		return r.WantsFleet()
 	}
-	// A message about a disk also goes to the receivers of fleet messages, because it replaces the fleet's own warnings about a daemon or an artifact store
-	// on that disk.
+	// Receivers that want fleet notifications also get those about disks. A disk's notification replaces
+	// the fleet's own warnings about a daemon or an artifact store on that disk.
 	if n.Disk != "" {
 		return r.WantsFleet() || slices.ContainsFunc(n.Environments, func(name string) bool { return matches(r.Projects, path.Dir(name)) })
 	}

@@ -13,8 +13,8 @@ import (
 // retryClock holds the time that the database's clock showed at the delivery loop's last iteration.
 type retryClock struct{ last *time.Time }
 
-// correctRetriesSQL makes the retries due if the database's clock has gone back. In the loop's first iteration there is no earlier clock reading, so only a
-// notification's own timestamp can show that.
+// correctRetriesSQL makes pending retries due immediately if the database's clock has gone backwards. $1 is the
+// previous clock reading. On the first call it is NULL, and each notification's own timestamp is used instead.
 const correctRetriesSQL = `
 WITH corrected AS (
   UPDATE forge.notification_deliveries d SET retry_at = NULL
@@ -22,5 +22,5 @@ WITH corrected AS (
      AND coalesce($1, (SELECT at FROM forge.notifications WHERE ordinal = d.notification)) > coordination.clock() + interval '1 min')
 SELECT coordination.clock()`
 
-// queueCorrection makes the retries due if the clock has gone back by more than a minute.
+// queueCorrection adds a statement to the batch that makes all pending retries due now, if the clock has gone back by more than a minute.
 func (c *retryClock) queueCorrection(b *pgx.Batch) { query.Row(b, &c.last, correctRetriesSQL, c.last) }

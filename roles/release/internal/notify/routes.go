@@ -26,7 +26,7 @@ const testTimeout = 6 * time.Second
 var errNoReceiver = &access.Fault{Status: http.StatusNotFound, Code: "FY-NOTIFY-001", Message: "this daemon has no such receiver",
 	Hint: `name receivers in every daemon's configuration: notify: (receivers: [Slack(name: "team", url: "https://…")])`}
 
-// Routes returns the routes.
+// Routes returns the API routes for listing and testing notifications.
 func (n Notifier) Routes() []access.Route {
 	list := access.JSONOf[model.NotificationList]()
 	return []access.Route{{

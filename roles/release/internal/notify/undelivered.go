@@ -22,9 +22,8 @@ const testedSQL = `
 INSERT INTO forge.conditions VALUES ('receiver/' || $1, '', extract(epoch FROM coordination.clock()) * 1000)
 ON CONFLICT (subject) DO UPDATE SET position = excluded.position`
 
-// undeliveredSQL selects the receivers whose last attempt to deliver a message that is minutes old has failed. After a
-// successful test, it ignores messages that were abandoned earlier, and ignores a pending message until the maximum
-// backoff has passed.
+// undeliveredSQL selects the receivers that are failing: a message is several minutes old, and its last delivery attempt failed. A successful test
+// notification resets this. Messages abandoned before the test are then ignored, and so are pending ones until the maximum backoff has passed.
 const undeliveredSQL = `
 SELECT r.name, last.detail FROM unnest($1::text[]) r (name), LATERAL (
   SELECT d.state, d.detail, n.at FROM forge.notification_deliveries d JOIN forge.notifications n ON n.ordinal = d.notification

@@ -78,7 +78,7 @@ func (d *Directory) putFile(ctx context.Context, project, version string, f mode
 	return atomicfile.SyncDir(filepath.Dir(target))
 }
 
-// confirm checks that an existing file has the wanted content, and makes its name durable.
+// confirm checks that the file at path has the same content as f, and then syncs its directory.
 func confirm(path string, f model.File) error {
 	existing, err := os.Open(path)
 	if err != nil {
@@ -176,9 +176,8 @@ func (d *Directory) SwapPointer(_ context.Context, p model.Pointer, old model.Re
 	return atomicfile.SyncDir(filepath.Join(d.root, p.Project))
 }
 
-// postdate sets a staged pointer file's modification time to a later second than that of the file it
-// replaces. Web servers derive Last-Modified, and nginx its ETag, from whole seconds. Otherwise they
-// would answer 304 Not Modified to a client that has the older pointer.
+// postdate makes a new pointer file's modification time fall in a later second than that of the file it replaces. Web servers derive
+// Last-Modified, and nginx its ETag, from whole seconds. Within the same second, a client with the old pointer would get 304 Not Modified.
 func postdate(staged, current string) {
 	before, err := os.Stat(current)
 	if err != nil {

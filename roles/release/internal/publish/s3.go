@@ -162,8 +162,8 @@ func (s *S3) putJSON(ctx context.Context, key string, body []byte, c condition) 
 	}
 }
 
-// put reads the content twice: first for Content-MD5, without which a bucket with Object Lock refuses it.
-// It signs the content's SHA-256, which the server checks.
+// put uploads an object. It reads the content twice, the first time to compute Content-MD5, which
+// buckets with Object Lock require. It also signs the content's SHA-256, which the server verifies.
 func (s *S3) put(ctx context.Context, key string, f model.File, open model.Opener, c condition, opts minio.PutObjectOptions) error {
 	body, err := open(ctx)
 	if err != nil {

@@ -34,7 +34,7 @@ func (c condition) apply(ctx context.Context, opts *minio.PutObjectOptions) cont
 	return ctx
 }
 
-// unquoting adds an If-Match without quotes, which the client library cannot send. S3 does not require it to be signed.
+// unquoting adds an If-Match header without quotes, which the S3 client library cannot send. S3 does not require that header to be signed.
 type unquoting struct{ next http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
@@ -60,8 +60,8 @@ func (s *S3) CheckConditions(ctx context.Context) error {
 	return nil
 }
 
-// probe checks once that the server accepts a write whose condition holds, and refuses those whose condition does not. If it refused valid
-// conditions, a pointer could never be updated. If it ignored them, a paused coordinator could overwrite a newer pointer.
+// probe checks once that the server implements conditional writes correctly. If it refused a valid condition, a channel
+// pointer could never be updated. If it ignored conditions, a paused coordinator could overwrite a newer pointer.
 func (s *S3) probe(ctx context.Context) error {
 	if s.probed.Load() {
 		return nil
@@ -97,7 +97,7 @@ func (s *S3) probe(ctx context.Context) error {
 	return nil
 }
 
-// probeMatch finds the form of If-Match in which the server accepts the probe object's ETag.
+// probeMatch uses the probe object to find out whether the server needs the ETag in If-Match with or without quotes.
 func (s *S3) probeMatch(ctx context.Context, key string) (unquoted bool, err error) {
 	before, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
 	if err != nil {

@@ -29,7 +29,7 @@ const (
 	maxPause      = 24 * time.Hour // the longest Retry-After that is honoured
 )
 
-// The rules of retries. Standard Webhooks asks for exponential retries over several days.
+// These constants control retries. The Standard Webhooks specification asks for exponential backoff over several days.
 const (
 	CallTimeout  = 15 * time.Second
 	GiveUpAfter  = 75 * time.Hour // how long after the event its delivery is given up
@@ -53,7 +53,7 @@ type Sender struct {
 	client *http.Client
 }
 
-// NewSender returns the sender of a URL. With an empty secret it does not sign.
+// NewSender returns a sender for the URL. If the secret is empty, requests are not signed.
 func NewSender(target, secret string, transport http.RoundTripper) (Sender, error) {
 	s := Sender{url: target, client: &http.Client{
 		Transport: transport,
@@ -85,8 +85,8 @@ type Throttled struct {
 	Pause time.Duration
 }
 
-// NewWebhook returns the notifier of a URL; signature.Parse describes the secret.
-// With a status URL the result is a model.Inspector; "{id}" in that URL stands for the webhook-id.
+// NewWebhook returns a notifier that posts to a URL. See signature.Parse for the format of the secret. If statusURL
+// is set, the result also implements model.Inspector, and "{id}" in statusURL is replaced by the webhook-id.
 func NewWebhook(target, statusURL, secret string, transport http.RoundTripper) (model.Notifier, error) {
 	if _, err := signature.Parse(secret); err != nil { // Unlike NewSender, this rejects an empty secret.
 		return nil, err

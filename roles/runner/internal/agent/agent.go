@@ -41,10 +41,9 @@ func NewAgent(cfg AgentConfig) (*Agent, error) {
 // Session is the id of this agent process.
 func (a *Agent) Session() string { return a.session }
 
-// Run serves until ctx is cancelled. It then refuses new leases, gives running attempts
-// AgentConfig.Grace to finish (unless Hurry is called), kills the rest, releases their leases within
-// Timing.Request and returns nil. It returns an error only if the agent's directory is or becomes
-// unusable.
+// Run serves until ctx is cancelled, and then shuts down. It refuses new leases, and lets running attempts finish
+// for up to AgentConfig.Grace, unless Hurry is called. It then kills the remaining attempts, and spends at most
+// Timing.Request giving up their leases. It returns an error only if the agent's directory is or becomes unusable.
 func (a *Agent) Run(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)

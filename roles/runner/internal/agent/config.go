@@ -20,7 +20,7 @@ import (
 
 const defaultCacheSpace = 10 << 30
 
-// spareLogs is how many logs of the maximum size fit into the default LogSpace, in addition to one log for each job slot.
+// spareLogs sizes the default LogSpace, which holds one maximum-size log per job slot plus this many more.
 const spareLogs = 16
 
 // AgentConfig holds an agent's settings and dependencies.
@@ -41,12 +41,12 @@ type AgentConfig struct {
 	Containers *executor.Containers
 	// DockerAccess says that jobs can become root through Docker. `forgeyard cluster doctor` warns if that is a risk.
 	DockerAccess bool
-	// DefaultImage is the image of jobs that name none. With it, no job runs outside a container.
+	// DefaultImage is the container image for jobs that specify none. If it is set, every job runs in a container.
 	DefaultImage string
 	// CacheSpace limits the total size in bytes of the caches in Dir that no job is using. 0 means 10 GiB, and a negative value disables caching.
 	CacheSpace int64
-	// LogSpace limits the total bytes in Dir of logs that are not fully stored yet; 0 means MaxLog for
-	// each slot plus 16 more. Output beyond it is dropped, and the log ends with a line that says so.
+	// LogSpace limits the total size in bytes of the logs in Dir that are not fully uploaded yet. It defaults to
+	// (slots + 16) times MaxLog. Output beyond the limit is dropped, and the log ends with a line that says so.
 	LogSpace int64
 	// DiskFree equals the executor's Limits.DiskFree; 0 means 256 MiB. Logs stop growing when less than
 	// half of it is free on the disk of Dir.
@@ -55,7 +55,7 @@ type AgentConfig struct {
 	Grace time.Duration
 	// JournalLimit is the number of journal entries that triggers a compaction, which archives the closed leases whose logs are fully sent. 0 means 50,000.
 	JournalLimit int
-	Timing       wire.Timing // LeaseTTL and Heartbeat come from the daemon instead
+	Timing       wire.Timing // its fields LeaseTTL and Heartbeat are ignored, because the daemon supplies them
 	Logger       *slog.Logger
 	Phase        func(part string) // Phase, if set, is called with the name of each phase that Run enters.
 }

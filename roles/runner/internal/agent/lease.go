@@ -27,14 +27,15 @@ type lease struct {
 	attempt.Job // Only the field Offer is set, unless this process has started the lease.
 
 	phase    phase
-	answered time.Time               // when the agent first sent its acceptance; the lease expires no earlier than one TTL after that
-	report   wire.Message            // the Complete or Release message for the daemon
-	reported bool                    // the report was sent at least once
-	silent   bool                    // the attempt has ended without output, so no log is being shipped
-	synced   atomic.Bool             // set once the start is synced to disk; only then do heartbeats extend the lease, so that it expires if the disk hangs
-	cancel   context.CancelCauseFunc // nil until the lease runs
-	dropped  bool                    // the agent lost the lease while it ran
-	kill     *time.Timer             // fires Margin before the agent's own lease deadline
+	answered time.Time    // when the agent first sent its acceptance; the lease expires no earlier than one TTL after that
+	report   wire.Message // the Complete or Release message for the daemon
+	reported bool         // the report was sent at least once
+	silent   bool         // the attempt has ended without output, so no log is being shipped
+	// Set once the job's start is synced to disk. Heartbeats extend the lease only after that, so the lease expires if the disk hangs.
+	synced  atomic.Bool
+	cancel  context.CancelCauseFunc // nil until the lease runs
+	dropped bool                    // the agent lost the lease while it ran
+	kill    *time.Timer             // fires Margin before the agent's own lease deadline
 }
 
 // end cancels a running lease with a cause. It ignores leases in other phases.
@@ -64,7 +65,8 @@ func finishEntry(o wire.Offer, report wire.Message, logBytes int64) journal.Entr
 	return e
 }
 
-// adopted rebuilds a lease from the last journal entry of an earlier process. A lease without a result is released.
+// adopted rebuilds a lease from the last journal entry that a previous agent process wrote for it. If
+// the job has no result, the lease is given back to the daemon.
 func adopted(e journal.Entry) *lease {
 	l := &lease{phase: phaseEnded, silent: e.LogBytes == 0}
 	l.Offer = wire.Offer{Lease: e.Lease, Job: e.Job, Attempt: e.Attempt, Epoch: e.Epoch, Generation: e.Generation}

@@ -202,8 +202,9 @@ func (t *leaseTable) Heartbeat() wire.Beat {
 	return beat
 }
 
-// Reports also resends acceptances of offers. If the database committed an acceptance but the daemon never learned of the
-// commit, the lease would not be offered again, and would occupy its slot forever.
+// Reports returns the messages to send about finished leases. If repeat is true, it resends earlier ones, and
+// also the acceptances of offers that have no reply yet. The database may commit an acceptance without the daemon
+// learning of it. That lease is not offered again, so without the resend it would occupy its slot forever.
 func (t *leaseTable) Reports(repeat bool) (messages []wire.Message) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -245,8 +246,8 @@ func (t *leaseTable) Cancel(id string) {
 
 func (t *leaseTable) Drop(ids []string) { t.each(ids, t.drop) }
 
-// drop handles a lease that the agent has lost. An unstarted lease is forgotten, because its Start may still be in flight.
-// A finished lease keeps its result until a daemon refuses it.
+// drop handles a lease that the agent has lost. If the job has not started, the lease is deleted, because its
+// Start message may still be in flight. If the job has finished, its result is kept until a daemon rejects it.
 func (t *leaseTable) drop(l *lease) {
 	if l.phase == phaseAccepted {
 		delete(t.held, l.Offer.Lease)

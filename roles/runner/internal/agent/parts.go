@@ -32,8 +32,8 @@ type parts struct {
 	leases *leaseTable
 }
 
-// newParts creates the parts without starting them. Logs are shipped until the context named serving is done, and the function fail is called if the journal
-// cannot be written.
+// newParts creates the agent's components without starting them. They send logs until the context is
+// done. They call the fail callback if the journal cannot be written.
 func newParts(serving context.Context, cfg AgentConfig, session string, j *journal.Journal, fail func(error)) *parts {
 	runtimes := &layers.Runtimes{}
 	reclaim := workspace.Reclaimer(runtimes.Reclaim)
@@ -48,7 +48,7 @@ func newParts(serving context.Context, cfg AgentConfig, session string, j *journ
 	logs := shipping.New(serving, shipping.Config{
 		Dir: cfg.Dir, Space: spool.NewSpace(cfg.Dir, cfg.LogSpace, cfg.DiskFree), Streams: streams, Journal: j, Logger: cfg.Logger,
 	})
-	// Cache eviction keeps twice DiskFree free, so that caches alone never reach the threshold at which jobs are killed.
+	// Evict caches until the free space is twice DiskFree, so that caches alone never fill the disk enough for jobs to be killed.
 	caches := cache.NewStore(filepath.Join(cfg.Dir, "cache"), cfg.CacheSpace, 2*cfg.DiskFree)
 	runner := &attempt.Runner{
 		Executor: cfg.Executor, Containers: cfg.Containers, DefaultImage: cfg.DefaultImage, SecretsDir: cfg.SecretsDir,
@@ -67,8 +67,8 @@ func newParts(serving context.Context, cfg AgentConfig, session string, j *journ
 	return &parts{link: toDaemon, logs: logs, store: caches, runner: runner, leases: leases}
 }
 
-// clearLeftovers kills what the previous process left running, and removes its directories. Releasing the leases before
-// that could let a job's next attempt overlap the previous one.
+// clearLeftovers kills the jobs that the previous agent process left running, and removes their directories.
+// It must run before their leases are released, or a job's next attempt could overlap the previous one.
 func (p *parts) clearLeftovers(ctx context.Context) error {
 	workspaces := p.runner.Workspaces
 	if err := workspaces.EndLeftovers(ctx); err != nil {

@@ -75,8 +75,7 @@ func (u *unlinkedAgent) finish() {
 	u.attempts.Wait()
 }
 
-// A job runs only after a sync that began after its entry was written, and one
-// sync serves all that wait.
+// A job starts only after an fsync that began after its journal entry was written. All waiting jobs share one fsync.
 func TestConcurrentJobStartsShareOneJournalSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")

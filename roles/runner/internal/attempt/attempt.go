@@ -44,7 +44,7 @@ type Runner struct {
 	Logger          *slog.Logger
 }
 
-// Job is an offer that the agent may start, together with the places to which its progress and output are written.
+// Job holds a job offer that the agent may start, and the destinations for the job's progress and output.
 type Job struct {
 	Offer wire.Offer
 	Life  *executor.Lifeline
@@ -68,8 +68,8 @@ type attempt struct {
 	keepLayers func()      // saves the container layer cache during cleanup, because that is slow; may be nil
 }
 
-// Run performs an attempt, and returns its Complete or Release and the length of its log. By then no process of the
-// attempt runs, and its log is complete, though perhaps not stored yet. Its directories may still be being removed.
+// Run executes one attempt of a job. It returns the message for the daemon (Complete or Release) and the length of the log. When Run returns,
+// all the attempt's processes have exited and its log is complete. Uploading the log and removing the directories may still be in progress.
 func (r *Runner) Run(ctx context.Context, job Job) (report wire.Message, logBytes int64) {
 	began := time.Now()
 	resumePreparing := r.Inputs.Pause()
@@ -124,7 +124,7 @@ func (a *attempt) work(ctx context.Context) result {
 	return res
 }
 
-// logf writes a line of the agent to the job's log.
+// logf writes a message from the agent itself to the job's log.
 func (a *attempt) logf(format string, args ...any) {
 	_, _ = fmt.Fprintf(a.out, "== %s\n", fmt.Sprintf(format, args...)) // The error can be ignored, because the log spool records its own write failures.
 }
@@ -141,7 +141,8 @@ func (a *attempt) createWorkspace(ctx context.Context) (err error) {
 	if onMachine {
 		a.Workspaces.AddRuntimeDir(a.dirs, a.env)
 	}
-	// The job is safe to run even if this fails, because the daemon has renamed its caches, and cached source trees are checked against their digests.
+	// The job is safe to run even if old caches cannot be removed. The daemon has given the job's caches
+	// new names, and cached source trees are checked against their digests.
 	if err := a.Caches.AdoptTrust(a.Offer.Trust, a.dirs); err != nil {
 		a.Logger.Warn("the caches from before this agent was trusted could not be removed", "err", err)
 	}

@@ -40,8 +40,8 @@ func (r result) exitedByItself() bool {
 
 func (r result) succeeded() bool { return r.exitedByItself() && r.Err == nil && *r.Code == 0 }
 
-// with returns the result with err added, which is a failure before or after the steps, or nil. It also records the current
-// cancellation cause, so that a timeout or shutdown during the slow cleanup cannot change a finished result.
+// with returns r with err recorded in it. The error, which may be nil, is a failure before or after the job's steps. The method also
+// records ctx's current cancellation cause, so that a later timeout or shutdown during the slow cleanup cannot change the result.
 func (r result) with(ctx context.Context, err error) result {
 	var ofJob *outputs.JobError
 	switch {

@@ -20,7 +20,7 @@ func TestAttemptReportsItsOutcome(t *testing.T) {
 	for name, c := range map[string]struct {
 		end     result
 		cause   error
-		outcome model.Outcome // empty if the lease is released
+		outcome model.Outcome // empty if the agent gives the lease back
 		reason  string
 	}{
 		"ends well":        {end: result{Exit: executor.Exit{Code: &zero}}, outcome: model.Succeeded},

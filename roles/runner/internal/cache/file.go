@@ -12,9 +12,9 @@ import (
 
 const fileName = "file"
 
-// Open opens the cached file of a key, and marks it as recently used. If the file is missing or renew is set, the function fill
-// writes it first, and concurrent callers wait for that. A job may have modified the file, so the caller must verify what it reads.
-// stage is an empty directory on the store's file system, which the caller removes afterwards.
+// Open opens the cached file for a key, and marks it as recently used. If the file is missing or renew is true, Open first
+// calls fill to write it, while concurrent callers wait. The caller must verify what it reads, because a job may have modified
+// the file. The parameter stage is an empty directory on the cache's file system, which the caller removes afterwards.
 func (s *Store) Open(ctx context.Context, key, stage string, renew bool, fill func(path string) error) (*os.File, error) {
 	release, err := s.lockKey(ctx, key)
 	if err != nil {

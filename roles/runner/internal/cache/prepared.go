@@ -21,8 +21,8 @@ func treeKey(base artifact.Digest) string { return treePrefix + base.Hex()[:32-l
 
 func (e *entry) isTree() bool { return strings.HasPrefix(e.Key, treePrefix) }
 
-// MakeRoomForTree reports whether one more prepared tree fits without evicting a cache or taking much of the disk from jobs. To make room, it moves the
-// oldest trees of other base archives into trash, since no job may ever need those again.
+// MakeRoomForTree reports whether another unpacked source tree fits, without evicting a cache or leaving jobs short of disk
+// space. To make room, it moves the oldest trees of other bases to the trash directory, because no job may need those again.
 func (s *Store) MakeRoomForTree(base artifact.Digest, bytes int64, trash string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,7 +56,8 @@ func (s *Store) MakeRoomForTree(base artifact.Digest, bytes int64, trash string)
 	return true, nil
 }
 
-// PutTree moves a prepared tree into the store. If there are then more trees than the parameter most allows, the oldest go into trash.
+// PutTree moves an unpacked source tree into the cache. If the number of trees then exceeds the given
+// limit, the oldest are moved to the trash directory.
 func (s *Store) PutTree(base artifact.Digest, seal *prepared.Seal, dir, trash string, most int) error {
 	bytes, err := Size(dir)
 	if err != nil {

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// staleAfter is how long after its last use a default branch's cache is still evicted later than the caches of other refs.
+	// staleAfter is how long an unused cache of the default branch keeps its priority. Until then, the caches of other refs are evicted first.
 	staleAfter   = 7 * 24 * time.Hour
 	nameFormat   = "%32s-%d-%d-%d-%t"
 	memorySuffix = ".inputs"
@@ -84,7 +84,8 @@ func NewStore(dir string, space, diskFree int64) *Store {
 
 func (s *Store) path(e *entry) string { return filepath.Join(s.dir, e.name()) }
 
-// Load reads the entries of an earlier process, and moves those beyond the size limit into trash.
+// Load reads the cache entries that an earlier agent process left on disk. Entries that exceed the
+// cache's size limit are moved to the given trash directory.
 func (s *Store) Load(trash string) error {
 	found, err := os.ReadDir(s.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -102,7 +103,7 @@ func (s *Store) Load(trash string) error {
 		e := &entry{}
 		if _, err := fmt.Sscanf(d.Name(), nameFormat, &e.Key, &e.Slot, &e.used, &e.bytes, &e.Derived); err == nil && d.IsDir() && e.name() == d.Name() {
 			s.entries = append(s.entries, e)
-			if e.isTree() { // The tree cannot be verified, because its checksum was only in memory.
+			if e.isTree() { // Discard a cached source tree. It cannot be verified, because its checksum was only in the previous process's memory.
 				if err := s.discard(e, trash); err != nil {
 					return err
 				}
@@ -117,7 +118,8 @@ func (s *Store) Load(trash string) error {
 	return s.evict(trash)
 }
 
-// best returns the most recently used entry of a key, preferring those from slot, or nil if there is none.
+// best returns the most recently used entry for key, or nil if there is none. It prefers entries from
+// the given job slot. If unread is true, it skips entries that are being read.
 func (s *Store) best(key string, slot int, unread bool) (best *entry) {
 	for _, e := range s.entries {
 		switch {
@@ -129,7 +131,7 @@ func (s *Store) best(key string, slot int, unread bool) (best *entry) {
 	return best
 }
 
-// Found describes a directory of the store.
+// Found describes a cached directory that was found in the Store.
 type Found struct {
 	Bytes  int64
 	Memory Memory
@@ -187,7 +189,7 @@ func (s *Store) put(e *entry, memory []byte, dir, trash string) (kept bool, err 
 		return false, err
 	}
 	if len(memory) > 0 {
-		// The error is harmless: without this file, the next job's files all get the current time, and are rebuilt.
+		// The error is harmless. Without this file, all of the next job's files get the current modification time, which only causes a rebuild.
 		_ = os.WriteFile(s.path(e)+memorySuffix, memory, 0o600)
 	}
 	s.entries = append(s.entries, e)
@@ -195,7 +197,7 @@ func (s *Store) put(e *entry, memory []byte, dir, trash string) (kept bool, err 
 	return slices.Contains(s.entries, e), err
 }
 
-// Clear moves every entry that no job reads into trash.
+// Clear moves all entries to the trash directory, except those that a job is reading.
 func (s *Store) Clear(trash string) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

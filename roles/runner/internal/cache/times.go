@@ -29,7 +29,8 @@ type Memory struct {
 	ended time.Time        // when the job ended, by the file system's clock; no file that it wrote is newer
 }
 
-// recordSize is the size of one file ID and its time in a stored Memory. A truncated Memory merely lists fewer files.
+// recordSize is the size of one record in an encoded [Memory]: a file ID and a timestamp. Truncating
+// the encoding is harmless, and only drops some files.
 const recordSize = sha256.Size + 8
 
 func (m Memory) bytes() (stored []byte) {
@@ -111,8 +112,8 @@ func (f input) copyContent(to io.Writer, buffer []byte) error {
 	return err
 }
 
-// SetTimes restores the recorded time of each file that all restored caches list, and gives every other file the
-// current time.
+// SetTimes sets the modification times of the job's input files. If all restored caches have recorded
+// a file, it gets the recorded time. Any other file gets the current time.
 func (in *Inputs) SetTimes(ctx context.Context, restored []Memory) error {
 	now, err := in.present(ctx, restored)
 	if err != nil {
@@ -140,7 +141,8 @@ func (in *Inputs) SetTimes(ctx context.Context, restored []Memory) error {
 	return nil
 }
 
-// remembered returns the latest modification time that the restored caches recorded for a file, so that it does not look older to any of them.
+// remembered returns the latest modification time that the restored caches recorded for a file. Using the latest
+// means that no cache sees the file's time go backwards. The result is known only if every cache recorded the file.
 func remembered(id fileID, restored []Memory) (at time.Time, known bool) {
 	var latest int64
 	for _, m := range restored {

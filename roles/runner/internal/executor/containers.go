@@ -28,7 +28,7 @@ const (
 	ownerLabel = "forgeyard.work"
 	// ownProcesses is the number of helper processes that do not count against a job's limit: the runtime's client, its monitor, and two for the script.
 	ownProcesses = 4
-	// threadsPerProcess turns Limits.Processes into the runtime's limit, which counts threads.
+	// threadsPerProcess is the factor that converts Limits.Processes to the container runtime's limit, which counts threads.
 	threadsPerProcess = 8
 )
 
@@ -40,8 +40,9 @@ type Containers struct {
 	launchers container.Launchers
 }
 
-// NewContainers returns an executor, or an error if the runtime does not respond or would ignore a resource limit in runArgs. runtime is
-// podman or docker with global options; runArgs are further options of its run command, and override the executor's own.
+// NewContainers returns an executor that runs jobs in containers. The runtime argument is the podman or docker
+// command, with its global options. runArgs holds extra options for its run subcommand, which override the
+// executor's own. NewContainers fails if the runtime does not respond, or would ignore a resource limit in runArgs.
 func NewContainers(ctx context.Context, p Process, runtime, runArgs []string) (*Containers, error) {
 	r, err := container.Open(ctx, runtime, runArgs)
 	if err != nil {
@@ -57,7 +58,7 @@ func NewContainers(ctx context.Context, p Process, runtime, runArgs []string) (*
 // Warnings describes the features that the container runtime lacks on this machine. None of them prevents jobs from running.
 func (c *Containers) Warnings() []string { return c.runtime.Warnings() }
 
-// UsesRootDocker reports whether the runtime is an engine of Docker that runs as root.
+// UsesRootDocker reports whether the container runtime is Docker running as root.
 func (c *Containers) UsesRootDocker() bool { return c.runtime.Docker() && !c.runtime.Rootless() }
 
 // Run runs the steps as Process does, and returns when the container is removed.

@@ -20,8 +20,8 @@ type Task struct {
 	Steps   []model.Step // at least one
 	Env     map[string]string
 	Dir     string // a new working directory for the steps
-	// Root holds the whole attempt and is subject to the disk limit; Home and Temp are its home and
-	// temporary directories. Empty means Dir.
+	// Root is the directory that holds all files of the attempt, and to which the disk limit applies. Home
+	// and Temp are the attempt's home and temporary directories. Each defaults to Dir.
 	Root, Home, Temp string
 	Guard            string    // an optional lock file, on which a shared lock is held while any process of the task runs
 	Life             *Lifeline // may be nil
@@ -37,7 +37,7 @@ func (t Task) root() string { return cmp.Or(t.Root, t.Dir) }
 type Exit struct {
 	Code   *int   // exit status of the last step that ran; 126 or 127 if it could not start; nil if a signal ended it
 	Signal string // the signal that ended it, if one did
-	Step   string // the name of that step
+	Step   string // the name of the last step that ran
 	Limit  string // the resource limit for which the task was killed, if any
 	Late   bool   // it was killed because its Lifeline's deadline had passed
 	Err    error  // it could not be started

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// firstWrite is a writer that closes the channel up at its first write.
+// firstWrite is a writer that closes its "up" channel on the first write.
 type firstWrite struct {
 	once sync.Once
 	up   chan struct{}

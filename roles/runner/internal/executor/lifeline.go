@@ -21,7 +21,7 @@ type Lifeline struct {
 	deadline  time.Time
 	ask       func()
 	extend    func(time.Time)
-	followers *sync.Map // a set of *Lifeline; it is a pointer so that Lifeline stays comparable, as in earlier releases
+	followers *sync.Map // a set of *Lifeline; it is a pointer so that Lifeline stays comparable, as in earlier Forgeyard versions
 }
 
 // NewLifeline returns a Lifeline with the given deadline. The zero time means no deadline.

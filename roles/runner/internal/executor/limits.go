@@ -7,9 +7,8 @@ package executor
 type Limits struct {
 	Processes int   `json:"processes"` // concurrent processes, not counting threads; default 1024
 	Disk      int64 `json:"disk"`      // bytes below the attempt's directory; default 10 GiB
-	// DiskFree is the number of bytes that must stay free on that file system, by default 256 MiB. Below it, only
-	// attempts that use at least a sixteenth of Disk are killed, so that small jobs survive beside the one that fills
-	// the disk.
+	// DiskFree is how many bytes must stay free on the attempt's file system. It defaults to 256 MiB. If less is free,
+	// attempts that use at least a sixteenth of Disk are killed. Small jobs thus survive when another job fills the disk.
 	DiskFree int64 `json:"disk_free"`
 }
 

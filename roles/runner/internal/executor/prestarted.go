@@ -13,8 +13,9 @@ import (
 // idleFor is how long extra idle supervisors are kept after the last task. After that, only one remains.
 const idleFor = 30 * time.Second
 
-// Prestarted runs tasks as Process does, but keeps supervisors between tasks, because starting this binary costs more than a short job. A supervisor serves one
-// task at a time, and is not reused if a task has changed its process settings, such as its limits. After the first task at least one is kept idle.
+// Prestarted runs tasks like [Process], but reuses supervisor processes, because starting one costs more
+// than a short job. A supervisor runs one task at a time. It is discarded if a task changes its process
+// settings, such as resource limits. After the first task, at least one idle supervisor is kept.
 type Prestarted struct {
 	process Process
 	fills   sync.WaitGroup // tracks the single goroutine that starts a spare supervisor

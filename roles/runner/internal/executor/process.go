@@ -24,13 +24,13 @@ type Process struct {
 	// Supervisor is a command that calls Supervise, or whose last argument is SuperviseAtInit.
 	Supervisor []string
 	// Grace is the time between SIGTERM and SIGKILL; 0 means 5 s. A task whose lease is lost or about to
-	// expire gets none, because the margin before the deadline is needed for the kill.
+	// expire is killed immediately, because it must be dead before the lease's deadline.
 	Grace  time.Duration
 	Limits Limits
 }
 
-// KillTimeout is how long a supervisor may take to kill its job's processes before it is killed itself. The search for
-// leftover processes then gets the same timeout. A supervisor waits for nothing but the kernel.
+// KillTimeout is how long a supervisor has to kill its job's processes, before the supervisor itself is killed. The
+// search for leftover processes then gets the same timeout. Only the kernel can delay a supervisor at this point.
 const KillTimeout = 10 * time.Second
 
 // Run executes the steps of t in order below one supervisor, and waits until all their processes have exited. When ctx
@@ -154,8 +154,8 @@ func plain(t Task) supervisor.Task {
 	return supervisor.Task{Steps: steps, Env: Environment(t), Dir: t.Dir}
 }
 
-// wait has the supervisor run work within the task's limits, and waits for the result. It calls the function begun once the
-// first step has started. When wait returns, the supervisor has exited, unless s.ready is set.
+// wait tells the supervisor to run a task within its limits, and waits for the result. It calls the callback
+// once the first step has started. When wait returns, the supervisor has exited, unless s.ready is set.
 func (s *supervised) wait(ctx context.Context, p Process, t Task, work supervisor.Task, output io.Writer, begun func()) Exit {
 	work.Root, work.Guard, work.Deadline = t.root(), t.Guard, monoOf(t.Life.Deadline())
 	work.Limits = supervisor.Limits(p.Limits.WithDefaults())
@@ -228,7 +228,8 @@ func (s *supervised) listen(life *Lifeline, begun func()) *supervisor.End {
 	}
 }
 
-// stopOn tells the supervisor to kill the task's processes when ctx is done, unless the channel over is closed first.
+// stopOn waits until ctx is done, and then tells the supervisor to kill the task's processes. It
+// returns without doing so if the given channel is closed first.
 func (s *supervised) stopOn(ctx context.Context, over <-chan struct{}, grace time.Duration) {
 	select {
 	case <-over:
@@ -293,7 +294,7 @@ func (o *orders) close() {
 	_ = o.w.Close()
 }
 
-// write sends commands until close. The supervisor's exit is detected elsewhere.
+// write sends the queued commands to the supervisor until o is closed. The supervisor's exit is detected elsewhere.
 func (o *orders) write() {
 	enc := json.NewEncoder(o.w)
 	for range o.wake {

@@ -46,8 +46,8 @@ type service struct {
 	log  *tail.Buffer
 }
 
-// RunWithServices starts the service containers and waits until all of them listen. It then runs the task with the
-// executor steps, removes the containers, and writes their logs.
+// RunWithServices starts a job's service containers and waits until all of them listen. It then runs t
+// with the given Executor, removes the containers, and writes their logs.
 func (c *Containers) RunWithServices(ctx context.Context, t Task, wanted map[string]model.Service, steps Executor, output io.Writer) Exit {
 	release, err := c.giveNetwork(ctx, &t)
 	if err != nil {

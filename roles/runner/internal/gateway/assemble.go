@@ -33,8 +33,8 @@ type assemblies struct {
 	lost    map[string]artifact.Digest // for each failed assembly, the blob that is missing or damaged; kept until it has been put into an offer
 }
 
-// assembled reports whether the complete source for an offer is ready, and otherwise starts assembling it. If a blob is
-// lost, the offer gets that blob as its source, so that fetching it fails the job with the reason.
+// assembled reports whether the offered job's complete source archive is ready. If not, it starts assembling the archive. If
+// a required blob is lost, it makes that blob the offer's source. The agent's download then fails, and the job reports why.
 func (s *Sessions) assembled(ctx context.Context, o *wire.Offer) bool {
 	transfers, ok := s.cfg.Transfers.(*Transfers)
 	if !ok {
@@ -77,7 +77,8 @@ func (s *Sessions) assembled(ctx context.Context, o *wire.Offer) bool {
 	return false
 }
 
-// assemble stores and records the whole source. If no retry can help, it returns the blob that is at fault.
+// assemble builds the complete source archive from a base and its changes, and stores and records it.
+// If it fails because a blob is permanently lost, it also returns that blob's digest.
 func (t *Transfers) assemble(ctx context.Context, source string) (lost artifact.Digest, err error) {
 	digest, err := artifact.ParseDigest(source)
 	if err != nil {
@@ -129,8 +130,8 @@ func (t *Transfers) putWhole(ctx context.Context, digest artifact.Digest) (whole
 	return whole, changes.Base, err
 }
 
-// isLost reports whether a blob is missing or damaged. It reads the whole blob, because a decoder fails before the
-// digest is checked.
+// isLost reports whether a blob is missing or damaged. It reads the whole blob to verify the digest,
+// because a decoder fails on damaged data before that check is reached.
 func (t *Transfers) isLost(ctx context.Context, digest artifact.Digest) bool {
 	r, _, err := t.cfg.Blobs.Get(ctx, digest)
 	if err == nil {

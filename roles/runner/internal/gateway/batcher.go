@@ -138,7 +138,7 @@ func (s *Sessions) apply(ctx context.Context, batch []inbound) error {
 	return nil
 }
 
-// protocolError is a message that no correct agent sends. The link is closed.
+// protocolError reports a message that no correct agent would send. It makes the daemon close the connection to the agent.
 type protocolError struct{ what string }
 
 func (e *protocolError) Error() string { return "protocol: " + e.what }

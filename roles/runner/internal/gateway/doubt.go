@@ -10,11 +10,11 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// doubtPoll is how often serveDoubt checks whether the suspected daemon is lost.
+// doubtPoll is how often serveDoubt checks whether it has lost contact with the daemon that an agent suspects is down.
 const doubtPoll = 10 * time.Millisecond
 
-// serveDoubt notifies the agent once this daemon has also lost contact with the suspected one. It gives up when the
-// agent disconnects, or after Timing.Request, by which time the agent's connection has timed out.
+// serveDoubt handles an agent's suspicion that another daemon has died. It confirms the suspicion once this daemon has lost contact with that
+// daemon too. It gives up if the agent disconnects, or after Timing.Request, when the agent's own connection will have timed out anyway.
 func (s *Sessions) serveDoubt(ctx context.Context, d wire.Doubt, link wire.Link) error {
 	if s.cfg.Lost == nil {
 		return nil

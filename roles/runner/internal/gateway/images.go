@@ -26,8 +26,8 @@ WITH own AS (
   SELECT j.run_id, j.needs, j.outputs, coalesce(j.env->>'=cache-scope', '') AS scope, coalesce(j.env->>'=cache-fallback', '') AS fallback
     FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE l.id = $1::text::uuid AND l.agent_id = $2 AND l.state = 'active')`
 
-// claimableSQL extends ownJobSQL with the size of the blob $3, if the job may use that blob without uploading it. The blob must belong to a stored image that
-// the job depends on, or whose cache scope the job may read.
+// claimableSQL extends ownJobSQL with the size of the blob $3, if the job may use that blob without uploading it. The blob must be
+// part of a stored image. That image must come from one of the job's dependencies, or be in a cache scope that the job may read.
 const claimableSQL = ownJobSQL + `, claimable AS (
   SELECT b.size, own.scope FROM own, forge.image_blobs b
    WHERE b.digest = $3 AND b.image IS NOT NULL AND b.scope <> '' AND b.scope IN (own.scope, own.fallback) AND forge.image_blob_needed(b)
@@ -51,9 +51,9 @@ const (
 
 const confirmClaimSQL = claimableSQL + ` SELECT EXISTS (SELECT FROM claimable WHERE size = $4)`
 
-// keepImageSQL stores an output, and records the blobs $7 as its image $5. It does nothing unless all the blobs are
-// reserved. A known index must have the same blobs, or else uploading a copy of it would give access to the original's
-// blobs.
+// keepImageSQL stores a job's image output, and records that the image with digest $5 consists of the blobs $7.
+// It does nothing unless the lease has reserved all those blobs. If the image is already known, its blob list
+// must match. Otherwise a job could gain access to another image's blobs by uploading a copy of its index.
 const keepImageSQL = `
 WITH reserved AS (
   SELECT digest, size, scope FROM forge.image_blobs WHERE lease_id = $1::text::uuid AND output = '' AND digest = ANY ($7)), l AS (
@@ -85,8 +85,8 @@ func (t *Transfers) claimBlob(ctx context.Context, agent string, f wire.Fetch, s
 	if err == nil {
 		b, err = t.verified.stat(ctx, t.cfg.Images, d)
 	}
-	// If the earlier image still exists after the reservation has committed, the blob was referenced throughout, so it
-	// cannot have been collected. The stored copy must also have the size that the image recorded.
+	// Now that the blob's reservation has committed, check that the earlier image with this blob still exists. If so, the blob was
+	// referenced throughout, and cannot have been garbage-collected. Its stored size must also match the size that the image recorded.
 	if err == nil {
 		err = t.allowed(ctx, confirmClaimSQL, f.Lease, agent, d.String(), b.Size)
 	}
@@ -123,7 +123,7 @@ func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s
 	if err := t.allowed(ctx, pushesSQL, o.Lease, agent); err != nil {
 		return err
 	}
-	o.Name = "" // Clear the name. With a name, this could resume the upload of a job's output, which goes to another area of the store.
+	o.Name = "" // Clear the name. A named upload could resume the upload of a job's output, and outputs are stored separately from images.
 	b, err := t.receive(ctx, t.cfg.Images, d, o, s)
 	if err == nil {
 		t.verified.add(b)

@@ -20,9 +20,10 @@ import (
 const (
 	logsAfterEnd = 10 * time.Minute // how long after its lease ended an agent may still send a log
 
-	smallChunk  = wire.MaxData / 16              // Chunks below this many bytes are rate-limited.
-	smallBurst  = 64                             // This many small chunks are accepted without delay.
-	smallEvery  = wire.LogFlushInterval / 2      // The sustained rate is twice that of a correct agent.
+	smallChunk = wire.MaxData / 16 // Chunks below this many bytes are rate-limited.
+	smallBurst = 64                // This many small chunks are accepted without delay.
+	// After the burst, one small chunk is accepted per interval. That is twice the rate at which a well-behaved agent sends them.
+	smallEvery  = wire.LogFlushInterval / 2
 	smallCredit = smallBurst * int64(smallEvery) // This is the maximum credit that a stream can accumulate.
 )
 

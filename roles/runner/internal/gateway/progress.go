@@ -18,8 +18,8 @@ type progressCounter struct {
 	beats int // consecutive heartbeats with the same counter
 }
 
-// observe records a heartbeat and returns the leases whose counter has not changed for StillBeats heartbeats and for at
-// least the duration patience. A counter of 0 is ignored.
+// observe records the progress counters of a heartbeat, and returns the stalled leases. A lease is stalled if its
+// counter has not changed for StillBeats heartbeats and for at least the given duration. A counter of 0 is ignored.
 func (p *progressCounters) observe(of []wire.Progress, now time.Time, patience time.Duration) (stale map[string]bool) {
 	next := make(progressCounters, len(of))
 	for _, x := range of {

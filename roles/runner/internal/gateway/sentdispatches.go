@@ -44,8 +44,8 @@ func (s *sentDispatches) answered(lease string) {
 	delete(s.byLease, lease)
 }
 
-// unanswered appends the job offers that were sent after the time since to the SQL parameters in the argument into. It forgets older offers, so that they are
-// sent again.
+// unanswered appends the recently sent job offers to the given SQL parameters. It deletes the offers
+// that were sent before `since`, so that they are sent again.
 func (s *sentDispatches) unanswered(since time.Time, into *dispatchColumns) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

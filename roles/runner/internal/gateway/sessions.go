@@ -32,7 +32,7 @@ type SessionsConfig struct {
 	Transfers wire.TransferServer
 	Timing    wire.Timing
 	Logger    *slog.Logger
-	// Lost reports whether a node was the leader until this daemon lost contact with it a moment ago. It may be nil.
+	// Lost reports whether node is the leader with which this daemon has just lost contact. Lost may be nil.
 	Lost func(node string) bool
 	// Patience is how long this daemon waits before it gives up on a silent leader. Agents use it to detect a dead daemon
 	// early. With 0, they wait for their connection to time out.
@@ -48,7 +48,7 @@ type Sessions struct {
 	batcher *batcher
 	entry   atomic.Pointer[actors.Entry] // Run's entry in the actor tree; the agents' connections appear as its workers
 	metrics *sessionMetrics
-	locks   agentLocks // serializes each agent's registrations, so that the map live and the database agree on its newest connection
+	locks   agentLocks // serializes each agent's registrations, so that the "live" map and the database agree on its newest connection
 
 	assemblies assemblies
 
@@ -151,8 +151,8 @@ func (s *Sessions) disconnectAll(why error) {
 	}
 }
 
-// deliver sends open dispatches, cancellations and drain state to the linked agents. It also records
-// disconnects that could not be recorded earlier. idle reports that there was nothing to do.
+// deliver sends pending job offers, cancellations and drain state to the connected agents. It also records
+// disconnects that could not be recorded earlier. The result "idle" is true if there was nothing to do.
 func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 	entry := actors.EntryOf(ctx)
 	entry.Busy(stalledAfter)
@@ -213,7 +213,7 @@ type outbound struct {
 	agent   string
 	message wire.Message
 
-	needsWhole bool // the offer's source contains only changes to a base archive, and this agent needs the complete archive
+	needsWhole bool // The job offer's source archive holds only the changes since a base, but this agent needs the complete archive.
 }
 
 // Serve handles one agent's link until it breaks or ctx is done, and then closes it. agent is the ID in the peer's
@@ -314,8 +314,8 @@ func (s *Sessions) unregister(ctx context.Context, l *session) {
 	s.recorded(map[string][]string{l.agent: {l.id}})
 }
 
-// maxEnded limits the unrecorded disconnects kept for one agent. The first belongs to the connection that was current when the database outage began. The
-// others belong to the latest registrations that may or may not have been committed.
+// maxEnded limits how many disconnects of one agent wait in memory during a database outage. The first one kept is for the connection
+// that was current when the outage began. The rest are for the latest connections, whose registration may or may not have been committed.
 const maxEnded = 8
 
 // recorded removes disconnects from the retry list after they were written to the database.

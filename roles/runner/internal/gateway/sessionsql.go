@@ -20,17 +20,18 @@ ON CONFLICT (id) DO UPDATE SET session = EXCLUDED.session, link = EXCLUDED.link,
   slots = EXCLUDED.slots, labels = EXCLUDED.labels, build = EXCLUDED.build, last_seen = coordination.clock(), closing = false
 RETURNING drain_requested_at IS NOT NULL`
 
-// reopenSQL runs when an agent reconnects. If this agent process accepted a lease but does not list it, its Start was lost, so the
-// dispatch is reopened. A lease that it released has a reason and waits for the scheduler to end it. A lease that another process
-// of the agent accepted is left to expire, unless the agent releases it from its journal.
+// reopenSQL runs when an agent reconnects. It reopens the dispatch of each lease that this agent process accepted but does not list, because the
+// lease's Start message was lost. It skips the leases that the agent has released, which have a reason and wait for the scheduler to end them.
+// It also skips those that another process of the agent accepted. They expire, unless the agent finds them in its journal and releases them.
 const reopenSQL = `
 UPDATE forge.dispatch d SET state = 'open'
   FROM forge.leases l
  WHERE l.agent_id = $1 AND l.state = 'active' AND l.session = $2 AND l.id <> ALL ($3::text[]::uuid[])
    AND l.reason = '' AND d.lease_id = l.id AND d.state = 'delivered'`
 
-// awaitAcceptedSQL makes an agent's registration wait for any transaction that is still accepting a lease from its previous connection, so that the
-// statements below see its effect. A later acceptance waits for the registration, and then finds that its connection has been replaced.
+// awaitAcceptedSQL makes an agent's registration wait for any transaction that is still accepting a lease
+// on the agent's previous connection. The rest of the registration then sees that lease. A transaction
+// that starts later waits for the registration, and then finds that the connection has been replaced.
 const awaitAcceptedSQL = `
 SELECT FROM forge.leases WHERE agent_id = $1 AND state = 'active' ORDER BY id FOR NO KEY UPDATE`
 
@@ -61,10 +62,10 @@ func queueUnlink(b *pgx.Batch, agent string, links []string) {
 	b.Queue(`UPDATE forge.agents SET link = NULL, node = NULL WHERE id = $1 AND link = ANY ($2)`, agent, links)
 }
 
-// claimSQL finds the open dispatches for this daemon's agents, and reads their epochs. It takes no lock, so it writes nothing and waits for
-// no commit. A dispatch that a new leader is updating to its own epoch goes out with its old epoch, as it would have a moment earlier, and
-// again with the new one. The check of the link stops a daemon from claiming for an agent that has moved. Dispatches already sent under their
-// current epoch ($3 to $5) are left out; marking them in the row would cost a write each.
+// claimSQL selects the undelivered dispatches (job offers) for this daemon's agents, with their epochs. It takes no lock, so it
+// writes nothing and waits for no commit. If a new leader is changing a dispatch's epoch, the dispatch is sent with the old epoch, as
+// it would have been a moment earlier, and later with the new one. The check of agents.link skips agents that have moved to another
+// daemon. $3 to $5 exclude the dispatches already sent under their current epoch, because marking their rows would cost a write each.
 const claimSQL = `
 WITH waiting AS MATERIALIZED (
   SELECT d.lease_id, d.agent_id, d.generation, d.epoch FROM forge.dispatch d
@@ -126,8 +127,8 @@ func queueClaims(b *pgx.Batch, agents, links []string, sent dispatchColumns, out
 	})
 }
 
-// cancelsSQL finds the leases to cancel. It starts from the few jobs with a cancellation request, so it finds a lease
-// even if the daemon that received the request died before marking that lease.
+// cancelsSQL finds the leases to cancel. It starts from the few jobs that have a cancellation request.
+// That finds a lease even if a daemon stored the request and then died before marking the lease.
 const cancelsSQL = `
 SELECT l.agent_id, l.id::text FROM forge.jobs j CROSS JOIN LATERAL (
   SELECT l.id, l.agent_id FROM forge.leases l

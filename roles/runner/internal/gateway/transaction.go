@@ -19,8 +19,8 @@ type inbound struct {
 	message wire.Message
 }
 
-// claim is a map key of a lease and the agent whose message refers to it. Results are never keyed by lease alone: any
-// agent can name any lease, and a non-owner's message must not replace or hide the owner's.
+// claim is a map key made of a lease and the agent that sent a message about it. The agent is part of the
+// key because any agent can name any lease, and a non-owner's message must not replace or hide the owner's.
 type claim struct{ by, lease string }
 
 // transaction applies a batch of messages. Its statements take arrays, so their number does not depend on the number of
@@ -37,7 +37,7 @@ type transaction struct {
 	ended   map[model.Outcome]int        // the number of attempts that this transaction completed
 
 	smallLogs bool            // whether the output tail in a completion message may be stored as the whole log
-	logged    map[claim]int64 // the lengths of the logs that were stored from such tails
+	logged    map[claim]int64 // the length of each log that was stored whole from a completion message
 }
 
 func newTransaction(batch []inbound, ttl time.Duration, now time.Time, still time.Duration) *transaction {
@@ -222,7 +222,7 @@ func (w *transaction) queueAgents(b *pgx.Batch) {
 	b.Queue(lastSeenSQL, agents, links, beats, accepted, closing).Query(collectSet(w.linked))
 }
 
-// reply sends the answers after the commit. It returns the sessions whose connection has been replaced.
+// reply sends the responses to the agents after the transaction has committed. It returns the sessions whose connection has been replaced.
 func (w *transaction) reply() (replaced []*session) {
 	for _, s := range w.batch {
 		if s.message.Answer != nil {

@@ -3,9 +3,8 @@
 
 package gateway
 
-// Lookups by id use IS NOT DISTINCT FROM where an equality would match a partial index. While that
-// index is small the planner prefers it to the primary key, and once it has grown the cached plan
-// scans all of it for each row of the batch.
+// Lookups by id write other conditions with IS NOT DISTINCT FROM instead of =, so that PostgreSQL cannot use a partial index. The planner would
+// prefer that index to the primary key while it is small. After the index had grown, the cached plan would scan all of it for each row of the batch.
 
 const lockLeasesSQL = `
 SELECT FROM forge.leases l JOIN unnest($1::uuid[], $2::text[]) AS m(id, agent) ON l.id = m.id AND l.agent_id = m.agent
@@ -18,9 +17,10 @@ UPDATE forge.leases l SET heartbeat_at = coordination.clock(), progress = greate
  WHERE l.id = m.id AND l.agent_id = m.agent AND l.state IS NOT DISTINCT FROM 'active'
 RETURNING l.agent_id, l.id::text`
 
-// acceptSQL records that agents have accepted offers. Only one process of an agent can accept a lease, even if two hold the dispatch while the link moves. A
-// released lease cannot be accepted. A cancelled lease is expired instead of started, unless it was already accepted: then it may be running, and its agent
-// gets the cancellation. Dispatch rows need not be locked in order, because a transaction that waits for one has already locked its active lease.
+// acceptSQL records that agents have accepted offered leases. Two processes of one agent may both have the offer
+// while its connection moves, but only one can accept it. A released lease cannot be accepted. A cancelled lease
+// expires if it was never accepted. If it was, its job may be running, so the agent gets the cancellation. Dispatch
+// rows need no lock order, because a transaction locks the active lease before it waits for the dispatch row.
 const acceptSQL = `
 WITH m AS MATERIALIZED (
   SELECT m.id, m.agent, m.link, a.session
@@ -35,16 +35,18 @@ WITH m AS MATERIALIZED (
     FROM mine WHERE d.lease_id = mine.id AND d.state IS NOT DISTINCT FROM 'open')
 SELECT link, id::text FROM mine WHERE granted`
 
-// retrySQL is true if job j, whose attempt ended as e, is retried. The backoff starts at 1 s and
-// doubles up to 60 s.
+// retrySQL is an SQL condition that is true if job j should be retried, given the result e of its
+// attempt. The backoff starts at 1 s and doubles up to 60 s.
 const retrySQL = `(e.outcome IN ('failed', 'timeout', 'error') AND j.failures < j.retries AND j.attempt < j.attempt_limit AND j.cancel_requested_at IS NULL)`
 
-// carriedSQL is true if the output tail in completion m is stored as the whole log of lease l. Such a log has no chunks in the artifact store.
+// carriedSQL is an SQL condition on a completion message m and its lease l. It is true if the message
+// carries the job's whole log. Such a log has no chunks in the artifact store.
 const carriedSQL = `(m.whole AND l.log_bytes = 0 AND NOT l.log_final)`
 
-// completeSQL records completions. A completion ends an active lease, whichever node leads and whichever daemon receives it. A repeated completion
-// is accepted again. The same statement updates dependent jobs: it decrements their unmet needs, or sets -1 if they can never run. Dependents are
-// locked in id order. Only completions wait for a job while holding another, and each ends different jobs.
+// completeSQL records the results that agents report. A result finishes an active lease, no matter which node is leader
+// or which daemon receives it. A duplicate is accepted too. The statement also decrements each dependent job's count of
+// unmet needs, or sets it to -1 if the job can never run. To avoid deadlock, dependent jobs are locked in id order. No
+// other statement waits for one job's lock while holding another's, and concurrent executions finish different jobs.
 const completeSQL = `
 WITH m AS MATERIALIZED (
   SELECT * FROM unnest($1::uuid[], $2::text[], $3::text[], $4::integer[], $5::bigint[], $6::bytea[], $7::text[], $8::bigint[], $9::boolean[])
@@ -76,8 +78,9 @@ SELECT agent, id::text, false, false FROM m
  WHERE CASE WHEN (m.id, m.agent) NOT IN (SELECT id, agent_id FROM e)
             THEN (SELECT l.state = 'done' AND l.agent_id = m.agent FROM forge.leases l WHERE l.id = m.id) END`
 
-// releaseSQL expires a lease that its agent has given up, and leaves the rest to the scheduler's expiry loop. The scheduler may extend the lease once more,
-// which only delays the expiry. A release counts as an answer to the offer, so an agent that refuses work is not considered stuck.
+// releaseSQL sets a lease to expire now, because its agent has given it up. The scheduler's expiry loop
+// then handles the lease. The scheduler may extend it once more, which only delays the expiry. Giving
+// up a lease counts as answering the offer, so an agent that refuses work is not considered stuck.
 const releaseSQL = `
 WITH m AS MATERIALIZED (
   SELECT m.*, l.state AS was

@@ -40,7 +40,7 @@ var (
 	ErrTransferBusy = &access.Fault{Status: 429, Code: "FY-RUN-006", Message: "this agent has too many transfers in progress"}
 )
 
-// LogStore keeps the logs of attempts; artifact.Logs is one.
+// LogStore stores the logs of attempts. artifact.Logs implements it.
 type LogStore interface {
 	Append(ctx context.Context, at artifact.Place, raw []byte) (end int64, err error)
 	Finish(ctx context.Context, at artifact.Place) error
@@ -271,7 +271,8 @@ func sendWithTimeout(ctx context.Context, s wire.TransferStream, f wire.Frame) e
 	return nil
 }
 
-// fetchSQL checks that a blob is the run's source, its base, or an output of a job that this job needs.
+// fetchSQL checks that a job may download a blob. The blob must be the run's source archive, that
+// archive's base, or an output of one of the job's dependencies.
 const fetchSQL = `
 SELECT EXISTS (SELECT FROM forge.leases own JOIN forge.jobs taker ON taker.id = own.job_id JOIN forge.runs r ON r.id = taker.run_id
   WHERE own.id = $1::text::uuid AND own.agent_id = $2 AND own.state = 'active'
@@ -304,9 +305,8 @@ SELECT EXISTS (SELECT FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id
     AND j.outputs @> jsonb_build_array(jsonb_build_object('name', $3::text, 'path', $4::text))
     AND $5 = (j.outputs @> jsonb_build_array(jsonb_build_object('name', $3::text, 'image', true))))`
 
-// The insert checks the lease in the same statement, so a lease that has ended stores nothing. FOR
-// SHARE waits for a completion in progress, which FOR KEY SHARE would not. Only the lease, and then
-// foreign keys, are locked.
+// keepArtifactSQL inserts an artifact only if its lease is still active. It locks the lease FOR SHARE, because FOR KEY SHARE
+// would not wait for a concurrent completion of the job. After the lease, it locks only the rows that foreign keys refer to.
 const keepArtifactSQL = `
 WITH l AS (
   SELECT l.id, l.job_id, j.run_id FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id

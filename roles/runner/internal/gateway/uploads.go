@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// resumeTimeout is how long an interrupted upload waits for its agent.
+	// resumeTimeout is how long the gateway waits for an agent to resume an interrupted upload.
 	resumeTimeout = 30 * time.Second
-	// maxResumable limits the resumable uploads of one daemon. Further uploads fail when their stream breaks.
+	// maxResumable limits how many uploads one daemon keeps resumable. An upload beyond the limit fails if its stream breaks.
 	maxResumable = 64
 )
 

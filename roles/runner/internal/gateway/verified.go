@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// verifyTimeout limits how long a push waits for the verification. A layer that takes longer counts as intact.
+	// verifyTimeout limits how long an image push waits for a stored layer to be verified. After the timeout, the layer is assumed to be intact.
 	verifyTimeout = 10 * time.Second
 	maxVerified   = 20_000
 )

@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// oneLayer is a store with one blob. Each read takes a second and returns the error end, so the blob is endless if that
-// is nil.
+// oneLayer is a fake artifact store with one blob. Each read takes a second and returns the error in
+// the field "end". If that field is nil, the blob is endless.
 type oneLayer struct {
 	artifact.Kept
 	blob artifact.Blob

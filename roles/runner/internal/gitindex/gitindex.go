@@ -25,8 +25,8 @@ const (
 	nameAt     = 62
 )
 
-// Refresh fills in the entries that have no times yet and whose files have the indexed content. It leaves a directory
-// without an index, and an index of another version, as they are.
+// Refresh adds the missing file times to the Git index in dir, for each file whose content matches its
+// entry. It does nothing if dir has no index, or if the index format has an unsupported version.
 func Refresh(dir string) error {
 	if _, err := os.Lstat(dir + "/" + indexFile); err != nil {
 		return nil

@@ -46,8 +46,8 @@ func byKo(p registry.Push) bool {
 	return strings.HasPrefix(p.UserAgent, "ko/") || strings.HasPrefix(p.UserAgent, "ko ")
 }
 
-// classify derives the program names of ko's pushes, and drops SBOMs and signatures. It ignores the repository names of
-// other clients, because a job may push a base image or a cache to any repository.
+// classify drops SBOMs and signatures from a job's pushes. For images that the build tool ko pushed, it derives the Go program's name
+// from the image repository. It does not do so for other clients, because a job may push a base image or a cache to any repository.
 func classify(all []registry.Push) (pushes []push) {
 	programs := map[string]string{}
 	for _, p := range all {
@@ -89,8 +89,8 @@ func candidates(pushes []push, all []declared, i int) []push {
 	return filter(tagged, func(p push) bool { return p.program != "" })
 }
 
-// choose returns the image of an output, which is the last of its candidates. It fails if the build tool ko has pushed images of several programs for this
-// output. replaced reports that ko has pushed several images under one name, where they cannot be told apart.
+// choose selects the last pushed candidate as the image for a job's output. It fails if the build tool ko pushed images of several
+// programs for this output. The result "replaced" is true if ko pushed several images under one name, so that they cannot be told apart.
 func choose(output string, candidates []push) (image v1.Descriptor, replaced bool, err error) {
 	last := candidates[len(candidates)-1]
 	for _, p := range candidates {
@@ -107,7 +107,7 @@ func choose(output string, candidates []push) (image v1.Descriptor, replaced boo
 	return last.Image, replaced, nil
 }
 
-// unkept returns the names of the programs that ko has pushed, but that match none of the job's declared outputs.
+// unkept returns the names of the Go programs whose images the build tool ko has pushed, but which match none of the job's declared outputs.
 func unkept(pushes []push, all []declared) []string {
 	kept := map[digest.Digest]bool{}
 	for i := range all {

@@ -18,7 +18,7 @@ func TestPushedImagesBecomeJobOutputs(t *testing.T) {
 	for name, c := range map[string]struct {
 		outputs string // the outputs' names, which are also their tags
 		pushes  string // REPOSITORY:TAG:IMAGE, where ~ is the job's repository
-		want    string // for each output its image, followed by ! for a warning; or missing, or ambiguous
+		want    string // for each output: its image, with "!" appended if there is a warning, or else "missing" or "ambiguous"
 		unkept  []string
 	}{
 		"the variables":                    {outputs: "web worker", pushes: "~:worker:b ~:web:a", want: "a b"},

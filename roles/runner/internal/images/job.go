@@ -48,7 +48,7 @@ type Job struct {
 	used        chan<- struct{}
 }
 
-// Open lets a job push its images and pull those of the jobs that it needs.
+// Open starts an image registry session for a job. The job can push its own images, and pull the images of the jobs that it depends on.
 func (m *Manager) Open(ctx context.Context, o wire.Offer, extras model.Extras, w *workspace.Workspace, fleet Fleet) (*Job, error) {
 	dir := filepath.Join(w.Path(workspace.Stage), "images")
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -89,7 +89,7 @@ func (m *Manager) Open(ctx context.Context, o wire.Offer, extras model.Extras, w
 	return j, nil
 }
 
-// name sets the environment variables that give the job an image's reference. It does not overwrite those of an earlier image.
+// name sets the environment variables that tell the job an image's reference. Variables that were already set for an earlier image keep their values.
 func (j *Job) name(output, tag string) {
 	for _, variable := range []string{model.ImageVariable, model.ImageVariableOf(output)} {
 		j.Env[variable] = cmp.Or(j.Env[variable], j.session.Address+"/"+repository+":"+tag)
@@ -121,8 +121,8 @@ const unreachableHint = `== hint: %s is the agent's loopback, which a container 
 == or build with --load, and then run: docker push "$FORGEYARD_IMAGE". Start any other container with --network host.
 `
 
-// EndSteps revokes the job's credential, and writes explanations of registry failures to its log. output is the tail of
-// the steps' output.
+// EndSteps revokes the job's registry credential, and writes explanations of registry failures to the
+// job's log. The first argument is the tail of the steps' output.
 func (j *Job) EndSteps(output []byte, log io.Writer) {
 	j.session.Revoke()
 	// A client that cannot connect never reaches the registry, so its error message in the job's output is the only evidence.
@@ -137,8 +137,8 @@ func (j *Job) EndSteps(output []byte, log io.Writer) {
 	}
 }
 
-// Pack waits until the fleet has stored every blob of an output's image. It then writes the image's index, which is the
-// output itself, to file and describes it.
+// Pack prepares a job output that is a container image. It waits until the fleet has stored all of the image's blobs,
+// writes the image index to the given file, and returns a description of that file. The output consists only of the index.
 func (j *Job) Pack(ctx context.Context, out model.Output, file string, log io.Writer) (wire.Store, error) {
 	all := classify(j.session.Pushes())
 	pushes := candidates(all, j.declared, slices.IndexFunc(j.declared, func(d declared) bool { return d.name == out.Name }))

@@ -45,7 +45,7 @@ func (m *Manager) Retention() layers.Retention {
 	return keep
 }
 
-// TidySharedStores removes old images from the machine's stores after jobs have used images, until ctx is done.
+// TidySharedStores runs until ctx is done. After a job has used images, it removes old ones from the container runtimes' shared image stores.
 func (m *Manager) TidySharedStores(ctx context.Context) {
 	for {
 		select {

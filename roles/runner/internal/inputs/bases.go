@@ -27,7 +27,8 @@ type Fetch func(ctx context.Context, name string, d artifact.Digest, file string
 const (
 	archiveFile = workspace.Stage + "/archive"
 	freshTree   = workspace.Stage + "/tree"
-	changedTree = workspace.Stage + "/changed" // where the changed files are unpacked, before they are applied to a base that was unpacked in advance
+	// changedTree is where a source tree's changed files are unpacked. They are then applied to a base that was unpacked in advance.
+	changedTree = workspace.Stage + "/changed"
 )
 
 // unpacking is the state for unpacking one downloaded archive, from archiveFile into the directory freshTree.
@@ -48,7 +49,7 @@ func (u unpacking) unpackWhole(ctx context.Context) (artifact.Contents, error) {
 	return artifact.UnpackZstd(ctx, f, u.w.Path(freshTree), u.limits)
 }
 
-// unpackSource unpacks a whole source into freshTree, or changes together with their base.
+// unpackSource unpacks a job's source code into freshTree. The archive holds either the whole tree, or changes that must be applied to a base.
 func (u unpacking) unpackSource(ctx context.Context) (artifact.Contents, error) {
 	var base artifact.Digest
 	had, err := u.withChanges(func(changes *sourcebase.Changes) (artifact.Contents, error) {
@@ -133,8 +134,8 @@ func (u unpacking) unpackOnKeptBase(ctx context.Context) (artifact.Contents, err
 	return had, err
 }
 
-// unpackOnBase unpacks the base together with the changes, and reports whether it tried to fetch the base. After an
-// error, freshTree does not exist.
+// unpackOnBase unpacks a base source archive together with the changes since it. It reports whether it
+// tried to download the base. After an error, the directory freshTree does not exist.
 func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes, renew bool) (had artifact.Contents, fetched bool, err error) {
 	stage := filepath.Join(u.w.Path(workspace.Stage), "base")
 	if err := os.Mkdir(stage, 0o700); err != nil {

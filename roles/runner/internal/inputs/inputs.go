@@ -55,7 +55,7 @@ func (u *Unpacker) Fill(ctx context.Context, w *workspace.Workspace, o wire.Offe
 	return nil
 }
 
-// add unpacks an archive beside the working directory, moves its files in, and returns their size.
+// add unpacks an archive into a temporary directory, moves the files into the job's working directory, and returns their size.
 func (u unpacking) add(ctx context.Context, in inputArchive) (int64, error) {
 	unpack := u.unpackWhole
 	if in.source {

@@ -20,7 +20,7 @@ import (
 
 func TestJobInputsAreMergedIntoTheSourceTree(t *testing.T) {
 	for name, c := range map[string]struct {
-		source, input string // the path of each one's file, which has the text "source" or "input"
+		source, input string // the path of a file in the source tree, and of one in the input; they contain "source" and "input" respectively
 		disk          int64
 		atSource      string // the expected content at the source's path
 		failure       string

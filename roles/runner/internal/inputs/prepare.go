@@ -21,8 +21,7 @@ import (
 // spareDir is where a tree is prepared, below the agent's directory.
 const spareDir = "spare"
 
-// prepareAfter is how long the agent must be idle before it prepares a tree. It is longer than the gap between the jobs
-// of a run.
+// prepareAfter is how long the agent must be idle before it unpacks a source tree in advance. It is longer than the gap between the jobs of a run.
 const prepareAfter = time.Second
 
 func baseKey(base artifact.Digest) string { return base.Hex()[:32] }
@@ -30,7 +29,7 @@ func baseKey(base artifact.Digest) string { return base.Hex()[:32] }
 // Config holds the settings of an Unpacker.
 type Config struct {
 	Dir    string       // the agent's directory
-	Store  *cache.Store // has the bases and the prepared trees
+	Store  *cache.Store // holds the base source trees, and the source trees that were unpacked in advance
 	Disk   int64        // the most bytes to which the inputs of one attempt may unpack
 	Slots  int
 	Remove func(dir string) error
@@ -43,7 +42,7 @@ type Unpacker struct {
 	preparations preparations
 }
 
-// New returns an Unpacker, which prepares trees only while PrepareTrees runs.
+// New returns an Unpacker. To have it prepare source trees in advance, the caller must also run PrepareTrees.
 func New(cfg Config) *Unpacker {
 	return &Unpacker{cfg: cfg, preparations: preparations{idle: make(chan struct{}, 1)}}
 }
@@ -51,10 +50,11 @@ func New(cfg Config) *Unpacker {
 // RemoveLeftovers removes the tree that an earlier agent was preparing.
 func (u *Unpacker) RemoveLeftovers() error { return u.cfg.Remove(filepath.Join(u.cfg.Dir, spareDir)) }
 
-// Pause cancels any preparation, and prevents new ones until resume is called, because a job could modify a tree before its checksum is taken.
+// Pause stops the background preparation of source trees until resume is called, and cancels any that
+// is in progress. Otherwise a running job could modify a tree before its checksum is taken.
 func (u *Unpacker) Pause() (resume func()) { return u.preparations.pause() }
 
-// PrepareTrees prepares trees whenever the agent is idle, until ctx is done.
+// PrepareTrees prepares source trees for future jobs whenever the agent is idle, until ctx is done.
 func (u *Unpacker) PrepareTrees(ctx context.Context) {
 	for {
 		select {

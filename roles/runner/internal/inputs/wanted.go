@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// wantedTree is a request to unpack a base in advance, because a job has used it. It includes the approximate unpacked size.
+// wantedTree is a request to unpack a base source archive in advance, because a job has used it. It includes the approximate unpacked size.
 type wantedTree struct {
 	base  artifact.Digest
 	bytes int64
@@ -52,7 +52,8 @@ func (p *preparations) want(tree wantedTree, slots int) {
 	p.wanted = append(p.wanted[max(0, len(p.wanted)+1-slots):], tree)
 }
 
-// next removes and returns the newest requested tree, unless a job is running or has just ended. The function interrupt is called when the next job starts.
+// next dequeues the source tree whose preparation was requested most recently. It returns false if there is
+// none, or if a job is running or has just finished. The interrupt callback is called when the next job starts.
 func (p *preparations) next(interrupt context.CancelFunc) (tree wantedTree, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,8 +16,9 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// Keep saves a job's caches in the agent's cache store. It does so only if the parameter whole is true, which means that they are consistent. Saving a layer
-// store is too slow to delay the result for it. The caller must therefore call keepLayers, unless it is nil, before it removes the workspace.
+// Keep saves a job's caches on the agent. It saves nothing unless the parameter whole is true, meaning that the
+// caches are consistent. Saving container layers is slow and must not delay the job's result, so it is left to
+// the returned function. If that function is not nil, the caller must call it before removing the workspace.
 func (m *Manager) Keep(all Held, w *workspace.Workspace, whole bool, log io.Writer) (keepLayers func()) {
 	var memory cache.Memory
 	if whole && all.held != nil && all.inputs != nil {
@@ -67,7 +68,7 @@ func (m *Manager) keepCache(c heldCache, w *workspace.Workspace) error {
 	return err
 }
 
-// keepLayers tidies the store of rootless Podman in a job's HOME, and keeps it as a cache.
+// keepLayers removes old images from rootless Podman's storage in a job's HOME, and saves that storage as a cache.
 func (m *Manager) keepLayers(c heldCache, w *workspace.Workspace) error {
 	if store, err := realDir(w.Path(workspace.Home), layers.Store, false); err == nil { // The directory exists only if Podman has run.
 		if err := m.cfg.Runtimes.TidyOwn(store, m.cfg.Retention()); err != nil {

@@ -37,7 +37,7 @@ type Manager struct {
 	cfg Config
 
 	mu    sync.Mutex
-	token string // the trust token at the time when the store was last emptied; see AdoptTrust
+	token string // the trust token when the cache was last emptied; see AdoptTrust
 }
 
 // New returns a Manager.
@@ -59,12 +59,12 @@ func cacheKey(j model.Extras, scope, name string) string {
 
 func holdsLayers(j model.Extras, name string) bool { return j.Image == "" && layers.InCache(name) }
 
-// trustFile holds the trust token for which the cache store was last emptied. An earlier job could write the file, but
-// could not know the token.
+// trustFile is the name of the file that records the agent's trust token when the caches are emptied (see
+// AdoptTrust). A job from before the agent became trusted could write this file, but could not know the token.
 const trustFile = "trust"
 
-// AdoptTrust discards all caches, bases and prepared trees if an offer has a new trust token, which means that the agent
-// has become trusted. Other attempts wait meanwhile.
+// AdoptTrust discards all caches, base archives and prepared source trees if a job offer has a new trust
+// token. A new token means that the agent has just become trusted. Other attempts wait until this is done.
 func (m *Manager) AdoptTrust(token string, w *workspace.Workspace) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

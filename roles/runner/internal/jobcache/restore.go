@@ -25,7 +25,7 @@ type heldCache struct {
 	name      string // as in the job's specification
 	base, rel string // HOME or the working directory, and the path below it
 	item      cache.Item
-	inputs    []string     // the entries of this directory that came from the source or from another job's output
+	inputs    []string     // the entries of this directory that came from the job's source tree or from another job's output
 	layers    bool         // the cache contains the image store of rootless Podman
 	memory    cache.Memory // stored together with the cache
 }
@@ -86,12 +86,13 @@ func (m *Manager) Restore(ctx context.Context, j model.Extras, w *workspace.Work
 	return all, nil
 }
 
-// stageCache fills the directory named by staged from the best match in the store, and describes that match for the log. The Memory is nil for an empty cache.
+// stageCache restores the best matching cache into the staging directory, and returns a description
+// for the job's log. The *cache.Memory is nil if the cache starts empty.
 func (m *Manager) stageCache(ctx context.Context, j model.Extras, slot int, name, staged string) (state string, _ *cache.Memory, err error) {
 	if taken, found := m.cfg.Store.Take(cacheKey(j, j.CacheScope, name), slot, staged); found {
 		return "restored, " + units.Bytes(taken.Bytes), &taken.Memory, nil
 	}
-	// The job's own cache cannot be moved while a pull request's job is copying it, so try to copy that too.
+	// Take fails while a pull request's job is copying this cache. So try to copy the job's own cache before falling back to the default branch's.
 	for _, from := range []struct{ scope, state string }{{j.CacheScope, "restored, "}, {j.CacheFallback, "copied from the default branch, "}} {
 		if from.scope == "" {
 			continue
@@ -125,7 +126,7 @@ func (m *Manager) copyCache(ctx context.Context, from, to string, hasLayers bool
 	return m.cfg.Runtimes.Copy(ctx, from, to)
 }
 
-// underlay moves the restored cache in the directory staged to dest. Entries that already exist in dest are kept, and override those of the cache.
+// underlay moves a restored cache from the directory "staged" to dest. Entries that already exist in dest are kept instead of the cache's.
 func underlay(staged, dest string) (inputs []string, err error) {
 	there, err := os.ReadDir(dest)
 	if err != nil {

@@ -81,8 +81,8 @@ func lay(t *testing.T, files map[string][]byte) (dir string) {
 	return dir
 }
 
-// A truncated journal, as after a crash, yields the state at the time of its last complete line. Later leases expire,
-// because no daemon lets another process start them.
+// A journal truncated by a crash yields the state as of its last complete line. Leases recorded after
+// that line simply expire, because no daemon lets another agent process start them.
 func TestDamagedJournalFilesAreDetectedOrHarmless(t *testing.T) {
 	const flips, cuts = 100, 50
 	whole := journalFiles(t)

@@ -103,7 +103,7 @@ type Journal struct {
 	broken  error                  // the first write error; it stops further writes, because a half-written line must remain the last one
 
 	written uint64    // entries that this process has appended
-	durable uint64    // how many of them are synced
+	durable uint64    // the number of appended entries that are synced to disk
 	syncing bool      // whether a sync is in progress; mu is not held during a sync
 	synced  sync.Cond // signalled when a sync finishes
 }
@@ -127,7 +127,7 @@ func Open(dir string, limit int) (*Journal, error) {
 	}
 	j.SyncFile, j.synced.L = (*os.File).Sync, &j.mu
 	var err error
-	// Holding the lock proves that the previous process, whose leases this one releases, has exited.
+	// Take the lock to prove that the previous agent process has exited, because this process will give up its leases.
 	if j.lock, err = os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
 		return nil, fmt.Errorf("agent directory: %w", err)
 	}
@@ -148,7 +148,7 @@ func Open(dir string, limit int) (*Journal, error) {
 		return nil, err
 	}
 	err = j.compact()
-	if err == nil && !hasChecksum { // Builds before 0.1.0 wrote no checksum. Add one to the watermarks, so that damage is detected.
+	if err == nil && !hasChecksum { // Forgeyard versions before 0.1.0 wrote the watermarks without a checksum. Add one, so that damage is detected.
 		err = j.writeHigh()
 	}
 	if err != nil {
@@ -214,7 +214,7 @@ func (j *Journal) Close() error {
 	return errors.Join(j.starts.Close(), j.lock.Close())
 }
 
-// readHigh reads the watermarks and reports whether they have a checksum.
+// readHigh reads the file of the highest epochs that the agent has seen, and reports whether the file has a checksum.
 func (j *Journal) readHigh() (hasChecksum bool, err error) {
 	path := filepath.Join(j.dir, highWaterFile)
 	b, err := os.ReadFile(path)
@@ -303,7 +303,7 @@ func (j *Journal) Unclosed() map[string]Entry {
 	return maps.Clone(j.open)
 }
 
-// LogBytes is the final length of a log that is still on disk, or 0 if it had not ended.
+// LogBytes returns the final length of a lease's log that is still on disk, or 0 if the log is unfinished.
 func (j *Journal) LogBytes(lease string) int64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()

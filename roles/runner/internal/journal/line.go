@@ -18,8 +18,7 @@ import (
 var ErrDirDamaged = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-AGENT-001", Message: "the agent's directory is damaged",
 	Hint: "keep a copy and restore the file, or start with an empty --dir: the agent's leases then expire and their jobs are retried; check the disk"}
 
-// errNoChecksum means that a line without a checksum follows a line with one. Only builds before 0.1.0 wrote lines without
-// checksums.
+// errNoChecksum means that a line without a checksum follows a line with one. Only Forgeyard versions before 0.1.0 wrote lines without checksums.
 var errNoChecksum = errors.New("the line has no checksum")
 
 const (
@@ -42,8 +41,8 @@ func addChecksum(object []byte) []byte {
 	return fmt.Appendf(slices.Clone(object[:len(object)-1]), lineSum, seal.Sum(object))
 }
 
-// decodeLine decodes a line without its newline. hasChecksum is false for a line of a build before 0.1.0, which
-// has no checksum.
+// decodeLine decodes a line without its newline. The result hasChecksum is false for a line written by
+// Forgeyard before 0.1.0, which wrote no checksums.
 func decodeLine(line []byte) (e Entry, hasChecksum bool, err error) {
 	if at := len(line) - lineSumLen; at > 0 && bytes.HasPrefix(line[at:], []byte(lineSumKey)) {
 		hasChecksum = true

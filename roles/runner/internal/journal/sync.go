@@ -43,8 +43,8 @@ func (j *Journal) Append(e Entry) (n uint64, err error) {
 	return j.written, j.broken
 }
 
-// AwaitDurable returns nil once a sync that began after entry n was written has succeeded. The first
-// caller that finds no sync in progress runs the next one, for every entry written until then.
+// AwaitDurable waits until entry n is on disk, which requires a successful sync that began after the entry was
+// written. Callers share syncs: the first one that finds no sync in progress runs one for all entries written so far.
 func (j *Journal) AwaitDurable(n uint64) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -20,14 +20,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/container"
 )
 
-// Cache is the folder of rootless Podman as a job's cache, and Store is its store of images, below HOME.
+// Cache is rootless Podman's data folder, written as a job's cache path. Store is Podman's image store, relative to HOME.
 const (
 	Cache = "~/.local/share/containers"
 	Store = ".local/share/containers/storage"
 )
 
 const (
-	// timeout limits the runtime's work on one store.
+	// timeout limits how long the container runtime may work on one image store.
 	timeout = 10 * time.Minute
 	// untaggedLife is how long a job's own image store keeps untagged images, such as intermediate build stages.
 	untaggedLife = 7 * 24 * time.Hour
@@ -38,7 +38,8 @@ func InCache(name string) bool {
 	return os.Getuid() != 0 && (strings.HasPrefix(name+"/", Cache+"/") || strings.HasPrefix(Cache, name+"/"))
 }
 
-// WithCache adds Cache to a job's caches, unless one of them already covers it or the machine does not need it.
+// WithCache adds the path Cache to a job's cache paths, unless one of them already covers it or this
+// machine does not need it (for example, without Podman).
 func WithCache(caches []string) []string {
 	if _, err := exec.LookPath("podman"); err != nil || !InCache(Cache) || slices.ContainsFunc(caches, InCache) {
 		return caches
@@ -46,7 +47,7 @@ func WithCache(caches []string) []string {
 	return append(slices.Clip(caches), Cache)
 }
 
-// Runtimes are the container runtimes of the machine, which jobs may use whether or not their agent does. The zero value is ready.
+// Runtimes caches the machine's container runtimes. A job may use one even if its agent does not. The zero value is ready to use.
 type Runtimes struct {
 	opened sync.Map // maps a program's name to its *container.Runtime
 }
@@ -85,15 +86,15 @@ func (rs *Runtimes) Size(dir string) (bytes int64, err error) {
 	return bytes, err
 }
 
-// Retention is the policy for which job images are kept. Their tags have the form SERIES-LEASE, where a series is the
-// builds of one image, and leases sort by time.
+// Retention is the policy for keeping the container images of jobs. Their tags have the form SERIES-LEASE.
+// SERIES is the same for all builds of one image, and LEASE is a lease id, which sorts by time.
 type Retention struct {
 	Repository string // the repository name of the jobs' images; "" if no job has used images yet
 	Space      int64  // the maximum total size of the kept images, in bytes
 	Running    func(lease string) bool
 }
 
-// TidyOwn removes the old images from a job's own store.
+// TidyOwn removes old images from a job's private Podman image store.
 func (rs *Runtimes) TidyOwn(store string, keep Retention) error {
 	return rs.use(context.Background(), "podman", func(ctx context.Context, r *container.Runtime) error {
 		return r.InStore(store, func(own *container.Runtime) error {
@@ -102,7 +103,7 @@ func (rs *Runtimes) TidyOwn(store string, keep Retention) error {
 	})
 }
 
-// TidyShared removes the old images from the machine's stores.
+// TidyShared removes old container images from the machine-wide image stores of Podman and Docker.
 func (rs *Runtimes) TidyShared(ctx context.Context, keep Retention, log *slog.Logger) {
 	for _, program := range []string{"podman", "docker"} {
 		if program == "podman" && os.Getuid() != 0 {
@@ -141,7 +142,8 @@ func leaseOf(tag string) string {
 	return lease
 }
 
-// oldImages returns the tags that are not the newest of their series, or do not fit into space beside newer ones.
+// oldImages returns the image tags to delete. It keeps only the newest tag of each series (the part
+// before "-"), newest first, as long as the images fit into the given space.
 func oldImages(sizes map[string]int64, space int64) (old []string) {
 	kept := map[string]bool{}
 	newestFirst := func(a, b string) int { return cmp.Or(cmp.Compare(leaseOf(b), leaseOf(a)), cmp.Compare(a, b)) }

@@ -26,7 +26,8 @@ type Leases interface {
 	Known() []string
 	// Heartbeat returns the next heartbeat, without its number.
 	Heartbeat() wire.Beat
-	// Reports returns the messages that were never sent. If repeat is true, it returns every message that the daemon has not answered yet.
+	// Reports returns the messages for the daemon that have not been sent yet. If the parameter repeat is
+	// true, it also returns those that were sent but not answered.
 	Reports(repeat bool) []wire.Message
 
 	// Answer returns the agent's reply to a job offer. It never starts the job.
@@ -43,6 +44,7 @@ type Leases interface {
 	Drop(leases []string)
 	// SetDraining sets whether the daemon wants new offers to be refused.
 	SetDraining(on bool)
-	// Disconnected forgets the accepted leases, whose Start can no longer arrive. They will be offered again.
+	// Disconnected forgets the leases that were accepted but not started, because their Start message can
+	// no longer arrive. They will be offered again.
 	Disconnected()
 }

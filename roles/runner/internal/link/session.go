@@ -131,7 +131,7 @@ func (s *session) read(ctx context.Context) error {
 	}
 }
 
-// handle processes one message. It ignores message types from newer releases.
+// handle processes one message. It ignores message types from newer Forgeyard versions.
 func (s *session) handle(m wire.Message) error {
 	switch {
 	case m.Offer != nil:

@@ -20,7 +20,7 @@ const (
 	keepAlive = 500 * time.Millisecond
 	// checksPerProbe is the number of times that the connection is checked between two probes.
 	checksPerProbe = 5
-	// maxWitnesses is how many daemons are asked at once.
+	// maxWitnesses is how many other daemons the agent asks at once whether its own daemon has died.
 	maxWitnesses = 2
 )
 
@@ -69,7 +69,7 @@ func (w silenceWatch) run(ctx context.Context, conn wire.Connection) error {
 	}
 }
 
-// askWitnesses asks other daemons whether they have also lost contact with this agent's daemon. It sends the address of each one that has to the channel gone.
+// askWitnesses asks other daemons whether they can still reach this agent's daemon. If one cannot, its address is sent on the channel named gone.
 func (w silenceWatch) askWitnesses(ctx context.Context, gone chan<- string) {
 	cfg := w.cfg
 	others := slices.DeleteFunc(redial.Expand(ctx, cfg.Endpoints, cfg.Resolve), func(e string) bool { return e == w.endpoint })

@@ -76,7 +76,7 @@ func warn(log io.Writer, out model.Output, what string, paths []string) {
 	}
 }
 
-// locate returns the files that an output selects. If its path exists, that is the only one. Otherwise the path is used as a glob pattern.
+// locate returns the files of an output. If the output's path exists, locate returns just that path. Otherwise it treats the path as a glob pattern.
 func locate(ctx context.Context, dir string, out model.Output) ([]string, error) {
 	root, err := os.OpenRoot(dir) // Use os.Root, which follows no symlink out of the working directory.
 	if err != nil {
@@ -101,11 +101,11 @@ func locate(ctx context.Context, dir string, out model.Output) ([]string, error)
 	return found, nil
 }
 
-// maxMatches is the most entries that an archive can have.
+// maxMatches is the maximum number of paths that an output's pattern may match. An archive cannot hold more entries.
 const maxMatches = 100_000
 
-// matches lists what a pattern matches below dir. It walks itself because doublestar.Glob goes through
-// io/fs, which refuses names that are not UTF-8.
+// matches returns the paths below dir that match a pattern. It does its own directory walk, because
+// doublestar.Glob uses io/fs, which rejects names that are not UTF-8.
 func matches(ctx context.Context, dir, pattern string) (found []string, err error) {
 	base, _ := doublestar.SplitPattern(pattern)
 	err = filepath.WalkDir(filepath.Join(dir, base), func(full string, d fs.DirEntry, err error) error {

@@ -73,8 +73,8 @@ const clockTick = 10 * time.Millisecond
 // ErrChanged means that a prepared tree no longer matches its checksum.
 var ErrChanged = errors.New("the source tree that was unpacked in advance has been modified")
 
-// Claim verifies the tree in dir, deletes the files that the header h lists as removed, and sets the times of the others. It describes the remaining
-// contents. After an error the tree must be discarded.
+// Claim readies a source tree that was unpacked in advance. It verifies the tree in dir, deletes the files in h.Removed, and sets
+// the modification time of the others to h.Time. It returns a summary of what remains. After an error the tree must be discarded.
 func (s *Seal) Claim(ctx context.Context, dir string, h sourcebase.Header) (artifact.Contents, error) {
 	w := &walk{folders: s.folders, removed: make(map[string]bool, len(h.Removed)), present: time.Now().Add(-clockTick), modified: h.Time}
 	for _, name := range h.Removed {

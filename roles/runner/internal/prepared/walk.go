@@ -84,8 +84,8 @@ func (w *walk) folder(ctx context.Context, parent int, name, at string) (filled 
 }
 
 func (w *walk) entry(ctx context.Context, parent int, e fs.DirEntry, at string) (stays bool, err error) {
-	// Tools detect a deleted file by its folder's time, so folders and links get the current time, as when they are
-	// unpacked.
+	// Give folders and symlinks the current modification time, as unpacking would. Build tools rely on a
+	// folder's time to detect that a file was deleted.
 	stays, removal, modified := !w.removed[at], 0, w.present
 	switch e.Type() {
 	case fs.ModeDir:

@@ -31,15 +31,15 @@ type Store interface {
 	Claim(ctx context.Context, d digest.Digest) (size int64, present bool, err error)
 	// Put stores a file whose digest has been verified.
 	Put(ctx context.Context, d digest.Digest, size int64, file string) error
-	// Get writes a blob that has been claimed or put to w as it arrives, and verifies it at the end.
+	// Get streams a blob to w, and verifies its digest at the end. The blob must have been passed to Claim or Put.
 	Get(ctx context.Context, d digest.Digest, w io.Writer) error
 }
 
-// blob is a blob that the job has pushed, or that was already stored and the job may use.
+// blob is a blob that the job may use. Either the job pushed it, or it was already stored.
 type blob struct {
 	size int64
 	file string        // the file with a pushed blob's bytes; it exists until the channel done is closed
-	done chan struct{} // closed when storing has ended; nil for a claimed blob
+	done chan struct{} // closed when storing has finished; nil if the blob was already stored and needed no upload
 	err  error         // why storing failed; guarded by the set's mutex
 }
 
@@ -113,8 +113,8 @@ func (s *blobSet) has(ctx context.Context, d digest.Digest) (size int64, present
 	return size, present
 }
 
-// add takes ownership of a verified file, and stores it in the background. It can fail only when it has to wait for the
-// store.
+// add takes ownership of a verified blob's file, and stores the blob in the background. Sometimes it
+// waits for that to finish, for example if the backlog is too large. Only then can it return an error.
 func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file string) error {
 	s.mu.Lock()
 	if earlier := s.known[d]; earlier != nil && earlier.err == nil {
@@ -160,8 +160,8 @@ func (s *blobSet) send(d digest.Digest, size int64, file string) error {
 	return s.store.Put(s.life, d, size, file)
 }
 
-// awaitStored waits until the fleet has stored a blob for which the method find has succeeded. If ctx is done first, it
-// cancels all uploads, so that the store's own error explains the delay.
+// awaitStored waits until the blob is in the artifact store. The method find must already have found the blob. If
+// ctx is done first, awaitStored cancels all uploads and returns the upload's error, which explains the delay.
 func (s *blobSet) awaitStored(ctx context.Context, d digest.Digest) error {
 	if b, _ := s.lookup(d); b.done != nil {
 		defer context.AfterFunc(ctx, s.cancel)()

@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// answerWithin limits how long a push request waits for the daemons when it can do without their answer. It is below Docker's timeout of 30 s.
+// answerWithin limits how long an image push waits for an optional response from the daemons. It is below Docker's timeout of 30 s.
 const answerWithin = 20 * time.Second
 
 // request is one call of a client.
@@ -26,7 +26,7 @@ type request struct {
 
 func (r request) repositoryName() string { return strings.TrimPrefix(r.repository, "/v2/") }
 
-// refusal is an error of the distribution API.
+// refusal is an error response of the OCI distribution API.
 type refusal struct {
 	status        int
 	code, message string

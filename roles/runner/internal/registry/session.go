@@ -54,12 +54,12 @@ func (s *Session) handler(call string) func(request) error {
 	return nil
 }
 
-// WaitForStore makes each request wait, without a timeout, for the daemons' answer. It is meant for jobs that declare no image output. Their
-// clients cannot upload a blob instead of waiting, and nobody would notice an upload that was refused in the background.
+// WaitForStore makes each registry request wait for the daemons' response, without a timeout. Use it for jobs that declare no
+// image output. Such a job cannot fall back to uploading the blob, and an upload refused in the background would go unnoticed.
 func (s *Session) WaitForStore() { s.blobs.waitForStore.Store(true) }
 
-// IgnoreSizes accepts a manifest whose sizes differ from the store's. It is for a store that finds a layer by its uncompressed digest but knows only the
-// compressed size. If Podman skips every layer, it sends the uncompressed sizes.
+// IgnoreSizes makes the session accept manifests whose layer sizes differ from the stored sizes. Podman sends uncompressed sizes when it
+// skips the upload of every layer. A blob store may find such layers by their uncompressed digests, yet know only their compressed sizes.
 func (s *Session) IgnoreSizes() { s.blobs.ignoreSizes.Store(true) }
 
 // Tee copies each uploaded blob to a writer that it gets from the function open, which may return nil. The writer is closed only if the upload completes.

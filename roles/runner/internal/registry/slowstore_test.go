@@ -63,7 +63,7 @@ func (l *oneConn) Accept() (net.Conn, error) {
 func (*oneConn) Close() error   { return nil }
 func (*oneConn) Addr() net.Addr { return &net.TCPAddr{} }
 
-// newImpatientJob connects in memory, because virtual time stands still while a socket is read.
+// newImpatientJob uses an in-memory connection, because virtual time does not advance while a goroutine reads from a real socket.
 func newImpatientJob(t *testing.T, store Store) job {
 	session := newSession(t.Context(), store, t.TempDir())
 	session.Address, session.Password, session.forget = "agent", "password", func() {}

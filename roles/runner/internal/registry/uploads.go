@@ -21,7 +21,7 @@ import (
 const maxUploads = 1000
 
 type upload struct {
-	mu       sync.Mutex // held by the request that writes
+	mu       sync.Mutex // held while a request writes to this upload
 	file     string
 	size     int64
 	digester digest.Digester

@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Admit checks a run before it is stored. It either returns a refusal, or calls store with the possibly modified run
-// and the revision of the modules that admitted it. It may call store again after an error.
+// Admit applies the admission policy to a run. It either returns a refusal, or calls store() with the run, which
+// the policy modules may have changed, and with their revision. If store() fails, Admit may call it again.
 type Admit func(ctx context.Context, spec model.RunSpec, store func(admitted model.RunSpec, revision string) error) error
 
 func admitAll(_ context.Context, spec model.RunSpec, store func(model.RunSpec, string) error) error {
@@ -34,13 +34,14 @@ func (a *API) Submit(ctx context.Context, spec model.RunSpec, key string) (id st
 	return id, created, err
 }
 
-// SubmitConfined submits a run that only some agents may take. The confinement is applied after admission, so no policy module can lift
-// it. In a rerun, each job that is not repeated takes the result of the earlier run's job of the same name.
+// SubmitConfined submits a run that only the agents allowed by c may take. The restriction is applied after the admission check, so
+// no policy module can lift it. In a rerun, the jobs that are not repeated keep their results from the earlier run, matched by name.
 func (a *API) SubmitConfined(ctx context.Context, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun) (id string, err error) {
 	return a.SubmitProtected(ctx, spec, key, c, rerun, model.Protection{})
 }
 
-// SubmitProtected submits a build's run, which only the agents allowed by c may take. The parameter p says which of its jobs also need a trusted agent.
+// SubmitProtected submits a build's run. The Confinement restricts which agents may take its jobs, and
+// the Protection says which jobs also need a trusted agent.
 func (a *API) SubmitProtected(
 	ctx context.Context, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun, p model.Protection,
 ) (id string, err error) {
@@ -94,8 +95,8 @@ var errDenied = &access.Fault{
 	Hint: "leave cancel out, or get a token that has the permission",
 }
 
-// allowFlow refuses a run with job conditions or other fields that a daemon before 0.3.0 would schedule wrongly, and a run that cancels other runs if its
-// caller lacks that permission.
+// allowFlow refuses a run whose fields, such as job conditions, a daemon older than 0.3.0 would schedule
+// wrongly. It also refuses a run that cancels other runs, unless the caller has permission to cancel them.
 func (a *API) allowFlow(ctx context.Context, r request) error {
 	if c := r.spec.Concurrency; c != nil && c.Cancel && r.confinement.GroupScope == "" && !access.CallerOf(ctx).May(access.RunCancel) {
 		return errDenied.Because("concurrency.cancel cancels other runs, which needs the permission %s", access.RunCancel)

@@ -40,7 +40,7 @@ type SourceStore interface {
 // APIConfig holds the dependencies of the routes. All but Store may be zero.
 type APIConfig struct {
 	Store   gateway.Database
-	Blobs   gateway.Blobs    // nil: sources and outputs are refused with ErrNoArtifactStore
+	Blobs   gateway.Blobs    // if nil, requests for source archives and outputs fail with ErrNoArtifactStore
 	Sources SourceStore      // stores uploaded sources; nil without an artifact store
 	Logs    gateway.LogStore // stores job logs; nil without an artifact store
 	Images  artifact.Kept    // stores the blobs of container images; if nil, jobs that push an image are refused
@@ -51,7 +51,8 @@ type APIConfig struct {
 	Audit cluster.Audit                             // records actions on agents
 	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // returns the node and the epoch for audit records
 
-	// returns an error if the named feature needs feature version 3 and the cluster is below it; nil allows everything
+	// RequireFeature3 returns an error if the cluster is below feature version 3. Its argument names the
+	// feature that needs that version. If it is nil, everything is allowed.
 	RequireFeature3 func(what string) error
 	RequireFeature5 func(what string) error // like RequireFeature3, for feature version 5
 

@@ -51,10 +51,9 @@ const (
 	cancelRetryMax   = 100 * time.Millisecond
 )
 
-// CancelRun requests cancellation of a run, or of one job if job is set, as the context's caller. It
-// is idempotent and leaves finished jobs alone. marked counts the newly marked jobs. If err is nil,
-// every unfinished job is marked. Errors: access.ErrNotFound, access.ErrBadRequest, and the
-// database's.
+// CancelRun marks a run's unfinished jobs for cancellation, on behalf of the caller in ctx. If job is not empty, it
+// marks only that job. It is idempotent, and returns the number of newly marked jobs. A nil error means that all
+// selected unfinished jobs are marked. The error may be access.ErrNotFound, access.ErrBadRequest or a database error.
 func CancelRun(ctx context.Context, db gateway.Database, run, job, reason string) (marked int, err error) {
 	if _, err := ulid.ParseStrict(run); err != nil {
 		return 0, access.ErrNoRun.Because("no run %.64q", run)

@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// replayedFromOtherCheckout returns the run that was submitted earlier under key, if spec differs from it only in the times and permissions
-// of the source files. Those change a source's digest, but not its content. Otherwise it returns ErrKeyReused.
+// replayedFromOtherCheckout returns the run that was submitted earlier with the same idempotency key. The two submissions may differ only in
+// the timestamps and permissions of the source files, which change the archive's digest but not its content. Otherwise it returns ErrKeyReused.
 func (a *API) replayedFromOtherCheckout(ctx context.Context, spec model.RunSpec, key string) (string, error) {
 	first := spec
 	err := a.cfg.Store.Batch(ctx, func(b *pgx.Batch) {

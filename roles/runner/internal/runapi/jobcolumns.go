@@ -66,7 +66,7 @@ type jobColumns struct {
 	priorities, timeoutsMS, attemptLimits, retries, unmet []int32
 }
 
-// columnsOf converts a valid, normalized specification.
+// columnsOf converts the jobs of spec to database columns. The spec must be valid and normalized.
 func columnsOf(spec model.RunSpec, r request, newID func() string) (c jobColumns, err error) {
 	needed := map[string]bool{}
 	for _, j := range spec.Jobs {

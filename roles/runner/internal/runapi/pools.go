@@ -23,8 +23,8 @@ func (a *API) poolRoute() access.Route {
 	}
 }
 
-// setPool assigns an agent to a pool. It accepts an agent that has never connected, so that a new agent is never
-// outside its pool.
+// setPool assigns an agent to a pool. This works even before the agent's first connection, so that a
+// new agent never takes jobs from outside its pool.
 func (a *API) setPool(w http.ResponseWriter, r *http.Request) (int, model.PoolDocument, error) {
 	var in model.PoolRequest
 	doc := model.PoolDocument{APIVersion: apiVersion, Kind: "AgentPool", Agent: r.PathValue("id")}

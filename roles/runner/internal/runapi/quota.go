@@ -17,7 +17,7 @@ import (
 
 // QueueLimits limits the jobs that wait for an agent, for other jobs or for a retry.
 type QueueLimits struct {
-	Queue int // for each queue; default 1,000,000
+	Queue int // the maximum number of waiting jobs in each queue; defaults to 1,000,000
 	Total int // for all queues together; default 2,000,000
 }
 
@@ -31,7 +31,7 @@ const (
 	quotaRetry   = 10 * time.Second
 	quotaFresh   = 2 * time.Second // the minimum time for which a count is cached
 	quotaFactor  = 50              // If counting is slow, its result is cached for this multiple of the time that it took.
-	quotaTimeout = 5 * time.Second // how long a count may take
+	quotaTimeout = 5 * time.Second // the timeout for counting how much of the quota is used
 )
 
 // quota limits the number of waiting jobs. It counts them in the database periodically, and adds this daemon's own submissions in

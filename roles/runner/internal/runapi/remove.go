@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// errAgentInUse (FY-RUN-009): the agent is connected or holds a lease.
+// errAgentInUse (FY-RUN-009) means that the agent is connected or holds a lease.
 var errAgentInUse = &access.Fault{
 	Status: http.StatusConflict, Code: "FY-RUN-009", Message: "the agent is still in use",
 	Hint: "drain it, stop it, and wait until its jobs have ended",

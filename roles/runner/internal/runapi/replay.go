@@ -40,8 +40,8 @@ func (r request) digest() ([]byte, error) {
 	return digest[:], nil
 }
 
-// replayed returns the run that the context's caller submitted before under the
-// key, "" when there is none. Errors: ErrKeyReused, and the database's.
+// replayed returns the run that the context's caller has already submitted with this idempotency key,
+// or "" if there is none. It can fail with ErrKeyReused or a database error.
 func replayed(ctx context.Context, db gateway.Database, r request) (id string, err error) {
 	key := r.key
 	if checkKey(key) != nil || key == "" {

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// errRerun (FY-RUN-008): the run cannot be repeated as asked.
+// errRerun (FY-RUN-008) means that the run cannot be repeated as requested.
 var errRerun = &access.Fault{
 	Status: http.StatusConflict, Code: "FY-RUN-008", Message: "the run cannot be repeated",
 	Hint: "see its state and its jobs with: forgeyard run show",
@@ -139,7 +139,7 @@ func (a *API) reusable(ctx context.Context, jobs []model.JobSpec, r model.Rerun)
 	return reused, err
 }
 
-// repeatedJobs selects the jobs that were asked for, those without a usable result, and all that wait for any of them.
+// repeatedJobs selects the jobs to rerun: the requested jobs, the jobs without a usable result, and all of their dependents.
 func repeatedJobs(jobs []model.JobSpec, results []result, r model.Rerun) (map[string]bool, error) {
 	earlier, waits := map[string]result{}, map[string][]string{}
 	for _, x := range results {
@@ -155,7 +155,7 @@ func repeatedJobs(jobs []model.JobSpec, results []result, r model.Rerun) (map[st
 			return
 		}
 		asked[name] = true
-		// A job that never started can run only if the jobs that blocked it are repeated too.
+		// To rerun a skipped or cancelled job, also rerun its dependencies that did not succeed.
 		stopped := earlier[name].State == model.JobSkipped || earlier[name].State == model.JobCancelled
 		for _, need := range waits[name] {
 			if stopped && earlier[need].State != model.JobSucceeded {
@@ -184,7 +184,8 @@ func repeatedJobs(jobs []model.JobSpec, results []result, r model.Rerun) (map[st
 		return nil, errRerun.Because("no job of run %s failed or was cancelled", r.Of).Hinted("name the jobs to repeat with --job, or repeat all of them")
 	}
 	for _, j := range jobs {
-		// Repeat a job whose output is gone. Also repeat one that now needs a trusted agent but ran without, because its output cannot be trusted.
+		// Rerun a job if its output is gone. Also rerun it if it now needs a trusted agent but ran on an
+		// untrusted one, because its output cannot be trusted.
 		if x := earlier[j.Name]; x.Gone || x.Exposed && slices.Contains(j.Labels, model.TrustedLabel) || !cmp.Or(x.State, model.JobBlocked).Ended() {
 			ask(j.Name)
 		}

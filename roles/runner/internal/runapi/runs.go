@@ -64,8 +64,8 @@ func (a *API) admit(ctx context.Context, spec model.RunSpec) error {
 	return a.quota.admit(ctx, spec.Queue, len(spec.Jobs))
 }
 
-// haveSource refuses a run whose source is not stored. An old source is stored again, or garbage
-// collection could remove it before the run refers to it.
+// haveSource returns an error if a run's source archive is not in the artifact store. If the archive
+// is old, it is stored again, so that garbage collection cannot remove it before the run refers to it.
 func (a *API) haveSource(ctx context.Context, source string) error {
 	if source == "" {
 		return nil

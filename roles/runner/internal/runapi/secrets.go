@@ -27,8 +27,9 @@ SELECT ARRAY(SELECT name FROM forge.secrets WHERE kind = 'repository' AND scope 
        (SELECT coalesce(jsonb_agg(a.labels), '[]') FROM forge.trusted_agents t JOIN forge.agents a ON a.id = t.agent_id
           LEFT JOIN forge.agent_pools p ON p.agent_id = a.id WHERE coalesce(p.pool, '') = $3)`
 
-// withTrustLabels adds the labels that route jobs to trusted agents, for a build that may use secrets. The result is for storage only, and is not a valid
-// request. A scheduler before feature version 4 could not place such a job, but the rows that cause these labels cannot exist before that version.
+// withTrustLabels adds the labels that route jobs to trusted agents, if the run belongs to a build that may use
+// secrets. The result is for storage only, and is not a valid request. Schedulers before feature version 4 cannot place
+// such jobs. They never see one, because the labels depend on database rows that exist only from that version on.
 func (a *API) withTrustLabels(ctx context.Context, r request, spec model.RunSpec) (model.RunSpec, error) {
 	who := access.CallerOf(ctx)
 	if string(who.Means)+":" != buildCaller || r.confinement.NoSecrets {
@@ -46,7 +47,7 @@ func (a *API) withTrustLabels(ctx context.Context, r request, spec model.RunSpec
 	return spec, err
 }
 
-// label returns the jobs with the labels added that route them to trusted agents or to agents with secret files.
+// label returns the jobs with extra labels, which route them to trusted agents or to agents with secret files.
 func (f trustFacts) label(jobs []model.JobSpec, p model.Protection) []model.JobSpec {
 	if len(f.stored) == 0 && !f.anyTrusted && !p.Require {
 		return jobs
@@ -75,14 +76,14 @@ func (f trustFacts) label(jobs []model.JobSpec, p model.Protection) []model.JobS
 	return jobs
 }
 
-// usesStored reports whether a job gets its secrets from the fleet instead of from an agent's files. If no agent has
-// such files, that holds even for secrets that are not stored yet, or the job would wait forever. It then gets the
-// values that are set before it starts, or fails with an error that says how to set them.
+// usesStored reports whether a job gets its secrets from the fleet's store instead of from files on an agent. If there is a
+// trusted agent and no agent has secret files, this is true even for secrets that are not stored yet. Otherwise the job would
+// wait forever. Such a job gets the values that are set by the time it starts, or fails with an error that says how to set them.
 func (f trustFacts) usesStored(j model.JobSpec) bool {
 	return slices.ContainsFunc(j.Secrets, func(name string) bool { return f.anyTrusted && !f.anyFiles || slices.Contains(f.stored, name) })
 }
 
-// canRun reports whether one trusted agent has all the labels and features that a job without stored secrets needs.
+// canRun reports whether some trusted agent has all the labels and features that the job needs. It is meant for jobs that use no stored secrets.
 func (f trustFacts) canRun(j model.JobSpec) bool {
 	_, needed := j.Stored()
 	if len(j.Secrets) > 0 {
@@ -118,8 +119,8 @@ func withInputs(jobs []model.JobSpec, names []string) map[string]bool {
 	return found
 }
 
-// ExposedJobs returns the jobs of a stored run that should run on a trusted agent, but may run on an untrusted one.
-// released lists the jobs whose outputs are released; see model.Protection.
+// ExposedJobs returns the jobs of a stored run that need a trusted agent, but are not restricted to
+// one. The last argument names the jobs whose outputs go into a release; see model.Protection.
 func (a *API) ExposedJobs(ctx context.Context, run string, released []string) (exposed []string, err error) {
 	var jobs []model.JobSpec
 	var trusted []string

@@ -20,13 +20,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// ErrKeyReused (FY-RUN-002): the caller has already used the idempotency key for a different specification.
+// ErrKeyReused (FY-RUN-002) means that the caller has already used the idempotency key for a different run specification.
 var ErrKeyReused = &access.Fault{
 	Status: http.StatusConflict, Code: "FY-RUN-002", Message: "the idempotency key belongs to another run specification",
 	Hint: "use a new key for a new run",
 }
 
-// ErrSpec (FY-RUN-001): the specification is refused; the message names the field.
+// ErrSpec (FY-RUN-001) means that a run's specification is invalid. The message names the field.
 var ErrSpec = &access.Fault{
 	Status: http.StatusUnprocessableEntity, Code: "FY-RUN-001", Message: "the run specification is refused",
 	Hint: "correct the named field and submit again",
@@ -71,7 +71,8 @@ func Submit(ctx context.Context, db gateway.Database, spec model.RunSpec, key st
 	return insertRun(ctx, db, request{spec: spec, key: key}, spec, "")
 }
 
-// insertRun stores spec, which is the request after admission by the given revision of the modules. spec must be valid.
+// insertRun stores a run. spec is the request as modified by the admission modules, and must be valid.
+// revision identifies the version of those modules.
 func insertRun(ctx context.Context, db gateway.Database, r request, spec model.RunSpec, revision string) (id string, created bool, err error) {
 	key, caller := r.key, submitter(ctx)
 	r.confinement.CacheScope = cmp.Or(r.confinement.CacheScope, "caller:"+caller)

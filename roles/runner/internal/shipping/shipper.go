@@ -22,7 +22,7 @@ const (
 	maxLogStreams = transfer.MaxStreams - 16
 )
 
-// Journal remembers the lengths of the logs that are not stored yet.
+// Journal records the length of each job log that has not been fully uploaded yet.
 type Journal interface {
 	LogBytes(lease string) int64
 	ForgetLog(lease string)
@@ -44,7 +44,7 @@ type Shipper struct {
 	running sync.WaitGroup
 	pending atomic.Int32
 	turns   chan struct{} // a semaphore with one token for each open log stream
-	waiting atomic.Int32  // logs that wait for a token
+	waiting atomic.Int32  // the number of logs waiting for the semaphore
 }
 
 // New returns a Shipper that works until ctx is done. After a restart, the agent resumes the logs that were not fully uploaded.
@@ -52,7 +52,7 @@ func New(ctx context.Context, cfg Config) *Shipper {
 	return &Shipper{cfg: cfg, life: ctx, turns: make(chan struct{}, maxLogStreams)}
 }
 
-// NewLog returns the spool of an attempt. Shipping begins with its first byte.
+// NewLog returns the spool for an attempt's log. The upload begins when the first byte is written.
 func (sh *Shipper) NewLog(lease string, limit int64) *spool.Spool {
 	s := spool.New(sh.cfg.Dir, lease, limit, sh.cfg.Space)
 	s.Carried = make(chan bool, 1)
@@ -172,8 +172,9 @@ func (sh *Shipper) awaitTurn(ctx context.Context) error {
 	}
 }
 
-// storedWithCompletion delays the upload of a new log for the time that its first chunk would be buffered anyway. It reports whether the attempt finished
-// meanwhile and its completion message stored the whole log. That saves a short job a stream, a blob and three transactions.
+// storedWithCompletion waits briefly before a new log is uploaded, in case the attempt finishes first. It
+// reports whether the completion message has stored the whole log. That saves a short job a stream, a blob
+// and three transactions. The wait adds no delay, because the first chunk would be buffered that long anyway.
 func storedWithCompletion(ctx context.Context, s *spool.Spool) bool {
 	if s.Carried == nil {
 		return false

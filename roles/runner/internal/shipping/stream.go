@@ -17,21 +17,22 @@ import (
 const (
 	// logLinger is how long an idle stream stays open.
 	logLinger = 5 * time.Second
-	// logTurn is how long a log keeps its stream while others wait for one. It is long enough to send what was pending when it got the stream.
+	// logTurn is how long one log may use a transfer stream while other logs are waiting. It is long
+	// enough to send the output that was pending at the start of the turn.
 	logTurn = 2 * wire.LogFlushInterval
 )
 
-// shipped is the progress that one stream has made.
+// shipped is the result of sending a job's log over one stream.
 type shipped uint8
 
 const (
 	logStuck   shipped = iota // nothing was stored
-	logMoved                  // something was stored
-	logYielded                // the stream was given up for another log, with output still pending
+	logMoved                  // part of the log was stored
+	logYielded                // output is still pending, but the stream was closed to let another log be sent
 	logStored                 // the whole log is stored and final
 )
 
-// send sends the pending output of a spool. It also returns nil when the stream went idle or its turn is over.
+// send uploads the pending output of a spool. It is not an error if it stops because the stream is idle, or because it is another log's turn.
 func send(ctx context.Context, stream transfer.Stream, s *spool.Spool, othersWait func() bool) (shipped, error) {
 	if err := s.Resume(stream.Ready.Offset); err != nil {
 		return logStuck, err

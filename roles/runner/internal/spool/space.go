@@ -19,20 +19,21 @@ type Space struct {
 	dir   string
 	limit int64 // the maximum size of all logs
 	free  int64 // bytes that logs leave free on the disk when they grow
-	keep  int64 // free bytes that the journal needs; an earlier process's logs are truncated to provide them
+	keep  int64 // the free bytes that the journal needs; logs left by an earlier agent process are truncated to make this room
 
 	mu             sync.Mutex
 	held           int64 // the current size of all logs
 	untilNextCheck int64 // bytes that may be granted before free space is checked again
 }
 
-// NewSpace returns a quota of limit bytes for the logs in dir. diskFree is the amount of free space below which jobs that fill the
-// disk are killed. Logs stop growing only if that did not help, because dropped output is lost permanently.
+// NewSpace returns a quota of limit bytes for the logs in dir. When free disk space falls below diskFree, the jobs that
+// fill the disk are killed. Logs stop growing only at a lower threshold, because dropped output is lost permanently.
 func NewSpace(dir string, limit, diskFree int64) *Space {
 	return &Space{dir: dir, limit: limit, free: diskFree / 2, keep: diskFree / 16}
 }
 
-// take reserves up to n bytes of the quota. If it grants fewer, why is the reason. temporary is true if the disk is full, because space may become free again.
+// take reserves up to n bytes of the quota. If it grants fewer, it also returns the reason. A full
+// disk is reported as temporary, because space may become free again.
 func (s *Space) take(n int) (granted int, why string, temporary bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,8 +70,7 @@ func (s *Space) excess() (over int64, why string) {
 	return max(0, lacking), lowDisk(s.keep)
 }
 
-// spare returns the free disk space minus the parameter stay, the number of bytes that must remain free. If the free space cannot be read, it assumes that
-// there is enough.
+// spare returns the free disk space in bytes, minus the given reserve. If the free space cannot be read, it assumes that there is enough.
 func (s *Space) spare(stay int64) int64 {
 	free, err := supervisor.DiskFree(s.dir)
 	if err != nil {

@@ -43,8 +43,8 @@ type Spool struct {
 	space *Space        // the quota that the file counts against
 	Grew  chan struct{} // Grew signals new output or the end of the log.
 	Begun func()        // called for the first output, which is when shipping has to begin; may be nil
-	// Carried receives true if the attempt's completion message has stored the whole log, and false if not. It is nil for a
-	// log that an earlier agent process left.
+	// Carried receives whether the whole log was stored as part of the attempt's completion message. It is
+	// nil for a log left by an earlier agent process.
 	Carried chan bool
 	Began   time.Time // Began is the time of the first output. It is set before Begun is called.
 
@@ -61,7 +61,7 @@ type Spool struct {
 // Path is the file of a lease's log in the agent's directory.
 func Path(dir, lease string) string { return filepath.Join(dir, logDir, lease+logSuffix) }
 
-// New begins an attempt's log. Its file is made for the first byte.
+// New creates the spool for an attempt's log. The file is created at the first write.
 func New(dir, lease string, limit int64, space *Space) *Spool {
 	if limit <= 0 {
 		limit = wire.DefaultLogLimit
@@ -86,7 +86,7 @@ func (s *Spool) Create() error {
 }
 
 // Left opens the logs that the agent's previous process did not finish uploading, and returns them by lease ID. If they exceed the
-// quota, the largest are truncated. This leaves room for the journal on a disk that was filled under other limits.
+// quota, the largest are truncated. That makes room for the journal if the previous process had different limits and filled the disk.
 func Left(dir string, space *Space) (map[string]*Spool, error) {
 	held, err := os.ReadDir(filepath.Join(dir, logDir))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -188,7 +188,7 @@ func (s *Spool) put(p []byte) error {
 	return nil
 }
 
-// gap writes one note at the place where output is missing.
+// gap writes a line to the log saying that output is missing here, and why. It does so once per gap.
 func (s *Spool) gap(why string) {
 	if s.gapped {
 		return
@@ -210,7 +210,7 @@ func (s *Spool) note(text string) {
 	_ = s.flushNotes()
 }
 
-// flushNotes writes the pending notes if the disk now has room.
+// flushNotes writes any pending notices to the log, if the disk now has room.
 func (s *Spool) flushNotes() error {
 	if s.pendingNotes == "" {
 		return nil
@@ -234,8 +234,8 @@ func (s *Spool) cut(n int64, why string) error {
 	return nil
 }
 
-// Compare records a loss if the file is shorter than the length that the previous process saw. Spools are not synced,
-// so a power cut can truncate them.
+// Compare compares the file's size with the size that the agent's previous process recorded, and
+// counts any missing bytes as lost. Spool files are not synced, so a power cut can truncate them.
 func (s *Spool) Compare(was int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -244,8 +244,8 @@ func (s *Spool) Compare(was int64) {
 	}
 }
 
-// Resume writes the notice about lost output, given the length that the daemon has stored. It needs that length because the
-// stored log may be longer than the local file, and a notice before that offset would arrive truncated.
+// Resume appends a notice about lost output. The argument is the log length that the daemon has stored, which may
+// exceed the size of the local file. The notice must start at or after that offset, or it would arrive truncated.
 func (s *Spool) Resume(stored int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -31,7 +31,7 @@ func TestLoggingResumesAfterAFullDisk(t *testing.T) {
 	require.Zero(t, space.held)
 }
 
-// If not even the notice fits, it is written later, before the next output or at the end.
+// If the disk has no room even for the notice about dropped output, the notice is written later: before the next output, or at the end of the log.
 func TestFullDiskOnlyDelaysTheDroppedOutputNotice(t *testing.T) {
 	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
 	s := New(space.dir, "l1", 0, space)

@@ -35,7 +35,7 @@ func (c Client) WithTimeout(ctx context.Context) (context.Context, context.Cance
 	return context.WithTimeoutCause(ctx, c.Timeout, errors.New("the time limit for inputs and outputs has passed"))
 }
 
-// exchange performs a transfer after the daemon has accepted it.
+// exchange is a function that sends or receives a transfer's data, once the daemon has accepted the request.
 type exchange func(ctx context.Context, stream Stream, stall time.Duration) error
 
 func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f exchange) error {
@@ -73,7 +73,7 @@ func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f
 	}
 }
 
-// Fetch writes a source or an input to a file, and verifies it. name describes the blob in messages.
+// Fetch downloads a job's source archive or one of its inputs to a file, and verifies it. The parameter name describes the download in messages.
 func (c Client) Fetch(ctx context.Context, name string, d artifact.Digest, file string) error {
 	request := wire.Transfer{Fetch: &wire.Fetch{Lease: c.Lease, Digest: d.String()}}
 	hash := sha256.New()

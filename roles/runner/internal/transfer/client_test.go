@@ -31,7 +31,7 @@ func TestDownloadRetriesOnlyTemporaryFailures(t *testing.T) {
 	}
 	whole := try{ready, data("la"), data("yer"), end}
 	for name, c := range map[string]struct {
-		tries     []try // the last one is repeated
+		tries     []try // the response to each download attempt; the last one repeats
 		delay     time.Duration
 		failure   string
 		temporary bool

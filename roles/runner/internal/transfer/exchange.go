@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// MaxBytes limits one fetched or stored blob.
+// MaxBytes is the maximum size of a downloaded or uploaded blob.
 const MaxBytes = 4 << 30
 
 var errDigest = errors.New("the downloaded data does not have the expected digest")
@@ -125,10 +125,10 @@ func (d diskWriter) Write(p []byte) (int, error) {
 type resumingWriter struct {
 	w       io.Writer
 	written int64
-	skip    int64 // bytes of this try that an earlier try has written
+	skip    int64 // the number of bytes to discard, because an earlier attempt already wrote them
 }
 
-// download appends the bytes of one try, and sets the offset at which the next try resumes.
+// download runs one download attempt and appends what it receives. It updates request.Offset, so that the next attempt resumes there.
 func (r *resumingWriter) download(ctx context.Context, stream Stream, stall time.Duration, request *wire.Fetch) error {
 	r.skip = r.written - stream.Ready.Offset
 	if r.skip < 0 {

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// MaxStreams limits the open streams of one agent to what a daemon allows one peer.
+	// MaxStreams is the maximum number of streams that an agent has open at once. It matches the daemon's limit for each peer.
 	MaxStreams = 64
 	// StallTimeout is how long a transfer may make no progress before it is restarted.
 	StallTimeout = 30 * time.Second
@@ -48,8 +48,8 @@ func (s *Streams) Open(ctx context.Context, request wire.Transfer, timeout time.
 	return s.openAt(ctx, nil, request, timeout)
 }
 
-// openAt is like Open, but if the parameter earlier is not nil, it opens the stream on that older connection. It still
-// waits until the agent is connected, which shows that the network works.
+// openAt is like Open, but uses the given earlier connection if it is not nil. It still waits until
+// the agent is connected to a daemon, which shows that the network works.
 func (s *Streams) openAt(ctx context.Context, earlier wire.Uplink, request wire.Transfer, timeout time.Duration) (_ Stream, err error) {
 	select {
 	case s.tokens <- struct{}{}:

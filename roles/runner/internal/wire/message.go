@@ -15,17 +15,17 @@ import (
 
 // These are the limits of the protocol, in bytes unless they say otherwise.
 const (
-	// ProtocolVersion is this build's version of the protocol. A daemon refuses any other.
+	// ProtocolVersion is the protocol version of this binary. A daemon refuses any other.
 	ProtocolVersion = 2
 	// MaxMessage limits one encoded message; a full offer or completion stays far below.
 	MaxMessage = 256 << 10
-	// MaxTail limits the output tail of a completion.
+	// MaxTail limits how much of the end of a job's output is sent in its completion message.
 	MaxTail = 16 << 10
 	// MaxReason limits the reason of a completion or refusal.
 	MaxReason = 512
 	// MaxSlots limits the number of leases that an agent holds.
 	MaxSlots = 1024
-	// MaxNote limits the note of a Progress.
+	// MaxNote is the maximum length of the status text in a Progress message.
 	MaxNote = 256
 	// StillBeats is the number of consecutive heartbeats without progress after which an attempt may count as stalled; see Progress.
 	StillBeats = 3
@@ -57,11 +57,11 @@ type Message struct {
 	Cancel    *CancelOrder `cbor:"15,keyasint,omitempty"`
 	Goodbye   *Goodbye     `cbor:"16,keyasint,omitempty"`
 	Drain     *Drain       `cbor:"17,keyasint,omitempty"`
-	Gone      bool         `cbor:"18,keyasint,omitempty"` // the answer to Doubt: the agent's daemon has failed
+	Gone      bool         `cbor:"18,keyasint,omitempty"` // the reply to a Doubt message; true if the agent's daemon has failed
 }
 
-// Doubt asks another daemon whether the agent's own, silent daemon has failed. The other daemon answers only if the silent
-// one was its Raft leader, and it has just lost contact too.
+// Doubt is sent by an agent whose daemon has stopped responding. It asks a second daemon whether the first has
+// failed. The second daemon answers only if the first was its Raft leader and it has just lost contact too.
 type Doubt struct {
 	Node string `cbor:"1,keyasint"`
 }
@@ -79,7 +79,7 @@ type Hello struct {
 // Verdict is an agent's answer to an offer.
 type Verdict uint8
 
-// These are the verdicts. None of them counts as a failed attempt.
+// These are an agent's possible replies to a job offer. None of them counts as a failed attempt.
 const (
 	Accepted Verdict = 1 // the agent will start the job when the daemon sends Start
 	Reread   Verdict = 2 // the offer's epoch is stale, so the daemon must reread the dispatch
@@ -92,7 +92,7 @@ type Answer struct {
 	Verdict Verdict `cbor:"2,keyasint"`
 }
 
-// Beat is a heartbeat: it extends each named lease and carries its progress.
+// Beat is an agent's heartbeat. It extends the leases that it lists, and reports the progress of each.
 type Beat struct {
 	Seq    uint64     `cbor:"1,keyasint"`
 	Leases []Progress `cbor:"2,keyasint"`
@@ -125,7 +125,7 @@ type Complete struct {
 	Duration time.Duration `cbor:"4,keyasint"`
 	Tail     []byte        `cbor:"5,keyasint"`
 	Reason   string        `cbor:"6,keyasint"`
-	LogBytes int64         `cbor:"7,keyasint,omitempty"` // length of its whole log; what is not stored yet follows on log streams
+	LogBytes int64         `cbor:"7,keyasint,omitempty"` // the length of the attempt's whole log; any part that is not stored yet follows on log streams
 	// WholeLog means that Tail contains the whole log. The daemon may store it as the log, and then sets Completed.LogStored.
 	WholeLog bool `cbor:"8,keyasint,omitempty"`
 }
@@ -162,16 +162,16 @@ type Offer struct {
 	Run        string         `cbor:"5,keyasint"`
 	Job        string         `cbor:"6,keyasint"`
 	Attempt    int            `cbor:"7,keyasint"`
-	// the job's steps, in order; the first failure ends the attempt, and each named step is announced in the log as "== step NAME"
+	// Steps are the job's steps, in order. The first failure stops the attempt. Each named step is announced in the log as "== step NAME".
 	Steps   []model.Step      `cbor:"8,keyasint"`
 	Env     map[string]string `cbor:"9,keyasint"`
 	Timeout time.Duration     `cbor:"10,keyasint"`           // covers only the steps; transfers have their own timeouts
 	Source  string            `cbor:"11,keyasint,omitempty"` // digest of the run's source archive, "sha256:<hex>"; empty means none
-	// the outputs of the jobs that this job needs; they are unpacked in this order, after the source
+	// Inputs are the outputs of this job's dependencies. They are unpacked in this order, after the source tree.
 	Inputs   []Input        `cbor:"12,keyasint,omitempty"`
 	Outputs  []model.Output `cbor:"13,keyasint,omitempty"` // the outputs to store after the last step, before Complete is sent
 	LogLimit int64          `cbor:"14,keyasint,omitempty"` // the maximum size of the log in bytes; 0 means DefaultLogLimit
-	// Trust is a token that changes each time the agent becomes trusted. It is empty for an untrusted agent, and from a daemon before 0.5.0.
+	// Trust is a token that changes each time the agent becomes trusted. It is empty if the agent is untrusted, or if the daemon is older than 0.5.0.
 	Trust string `cbor:"15,keyasint,omitempty"`
 }
 
@@ -179,7 +179,7 @@ type Offer struct {
 type Input struct {
 	Job    string `cbor:"1,keyasint"` // name of the job that made it
 	Name   string `cbor:"2,keyasint"`
-	Path   string `cbor:"3,keyasint"`           // its path in the working directory of both jobs
+	Path   string `cbor:"3,keyasint"`           // the output's path in the working directory, which is the same for the producing and the consuming job
 	Digest string `cbor:"4,keyasint"`           // "sha256:<hex>" of the stored form
 	Image  bool   `cbor:"5,keyasint,omitempty"` // the artifact is the index of a container image, which the job may pull
 }
@@ -190,7 +190,7 @@ type Start struct {
 	Granted bool   `cbor:"2,keyasint"`
 }
 
-// Pulse is the daemon's reply to a heartbeat (Beat). The agent has lost every lease of that heartbeat that Alive does not list.
+// Pulse is the daemon's reply to a heartbeat (Beat). If a lease was in the heartbeat but is not in Alive, the agent has lost it.
 type Pulse struct {
 	Seq   uint64   `cbor:"1,keyasint"`
 	Alive []string `cbor:"2,keyasint"`
@@ -236,7 +236,7 @@ type Uplink interface {
 	Open(ctx context.Context) (Frames, error)
 }
 
-// Connection has the additional methods of an Uplink over a real network.
+// Connection lists the extra methods that an Uplink has when it uses a real network.
 type Connection interface {
 	// Received returns the number of packets received so far, and the estimated round-trip time.
 	Received() (packets uint64, roundTrip time.Duration)

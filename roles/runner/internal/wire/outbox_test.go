@@ -1,4 +1,4 @@
-// This test covers the batching of messages into writes.
+// This test checks that several messages are batched into one write.
 
 package wire
 

@@ -60,7 +60,7 @@ type Secret struct {
 type Fetch struct {
 	Lease  string `cbor:"1,keyasint"`
 	Digest string `cbor:"2,keyasint"` // "sha256:<hex>"
-	// Offset is how many bytes the agent has already. Ready.Offset says how many the daemon skips; releases before 0.8.0 skip none.
+	// Offset is how many bytes the agent already has. Ready.Offset says how many the daemon actually skips. Daemons before Forgeyard 0.8.0 skip none.
 	Offset int64 `cbor:"3,keyasint,omitempty"`
 }
 
@@ -77,8 +77,8 @@ type Store struct {
 	Path   string `cbor:"3,keyasint"`
 	Size   int64  `cbor:"4,keyasint"` // bytes of the archive that follows
 	Digest string `cbor:"5,keyasint"` // the archive's "sha256:<hex>"
-	// Blobs lists the digests of all blobs of an image output. The agent then sends the image's index instead of an archive.
-	// The pointer keeps Store comparable, as released programs may expect.
+	// Blobs lists the digests of all blobs of an image output. If it is set, the agent sends the image's index instead
+	// of an archive. It is a pointer so that the type Store stays comparable, which existing programs may rely on.
 	Blobs *[]string `cbor:"6,keyasint,omitempty"`
 	// Resumable means that the agent will start sending at Ready.Offset, so the daemon may keep the bytes of an interrupted upload.
 	Resumable bool `cbor:"7,keyasint,omitempty"`
@@ -98,7 +98,7 @@ type Log struct {
 	Lease string `cbor:"1,keyasint"`
 }
 
-// Frame is a later frame of a transfer stream; exactly one field is set.
+// Frame is any frame of a transfer stream after the first. Exactly one field is set.
 type Frame struct {
 	// The following frames are sent by the daemon.
 	Ready   *Ready   `cbor:"1,keyasint,omitempty"`
@@ -115,14 +115,14 @@ type Frame struct {
 // Ready is the daemon's reply that accepts a transfer.
 type Ready struct {
 	Size int64 `cbor:"1,keyasint,omitempty"` // for Fetch, the blob's size in bytes
-	// for Log, the length that is already stored; for Fetch and Store, the offset of the first byte that follows
+	// Offset is the byte position at which a Fetch or Store transfer starts. For a Log transfer, it is the number of bytes already stored.
 	Offset int64 `cbor:"2,keyasint,omitempty"`
 	Absent bool  `cbor:"3,keyasint,omitempty"` // for ClaimBlob, true if the blob is not available, so that the job must upload it
 }
 
 // Chunk is a piece of a log.
 type Chunk struct {
-	Offset int64  `cbor:"1,keyasint"` // the position of its first byte in the log
+	Offset int64  `cbor:"1,keyasint"` // the position of Data's first byte in the log
 	Data   []byte `cbor:"2,keyasint"` // 1 to MaxData bytes, before compression
 }
 
@@ -253,7 +253,7 @@ type DataReader struct {
 	err  error
 }
 
-// End is the frame that ended the data; nil until Read has answered io.EOF.
+// End returns the frame that terminated the data. It is nil until Read has returned io.EOF.
 func (d *DataReader) End() *End { return d.end }
 
 // Read implements io.Reader. A stream that ends without End is io.ErrUnexpectedEOF.

@@ -15,7 +15,8 @@ type cleanups struct {
 	holding map[*holder]bool
 }
 
-// holder is a pending cleanup that still occupies a workspace path and a layer store. The next job with the same caches (the same family) needs both.
+// holder is a pending cleanup that still occupies a workspace path and a store of image layers. The
+// next job of the same family (jobs that share caches) needs both.
 type holder struct {
 	family   string
 	hurry    func()
@@ -26,8 +27,8 @@ func newCleanups(slots int) *cleanups {
 	return &cleanups{room: make(chan struct{}, 2*slots), holding: map[*holder]bool{}}
 }
 
-// hurry starts the delayed cleanups of the jobs that share one set of caches (a family) at once, or all cleanups if family is empty. Each returned channel is
-// closed when a cleanup has released its path.
+// hurry starts delayed cleanups immediately. If family is not empty, it starts only those of that family, which is a group
+// of jobs that share caches. It returns one channel per cleanup, which is closed when the cleanup no longer holds its path.
 func (c *cleanups) hurry(family string) (released []<-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -53,7 +54,7 @@ func (c *cleanups) await(ctx context.Context, family string) {
 	}
 }
 
-// hold blocks calls of await for this cache family until release is called. The channel wanted is closed when a job starts waiting.
+// hold makes await block for the given cache family until the returned function is called. The returned channel is closed when a job starts waiting.
 func (c *cleanups) hold(family string) (wanted <-chan struct{}, release func()) {
 	hurried := make(chan struct{})
 	h := &holder{family: family, hurry: sync.OnceFunc(func() { close(hurried) }), released: make(chan struct{})}

@@ -19,8 +19,8 @@ import (
 // guardFile is the file on which every supervisor holds a shared lock.
 const guardFile = "work.lock"
 
-// leftoverTimeout is how long a new process waits for the previous one's supervisors to exit. A
-// supervisor kills its job as soon as its agent is gone.
+// leftoverTimeout is how long a restarted agent waits for its previous process's supervisors to exit.
+// A supervisor kills its job as soon as its agent is gone.
 const leftoverTimeout = 30 * time.Second
 
 // awaitLeftovers waits until the previous process's supervisors have exited, then kills any processes

@@ -51,8 +51,8 @@ func (m *Manager) RemoveLeftovers() error {
 	return m.remove(m.Dir())
 }
 
-// Create makes the directories of an attempt. family names the jobs that share its caches, or is empty. shortTemp asks for
-// a TMPDIR that is short enough for sockets. The caller must release the workspace, also after an error.
+// Create makes the directories of an attempt. The family argument identifies the group of jobs that share caches, and may be empty. If
+// shortTemp is true, the path of TMPDIR is short enough for Unix sockets. The caller must release the workspace, even after an error.
 func (m *Manager) Create(ctx context.Context, lease, family string, shortTemp bool) (*Workspace, error) {
 	m.cleanups.await(ctx, family)
 	w := m.places.take(lease, family)
@@ -78,8 +78,8 @@ func (m *Manager) AddRuntimeDir(w *Workspace, env map[string]string) {
 	w.runtimeDir = dir
 }
 
-// Release removes a workspace in the background. No process may still run in it. The function keep, if not nil, is called before the removal, after
-// TidyDelay or as soon as the next job with the same caches is waiting. The function done is called after the removal.
+// Release removes a workspace in the background. No process may still run in it. The optional keep callback runs before the
+// removal. It is delayed by TidyDelay, unless another job is waiting for the same caches. The done callback runs after the removal.
 func (m *Manager) Release(w *Workspace, keep, done func()) {
 	wanted, release := m.cleanups.hold(w.family)
 	ended := m.cleanups.start(func() {
@@ -95,7 +95,8 @@ func (m *Manager) Release(w *Workspace, keep, done func()) {
 			}
 			keep()
 		}
-		// Rename the tree first: the next job with the same caches needs this path, and must not wait for a large tree to be removed.
+		// Rename the directory before deleting it. The next job with the same caches needs this path, and must
+		// not wait while a large tree is deleted.
 		moved := filepath.Join(m.Dir(), w.lease+".ended")
 		if w.family != "" && os.Rename(w.Root, moved) == nil {
 			m.places.release(w, true)

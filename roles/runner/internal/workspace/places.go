@@ -43,7 +43,8 @@ func shortHash(text string) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(text)))[:nameLength]
 }
 
-// take reserves a path. Attempts with the same caches (the same family) get the same path unless they run concurrently. family may be empty.
+// take reserves a workspace path for an attempt. The optional family identifies the attempt's caches.
+// Attempts of the same family get the same path, unless they run concurrently.
 func (p *places) take(lease, family string) *Workspace {
 	name := lease[max(0, len(lease)-nameLength):] // Use the end of the ID, because it begins with a timestamp.
 	if family != "" {
@@ -71,7 +72,7 @@ func (p *places) link(w *Workspace, shortTemp bool) error {
 		w.links = append(w.links, byLease)
 	}
 	if shortTemp && len(w.Temp) > maxTemp {
-		// Link to the parent, so that TMPDIR itself is a real directory. If that fails, keep the long path.
+		// Shorten TMPDIR with a symlink to its parent, so that TMPDIR itself is still a real directory. If that fails, keep the long path.
 		if short := p.linkPrefix + rand.Text()[:8]; os.Symlink(w.Root, short) == nil {
 			w.links, w.Temp = append(w.links, short), short+"/"+temp
 		}

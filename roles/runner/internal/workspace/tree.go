@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 )
 
-// Reclaimer makes the agent's user the owner of a tree again, after a container gave files to other users.
+// Reclaimer changes the owner of a directory tree back to the agent's user, after a container has given files to other users.
 type Reclaimer func(dir string) error
 
 // Remove removes a directory tree. If necessary, it first takes ownership of the files.
@@ -26,7 +26,7 @@ func (reclaim Reclaimer) Remove(dir string) error {
 	return nil
 }
 
-// RemoveAll removes a tree, also where a job has taken away its own permissions.
+// RemoveAll removes a directory tree, even if a job has removed its own access permissions from parts of it.
 func RemoveAll(dir string) error {
 	err := os.RemoveAll(dir)
 	if !errors.Is(err, fs.ErrPermission) {

@@ -5,7 +5,7 @@ import (
 	"os"
 )
 
-// The parts of a workspace, as paths below its root.
+// These are the parts of a workspace, as paths relative to its root.
 const (
 	Job   = "job"   // the working directory
 	Home  = "home"  // the job's home directory
@@ -24,7 +24,7 @@ type Workspace struct {
 	runtimeDir    string   // XDG_RUNTIME_DIR, if the agent has made one
 }
 
-// Path returns the full path of a part, or of something below a part.
+// Path returns the full path of a workspace subdirectory, such as Job or Home, or of a file below one.
 func (w *Workspace) Path(part string) string { return w.Root + "/" + part }
 
 func (w *Workspace) create() error {
@@ -40,8 +40,8 @@ func (w *Workspace) create() error {
 	return os.Chmod(w.Path(Job), 0o755)
 }
 
-// Merge moves the unpacked tree at from into to. Directories are merged and files replace files.
-// Anything else is refused, so that a symlink from another archive is never followed.
+// Merge moves the contents of the unpacked tree "from" into the directory "to". Directories are merged, and
+// files replace files. Any other conflict is an error, so that a symlink from another archive is never followed.
 func (w *Workspace) Merge(from, to string) error {
 	root, err := os.OpenRoot(w.Root)
 	if err != nil {

@@ -14,15 +14,16 @@ import (
 // A home that is chosen after a database restore thus outranks any choice that the restore lost.
 const numbersPerGeneration = 1000
 
-// Choice is the column home of forge.environments. It outlasts the deletion of the environment, as the volumes do.
+// Choice records an environment's home host, in the column forge.environments.home. Like the volumes, it survives the deletion of the environment.
 type Choice struct {
 	Host       string `json:"host,omitempty"`       // "": there is no home
-	Number     uint64 `json:"number,omitempty"`     // the sequence number of this choice, which never decreases
+	Number     uint64 `json:"number,omitempty"`     // the sequence number of this choice of home host; it never decreases
 	Generation uint64 `json:"generation,omitempty"` // the generation in which the coordinator chose the host
 	Rollout    string `json:"rollout,omitempty"`    // the last restore or move that went live
 	Request    string `json:"request,omitempty"`    // the id of the last request of `env home` that was handled
 	Stored     bool   `json:"stored,omitempty"`     // true once the host has reported that it has written this choice to disk
-	// Former lists the hosts that may have run the service, and have not confirmed that they have stopped it and written this choice to disk.
+	// Former lists earlier hosts that may still run the service. A host stays listed until it confirms
+	// that it has stopped the service and saved this Choice to disk.
 	Former []string `json:"former,omitempty"`
 	// Pending is true while the home must not start the service yet, because one of the hosts in Former is connected.
 	Pending  bool `json:"pending,omitempty"`
@@ -36,20 +37,21 @@ type Fleet struct {
 	Selects    func(host string) bool // reports whether the environment selects a host; needed because any host can report about any environment
 }
 
-// For returns the choice in the form that is sent to the given host.
+// For converts c to the wire.Home message for the given host.
 func (c Choice) For(host string) wire.Home {
 	here := c.Host == host
 	return wire.Home{Number: c.Number, Host: c.Host, Here: here, Rollout: c.Rollout, Stored: c.Stored && here, Restored: c.Restored}
 }
 
-// trusts reports whether a host's own record of the home may override the database.
-// That is so only if the database has been restored, or chose its first home without knowing of an earlier one.
+// trusts reports whether a host's own record of which host is the home may override the database. It may in two
+// cases: the database has been restored, or the database's first home was chosen without knowledge of an earlier one.
 func (c Choice) trusts(host string, f Fleet) bool {
 	restored := c.Number > 0 && c.Generation != f.Generation
 	return restored || c.Number <= 1 && f.Selects(host)
 }
 
-// Rival returns a different home host that some host has recorded under the same sequence number. It is then unknown which of the two has the newest data.
+// Rival looks for a host whose record names a different home under the same sequence number, and
+// returns that other home. In such a conflict it is unknown which of the two homes has the newest data.
 func (c Choice) Rival(f Fleet) (rival string, found bool) {
 	for _, host := range slices.Sorted(maps.Keys(f.Reports)) {
 		r := f.Reports[host].Home
@@ -61,7 +63,8 @@ func (c Choice) Rival(f Fleet) (rival string, found bool) {
 	return "", false
 }
 
-// Adopt returns the choice corrected by the hosts' own records of the home, which take precedence over a restored database.
+// Adopt returns c, updated if a host has recorded a newer choice of the home. The hosts' records take
+// precedence, because the database may have been restored from a backup.
 func (c Choice) Adopt(f Fleet) Choice {
 	for _, host := range slices.Sorted(maps.Keys(f.Reports)) {
 		if r := f.Reports[host].Home; r != nil && r.Number > c.Number && c.trusts(host, f) {
@@ -88,8 +91,8 @@ func (c Choice) Assign(host string, f Fleet) Choice {
 	}
 }
 
-// AssignFirst is like Assign, for a home that was chosen automatically.
-// The very first home gets the lowest number, so a host's record of an earlier choice that the database has lost still wins.
+// AssignFirst is like Assign, for a home that was chosen automatically. If the database knows of no earlier home, the choice
+// gets the lowest Number. That way, if the database has lost an earlier choice, the host's own record of it still wins.
 func (c Choice) AssignFirst(host string, f Fleet) Choice {
 	if c.Number > 0 {
 		return c.Assign(host, f)

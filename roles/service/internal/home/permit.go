@@ -30,7 +30,7 @@ type Host struct {
 
 	Record Record // stored in home.json
 	Stop   Stop   // stored in state.json
-	Swap   string // stored in swap.json: the id of the restore whose volumes have replaced the old ones, while that can still be undone
+	Swap   string // the id of a restore that has swapped in its volumes but can still be undone; stored in swap.json
 
 	Lost        bool // true if the host was the home, and has lost the data that it had stored
 	Dismissed   bool // the fleet has revoked the host's certificate, so the host would not hear of a new home
@@ -38,11 +38,11 @@ type Host struct {
 	Paused      bool // a backup is copying the volumes while the service is stopped
 }
 
-// Activity is what the host is doing. Restore and Undecided are ids of rollouts, or "".
+// Activity describes how the host is using an environment's volumes. Its fields Restore and Undecided each hold a rollout id, or "".
 type Activity struct {
 	Restore string // the rollout whose candidate should run on restored volumes
-	// Undecided is a rollout to which the host has committed without yet learning its outcome. The old volumes must not serve then,
-	// because their writes would be set aside if the rollout went live.
+	// Undecided is a rollout that the host has committed, but whose outcome it does not know yet. Meanwhile the service
+	// must not run on the old volumes. If the rollout went live, they would be set aside along with any new writes.
 	Undecided string
 	Idle      bool // no process uses the volumes
 }
@@ -50,11 +50,11 @@ type Activity struct {
 // Runs says which processes may use the volumes.
 type Runs int
 
-// The values of Runs.
+// These are the values of Runs.
 const (
 	Nothing   Runs = iota
-	Candidate      // only the candidate of a restore, with its port closed
-	Service        // the service, and new tasks and commands
+	Candidate      // only the instance that a restore is starting, with its port closed
+	Service        // the service may run, and new tasks and commands may start
 )
 
 // Permit is what a host may do with its volumes.
@@ -62,11 +62,12 @@ type Permit struct {
 	Runs         Runs
 	StopCommands bool       // running tasks and commands must end
 	Swap         SwapAction // the next step of a restore
-	// Refusal is the reason why the service may not run, if only an operator or a new home can change that. While it is set, all rollouts except restores fail.
+	// Refusal explains why the service may not run. It is set only for causes that need an operator or a
+	// new home. While it is set, all rollouts except restores fail.
 	Refusal string
 }
 
-// SwapAction is what the host must do next about the volumes of a restore.
+// SwapAction is the host's next step in replacing an environment's volumes with restored ones.
 type SwapAction int
 
 // These are the values of SwapAction.
@@ -143,7 +144,8 @@ func (h Host) Loss() string {
 		"or start with what is there: forgeyard env home %[2]s HOST", what, h.Environment)
 }
 
-// Doubt explains why the service stays stopped if the database was restored while the data was moving to another host. Otherwise it returns "".
+// Doubt returns a message if the database was restored while this host was moving its data to another
+// host, and "" otherwise. The message explains why the service stays stopped.
 func (h Host) Doubt() string {
 	if h.Stop.Rollout == "" || h.Stop.Generation == h.Generation {
 		return ""

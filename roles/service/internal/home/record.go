@@ -8,17 +8,17 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// Record is the content of home.json, which is a stored format. It outlasts state.json.
+// Record is the on-disk format of home.json. That file is kept even after state.json is deleted.
 type Record struct {
 	wire.Home
 	Cluster      string            `json:"cluster,omitempty"`
 	VolumesSince time.Time         `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
-	Emptied      bool              `json:"emptied,omitempty"`      // the home has found that volumes are gone
+	Emptied      bool              `json:"emptied,omitempty"`      // the home host has found that volumes are missing
 	Volumes      map[string]Volume `json:"volumes,omitempty"`      // the volumes that have contained files; set from feature version 7 on
 }
 
-// In returns the part of the record that is valid in the given cluster. The numbering of homes restarts in another
-// fleet.
+// In returns the part of the record that is valid in the given cluster. A record from another cluster
+// keeps only VolumesSince, because each fleet numbers its home assignments separately.
 func (r Record) In(cluster string) Record {
 	if r.Cluster != "" && cluster != "" && r.Cluster != cluster {
 		return Record{VolumesSince: r.VolumesSince}
@@ -26,8 +26,8 @@ func (r Record) In(cluster string) Record {
 	return r
 }
 
-// follow returns the record updated with the coordinator's choice of the home host, and whether that choice shows that this host has lost its data. The
-// parameter swap is the id of the restore whose volumes are provisionally in place, or "".
+// follow returns r updated with the home host that the coordinator chose. The result lost is true if the coordinator expects data
+// that this host no longer has. The parameter swap is the id of the restore whose volumes are provisionally in place, or "".
 func (r Record) follow(ordered *wire.Home, cluster, swap string) (_ Record, lost bool) {
 	switch {
 	case ordered == nil || ordered.Number <= r.Number:
@@ -45,8 +45,8 @@ func (r Record) follow(ordered *wire.Home, cluster, swap string) (_ Record, lost
 // Elsewhere reports whether another host holds the data.
 func (r Record) Elsewhere() bool { return r.Host != "" && !r.Here }
 
-// Outdates reports whether this host has recorded itself as the data's home, and the coordinator's choice is missing, older or conflicting. That happens after
-// a restore of the database.
+// Outdates reports whether r overrides the home that the coordinator has ordered. It does if r names this host as
+// the home, and the ordered home is missing, older or conflicting. That happens after a restore of the database.
 func (r Record) Outdates(ordered *wire.Home) bool {
 	if !r.Here {
 		return false
@@ -54,16 +54,16 @@ func (r Record) Outdates(ordered *wire.Home) bool {
 	return ordered == nil || ordered.Number < r.Number || ordered.Number == r.Number && !ordered.Here
 }
 
-// Stop records the restore or the move for which the host has stopped the service.
-// It is saved on disk, and has no timeout: the coordinator may start the new home at any moment, so only an order can say that it is safe to serve again.
+// Stop records that the host has stopped the service for a restore or a move. It is saved on disk, and never expires. The coordinator
+// may start the service on the new home at any moment, so only the coordinator can tell this host that it is safe to serve again.
 type Stop struct {
 	Rollout    string `json:"rollout"`
 	Generation uint64 `json:"generation"`
-	Home       uint64 `json:"home"` // the sequence number of the home choice when the service was stopped
+	Home       uint64 `json:"home"` // Home is the sequence number of the home host assignment that was current when the service stopped.
 }
 
-// follow returns the Stop that applies after the coordinator has sent o. A database that was restored meanwhile has no record of whether the data's new host
-// has started. The service then stays stopped until a host's record or an operator has chosen a home host.
+// follow returns the host's Stop state after it receives the order o. If the database was restored during a move of the data, it cannot tell whether
+// the new home host has started the service. The service then stays stopped here until a home is chosen, by an operator or from a host's own record.
 func (s Stop) follow(o *wire.Order) Stop {
 	var home uint64
 	if o.Home != nil {

@@ -12,24 +12,24 @@ import (
 // Volume is what the home host knows about a volume that has contained files.
 type Volume struct {
 	Inode   uint64 `json:"inode"`             // the inode of its folder, which differs if the disk is not mounted
-	Filled  bool   `json:"filled,omitempty"`  // it had files when the host last looked
+	Filled  bool   `json:"filled,omitempty"`  // whether the volume had files when the host last checked
 	Scratch bool   `json:"scratch,omitempty"` // the service has emptied the volume before, and may have done so again just before a crash
 	Lost    bool   `json:"lost,omitempty"`
 }
 
-// Folder is a volume as the host finds it now. The zero value is a folder that is missing.
+// Folder describes the current state of a volume's folder on disk. The zero value means that the folder is missing.
 type Folder struct {
 	Inode   uint64
 	Filled  bool
 	Changed time.Time // when a file was last added or removed
 }
 
-// Survey is one inspection of the volumes.
+// Survey holds the inputs for one inspection of a service's volumes.
 type Survey struct {
 	Look   func(volume string) Folder
-	Track  []string // the volumes that are recorded once they have files
+	Track  []string // the volumes to record as soon as they contain files
 	Needed []string // the volumes without which the service must not start
-	Used   bool     // a process of the service has run since the last survey
+	Used   bool     // whether a process of the service has run since the volumes were last inspected
 	// UsedUntil is set after a crash of the host or its keeper. It is the latest time at which processes of the service may have run.
 	UsedUntil time.Time
 }
@@ -39,8 +39,8 @@ func (s Survey) emptiedByService(was Volume, now Folder) bool {
 	return now.Inode == was.Inode && (s.Used || was.Scratch || now.Changed.Before(s.UsedUntil))
 }
 
-// After returns the record updated with an inspection of the volumes.
-// A volume stays marked as lost until Recheck, so that nothing starts while an operator copies files back.
+// After returns r, updated with the state of the volumes that s finds. A lost volume stays marked as
+// lost until Recheck, so that the service does not start while an operator is copying files back.
 func (r Record) After(s Survey) Record {
 	if !r.Here || r.Emptied {
 		return r
@@ -70,8 +70,8 @@ func (r Record) After(s Survey) Record {
 	return r
 }
 
-// Recheck returns the record at the keeper's start, when a disk may be missing or may be back. The parameter present lists the volumes on the disk, and the
-// parameter needed lists those of the instance that the host ran last.
+// Recheck returns r with Emptied brought up to date. It is called when the keeper starts, because a disk may have gone missing
+// or come back. `present` lists the volumes on the disk, and `needed` lists the volumes of the instance that the host ran last.
 func (r Record) Recheck(look func(volume string) Folder, present, needed []string) Record {
 	filled := func(name string) bool { return look(name).Filled }
 	switch lost := r.LostVolumes(); {

@@ -38,7 +38,7 @@ func hasUncheckedPipe(script string) bool {
 	return pipe.MatchString(script) && !strings.Contains(script, "pipefail")
 }
 
-// Strict returns a command that fails if any part of a pipe in its script does.
+// Strict rewrites a command so that it fails if any stage of a pipeline in its script fails.
 func Strict(argv []string) []string {
 	if !isScript(argv) || !slices.ContainsFunc(argv, pipe.MatchString) {
 		return argv
@@ -62,7 +62,7 @@ func Warnings(steps model.BackupSteps) (warnings []string) {
 	return warnings
 }
 
-// Notes returns what a plan says about the pipes of a service. A plan cannot see which shell an image has.
+// Notes returns the notes that a rollout plan shows about shell pipes in a service's backup commands. A plan cannot tell which shell an image has.
 func Notes(s model.Service) []string {
 	notes := Warnings(s.Backup)
 	if notes == nil && s.Image != "" && slices.ContainsFunc(slices.Concat(s.Backup.Dump, s.Backup.Load), hasUncheckedPipe) {

@@ -56,7 +56,7 @@ const (
 	CanPreflight    Capability = "access-origins" // the keeper obeys Access.Origins
 	CanImageHealth  Capability = "image-health"   // the keeper supports health.command and health.front_page
 	CanCacheControl Capability = "cache-control"
-	CanConsole      Capability = "console" // the keeper obeys orders for ConsoleSite
+	CanConsole      Capability = "console" // the keeper can serve the console's public domain name (ConsoleSite)
 )
 
 // feature4 lists the capabilities that feature version 4 (0.4.0) added.
@@ -79,12 +79,12 @@ var feature9 = []Capability{CanOwnCopy, CanCompress, CanRules}
 // feature10 lists the capabilities that feature version 10 (0.10.0) added.
 var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl, CanConsole}
 
-// Capabilities lists what the keeper of this build can do.
+// Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability {
 	return slices.Concat(feature4, feature5, feature6, feature7, feature9, feature10)
 }
 
-// Feature returns the feature version from which all daemons pass on the fields that a capability needs.
+// Feature returns the first feature version in which all daemons forward the fields that this capability needs.
 func (c Capability) Feature() fsm.FeatureVersion {
 	switch {
 	case slices.Contains(feature4, c):
@@ -146,7 +146,7 @@ func usesImageHealth(s model.Service) bool {
 	return slices.ContainsFunc(all, func(h model.Health) bool { return h.Command != nil || h.FrontPage != nil })
 }
 
-// Missing returns those of the needed capabilities that are not in the list has.
+// Missing returns the capabilities that are needed but not listed in `has`.
 func Missing(has []string, needs ...Capability) (missing []string) {
 	for _, c := range needs {
 		if !slices.Contains(has, string(c)) {

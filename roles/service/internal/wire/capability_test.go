@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// fieldsOf lists the fields of service.yaml that each capability introduced. Keepers of 0.3.0 already knew the fields without a capability.
-// A keeper that was released with a capability does not know a later field, so a new field needs a new capability.
+// fieldsOf lists the fields of service.yaml that each capability introduced. The key "" lists those that keepers of 0.3.0 already
+// knew. A new field needs a new capability, because older keepers announce the existing capabilities without knowing the field.
 var fieldsOf = map[Capability]string{
 	"":            "run unpack before activate check health.http health.within health.steady timeout drain secrets",
 	CanProbe:      "health.host health.timeout health.interval",

@@ -9,19 +9,20 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// claimPrefix marks a Fetch that asks for permission to start a command, and not for a file. It begins the field Digest. The answer is a ClaimedCommand.
+// claimPrefix is a prefix of Fetch.Digest. It marks a request for permission to start a command,
+// instead of a request for a file. The response is a ClaimedCommand.
 const claimPrefix = "claim:"
 
-// Claim asks for permission to start a command with an instance. PostgreSQL grants the command to only one Nonce, so an order
-// that arrives late, twice, or after a reboot starts nothing. The lease begins before the first request.
+// Claim is a host's request for permission to start a command with a service instance. The database grants each command to only one Nonce. So nothing
+// starts again if the coordinator's order arrives late, twice, or after a reboot. The command's lease is counted from before the first request.
 type Claim struct{ Command, Instance, Nonce string }
 
-// Fetch returns the request that carries the claim.
+// Fetch encodes the claim as a Fetch request.
 func (c Claim) Fetch(environment string) Fetch {
 	return Fetch{Environment: environment, Digest: claimPrefix + c.Command + ":" + c.Instance + ":" + c.Nonce}
 }
 
-// ClaimOf returns the claim that the request carries, if it carries one.
+// ClaimOf decodes a host's claim to run a command from f.Digest, and reports whether the field holds one.
 func (f Fetch) ClaimOf() (Claim, bool) {
 	text, ok := strings.CutPrefix(f.Digest, claimPrefix)
 	if parts := strings.Split(text, ":"); ok && len(parts) == 3 {
@@ -37,8 +38,8 @@ type ClaimedCommand struct {
 	Repository *Repository `json:"repository,omitempty"` // set for a task that runs restic
 }
 
-// Lease returns how long after it was granted to a host the command may still be running. It includes a margin for killed processes and their container to
-// exit.
+// Lease returns how long the command may be running, counted from when the host's claim was granted.
+// It includes a margin for killed processes and their container to exit.
 func (c ClaimedCommand) Lease(r model.Revision) time.Duration {
 	const margin = 25 * time.Second
 	return time.Duration(c.Timeout+r.Service.Drain) + margin
@@ -58,7 +59,7 @@ type CommandReport struct {
 	Backup   *BackupResult      `json:"backup,omitempty"`
 }
 
-// StreamRequest gives a command of `env exec` some input, or else waits briefly for its output.
+// StreamRequest either sends input to a command of `env exec`, or waits briefly for the command's output.
 type StreamRequest struct {
 	Command string              `json:"command"`
 	Input   *model.CommandInput `json:"input,omitempty"`

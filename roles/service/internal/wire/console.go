@@ -4,8 +4,8 @@ package wire
 
 import "github.com/forgeyard/forgeyard/roles/service/model"
 
-// ConsoleSite takes the place of an environment's name in the orders and reports about the console's public name. No
-// environment can have this name. Its orders have only Domains, and go only to keepers with CanConsole.
+// ConsoleSite is the pseudo environment name under which hosts serve the console's public domain. No real environment
+// can have this name. An Order for it has only Domains, and goes only to keepers with the capability CanConsole.
 const ConsoleSite = "_fleet/console"
 
 // ValidSite reports whether name is an environment's name or ConsoleSite. Such a name is safe as part of a path.
@@ -16,8 +16,10 @@ type Daemon struct {
 	Node string `json:"node"`
 	// Addresses are TCP addresses. A loopback address leads to this daemon only on its own machine.
 	Addresses []string `json:"addresses"`
-	// Authorities verify the daemon's certificate, in PEM. If it is empty, the daemon speaks plain HTTP on loopback.
+	// Authorities holds the PEM-encoded CA certificates that verify the daemon's certificate. If it is
+	// empty, the daemon speaks plain HTTP on loopback.
 	Authorities string `json:"authorities,omitempty"`
-	// Key is a shared secret that makes the daemon trust the client address which the proxy forwards. It grants no permission.
+	// Key is a secret that the proxy shares with the daemon. It makes the daemon trust the client address
+	// that the proxy forwards, but grants no permission.
 	Key string `json:"key"`
 }

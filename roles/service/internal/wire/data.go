@@ -13,26 +13,28 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Home says which host holds an environment's data. Each host stores the Home with the highest Number beside its volumes, and reports it. The host runs the
-// service only if that record has Here set, or has no Host.
+// Home says which host holds an environment's data. Each host stores the highest-numbered Home that it has received next to
+// its volumes, and reports it. A host runs the service only if the stored Home has Here set, or its Host field is empty.
 type Home struct {
 	Number  uint64 `json:"number"`
-	Host    string `json:"host,omitempty"`    // "": the environment no longer has a home
+	Host    string `json:"host,omitempty"`    // the home host, or "" if the environment no longer has one
 	Here    bool   `json:"here,omitempty"`    // true if Host is the host that receives this message
 	Rollout string `json:"rollout,omitempty"` // the last restore or move that went live
 	// Stored is set if the home host has reported this record before. If that host now lacks the record, it has lost its disk.
 	Stored bool `json:"stored,omitempty"`
-	// Restored is true if Host became the home through the restore or move in Rollout. A home with neither this record nor that rollout's volumes has lost its
-	// disk. It is set from feature version 7 on.
+	// Restored is true if Host became the home through the restore or move named by Rollout. If that host has neither
+	// this record nor the restored volumes, it has lost its disk. The field is set from feature version 7 on.
 	Restored bool `json:"restored,omitempty"`
 }
 
-// Restore makes a rollout replace the host's volumes by those of a snapshot. The host fetches the snapshot in the step
-// Ready. In the step Applied it stops the service, swaps the volumes, starts the candidate with its port closed, and loads a
-// dump. It keeps the new volumes once Home.Rollout is this rollout, and otherwise puts the old ones back.
+// Restore tells a host to replace its volumes with a backup snapshot during a rollout. In the step Ready, the host downloads
+// the snapshot. In the step Applied, it stops the service, swaps the volumes, starts the candidate with its port closed, and
+// loads any dump. It keeps the new volumes if Home.Rollout comes to name this rollout, and otherwise puts the old ones back.
 type Restore struct {
 	Snapshot string `json:"snapshot,omitempty"` // the id of the snapshot; "" means the newest complete one
-	Move     bool   `json:"move,omitempty"`     // true for a move, in which the old home host takes the snapshot, so Snapshot is empty until the step Ready
+	// Move is true if the data is being moved from another host. That host must first take the snapshot,
+	// so Snapshot is empty until the rollout reaches the step Ready.
+	Move bool `json:"move,omitempty"`
 }
 
 // HandoverStep is the progress of the old home host in handing the data over to another host.
@@ -41,10 +43,10 @@ type HandoverStep string
 // These are the steps of a hand-over, in sequence.
 const (
 	Copied  HandoverStep = "copied"  // the backup repository has most of the files, and the service still runs
-	Stopped HandoverStep = "stopped" // the service has ended, and does not start again, even after a reboot, until an order says so
+	Stopped HandoverStep = "stopped" // the service has stopped, and stays stopped, even across a reboot, until the coordinator starts it
 )
 
-// Handover tells the host that has held the data (the old home) which step to take in a restore or a move to another host.
+// Handover tells an environment's old home host which step to take, while the data is restored or moved to another host.
 type Handover struct {
 	Rollout string       `json:"rollout"`
 	Step    HandoverStep `json:"step"`
@@ -55,40 +57,40 @@ type Handover struct {
 type HandoverReport struct {
 	Rollout  string       `json:"rollout"`
 	Step     HandoverStep `json:"step,omitempty"`
-	Snapshot string       `json:"snapshot,omitempty"` // the snapshot that was taken after the service stopped
+	Snapshot string       `json:"snapshot,omitempty"` // the backup that was taken after the service stopped
 	Failure  string       `json:"failure,omitempty"`
-	Bytes    int64        `json:"bytes,omitempty"` // the disk space of the volumes at the first copy
+	Bytes    int64        `json:"bytes,omitempty"` // the size of the volumes on disk when they were first copied
 }
 
 // Repository is what a host needs to run restic. It holds secrets, so the host asks for it each time and never stores it.
 type Repository struct {
 	model.Backup
-	Of     string            `json:"of"`     // the environment whose snapshots these are
+	Of     string            `json:"of"`     // the environment to which the snapshots belong
 	Values map[string]string `json:"values"` // the values of the stored secrets, by name
 
 	Origin   restic.Origin  `json:"origin,omitzero"`    // the origin to record in a new snapshot
-	Extra    bool           `json:"extra,omitempty"`    // the caller may not delete snapshots, so retention counts the new one separately
+	Extra    bool           `json:"extra,omitempty"`    // the user who requested this backup may not delete backups, so retention counts it separately
 	Last     model.Snapshot `json:"last,omitzero"`      // the last snapshot that the fleet has recorded
 	Restored bool           `json:"restored,omitempty"` // true if the fleet's database has been restored since Last was recorded
 	Doubts
 
-	// Histories is true if each snapshot records which backup history it belongs to, as they do from feature version 8 on. Recorded is then the origin of Last.
+	// Histories is true if each backup records which backup history it belongs to. That is so from feature
+	// version 8 on. The field Recorded then holds the origin of the backup in Last.
 	Histories bool          `json:"histories,omitempty"`
 	Recorded  restic.Origin `json:"recorded,omitzero"`
-	// Overrule is set if an operator has accepted this backup history since the snapshot Last.
-	// The history then also takes precedence over rival histories that no backup has noticed yet.
+	// Overrule is true if an operator has accepted this backup history since Repository.Last was taken.
+	// This history then wins over all conflicting histories, even those that no backup has detected yet.
 	Overrule bool `json:"overrule,omitempty"`
 }
 
-// Doubts holds the warnings about a backup repository. No snapshot is deleted until their cause is gone or a user has accepted
-// them.
+// Doubts holds the warnings about a backup repository. No snapshot is deleted until each warning is resolved or accepted by a user.
 type Doubts struct {
 	Sound  model.Snapshot `json:"sound,omitzero"`   // the last snapshot whose size was not suspicious
-	Shrunk string         `json:"shrunk,omitempty"` // describes a snapshot that was less than half as large
+	Shrunk string         `json:"shrunk,omitempty"` // describes a snapshot with less than half the size of the one in Sound
 	Damage string         `json:"damage,omitempty"` // why the last check has failed
 }
 
-// Problem says what is in doubt about an environment's backups, and what to do; "" if nothing is.
+// Problem describes why an environment's backups may be unreliable, and what to do about it. It returns "" if there is no problem.
 func (d Doubts) Problem(environment string) string {
 	switch {
 	case d.Damage != "":
@@ -100,8 +102,8 @@ func (d Doubts) Problem(environment string) string {
 	return ""
 }
 
-// ForkAdvice says what to do if an environment's repository also has snapshots of a rival history, such as those of a restored copy of the fleet.
-// It returns "" if there are none.
+// ForkAdvice returns advice for a backup repository that also has backups from a diverged history,
+// such as a restored copy of the fleet. It returns "" if there are no such backups.
 func ForkAdvice(f restic.Fork, environment string) string {
 	if f.Description == "" {
 		return ""
@@ -109,10 +111,11 @@ func ForkAdvice(f restic.Fork, environment string) string {
 	return fmt.Sprintf("%s; stop that copy, and if this fleet is the real one, run: forgeyard env backup %s --accept", f.Description, environment)
 }
 
-// repositoryPrefix marks a Fetch that asks for the Repository of a restore or a move, and not for a file. It begins the field Digest.
+// repositoryPrefix at the start of Fetch.Digest marks a request for a backup Repository instead of a file. Restores and moves use it.
 const repositoryPrefix = "repository:"
 
-// FetchRepository returns the request for the backup repository of a rollout. An order for this host must refer to that rollout.
+// FetchRepository returns the request with which a host fetches the backup repository settings for a
+// rollout. The rollout must be named in one of that host's Orders.
 func FetchRepository(environment, rollout string) Fetch {
 	return Fetch{Environment: environment, Digest: repositoryPrefix + rollout}
 }
@@ -125,7 +128,7 @@ func (f Fetch) RepositoryOf() (rollout string, ok bool) {
 // MaxSnapshots is the maximum number of snapshots in a BackupResult, and MaxSetAside the maximum number of set-aside folders in a Report.
 const MaxSnapshots, MaxSetAside = 200, 20
 
-// BackupResult is what a backup has stored. A task that fails afterwards, while it deletes old snapshots, reports one too.
+// BackupResult describes the snapshot that a backup has stored. It is reported even if the backup then fails to delete old snapshots.
 type BackupResult struct {
 	Repository string           `json:"repository"`
 	Taken      model.Snapshot   `json:"taken"`
@@ -133,7 +136,7 @@ type BackupResult struct {
 	Older      int              `json:"older,omitempty"`     // the number of kept snapshots that are not listed in Snapshots
 	Took       time.Duration    `json:"took,omitempty"`
 	Shrunk     string           `json:"shrunk,omitempty"` // a warning that the snapshot is less than half as large as an earlier one
-	// Oversized says that the snapshot has volumes which other backups leave out, so later ones are not compared with it.
+	// Oversized is true if the snapshot includes volumes that other backups leave out. The sizes of later snapshots are then not compared with it.
 	Oversized bool `json:"oversized,omitempty"`
 	// The following fields are set only if Repository.Histories is set.
 	Origin restic.Origin `json:"origin,omitzero"`
@@ -149,7 +152,7 @@ const HasRestic, HasOldRestic Capability = "restic", "old-restic"
 
 const privatePrefix = "private-address="
 
-// PrivateAddress returns the capability with which a keeper reports its host's private address.
+// PrivateAddress encodes a host's private IP address as a Capability, which is how a keeper reports it.
 func PrivateAddress(ip string) Capability { return Capability(privatePrefix + ip) }
 
 // PrivateAddressOf returns a host's private address, or "" if its keeper has reported none.

@@ -15,7 +15,7 @@ import (
 // domainsDigest is the value of Fetch.Digest that asks for an environment's Domains instead of a file.
 const domainsDigest = "domains:"
 
-// FetchDomains asks for the domains of an environment that this host has an order for.
+// FetchDomains asks for an environment's domains. The host must have an order for that environment.
 func FetchDomains(environment string) Fetch {
 	return Fetch{Environment: environment, Digest: domainsDigest}
 }
@@ -41,7 +41,7 @@ type Domain struct {
 	// A host uses them to recognize an older certificate from a restored database. A daemon before 0.5.0 sends neither.
 	StoredAs string    `json:"stored_as,omitempty"`
 	StoredAt time.Time `json:"stored_at,omitzero"`
-	// Newer is set only by a host, in its own copy: PEM is newer than what the database has.
+	// Newer reports that the certificate in PEM is newer than the one in the database. Only a host sets it, in its local copy.
 	Newer bool `json:"newer,omitempty"`
 	// Daemons lists the daemons to which requests are forwarded. It is set only for the console's domain (ConsoleSite).
 	Daemons []Daemon `json:"daemons,omitempty"`
@@ -82,16 +82,16 @@ func PortsOf(h model.Host) Ports {
 // LatencyBounds returns the upper bounds of Traffic.Within, in seconds. They are part of the protocol.
 func LatencyBounds() [10]float64 { return [...]float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10} }
 
-// Traffic counts the requests of one environment since the last Traffic.
+// Traffic counts the requests that one environment has received since the previous report.
 type Traffic struct {
 	Requests uint64     `json:"requests"`
 	Errors   uint64     `json:"errors,omitempty"` // answers of 500 and above, and requests that hang
-	Seconds  float64    `json:"seconds"`          // the total time until the response headers
+	Seconds  float64    `json:"seconds"`          // the sum of the requests' latencies, each measured until the response headers
 	Within   [10]uint64 `json:"within"`           // a latency histogram; each request counts in the first bucket of LatencyBounds that it fits
 }
 
-// Plausible reports whether the counts in t are possible at all.
-// Implausible ones are dropped, so that one host cannot prevent the counts of others from being stored.
+// Plausible reports whether the counts in t are consistent and in range. Implausible counts are
+// dropped, so that one faulty host cannot keep other hosts' counts from being stored.
 func (t Traffic) Plausible() bool {
 	const most = 1 << 40
 	return t.Requests > 0 && t.Requests < most && t.Errors <= t.Requests && slices.Max(t.Within[:]) <= t.Requests && t.Seconds >= 0 && t.Seconds < most

@@ -4,8 +4,8 @@ package wire
 
 import "cmp"
 
-// Edition identifies one change of an access rule or of maintenance. The zero value means that there has been none.
-// A restore raises the generation, so every change after it is newer than all changes that the database has lost.
+// Edition is the version number of an access rule or of the maintenance setting. The zero value means that it was never
+// changed. A database restore raises the generation, so later changes are newer than any that the database has lost.
 type Edition struct {
 	Generation uint64 `json:"generation,omitempty"`
 	Number     uint64 `json:"number,omitempty"`
@@ -16,14 +16,15 @@ func (e Edition) Before(other Edition) bool {
 	return cmp.Or(cmp.Compare(e.Generation, other.Generation), cmp.Compare(e.Number, other.Number)) < 0
 }
 
-// Editions has one edition for each part of Rules.
-// They are separate, so that ending a maintenance after a database restore cannot also remove a newer access rule.
+// Editions holds separate version numbers for the access rule and the maintenance setting in Rules. With
+// a shared number, ending maintenance after a database restore could also remove a newer access rule.
 type Editions struct {
 	Access      Edition `json:"access,omitzero"`
 	Maintenance Edition `json:"maintenance,omitzero"`
 }
 
-// Including returns the editions, with the lowest edition assigned to each rule that exists but has none. Forgeyard 0.9.0 stored rules without editions.
+// Including returns e with edition 1 filled in for each existing rule that has no edition (version
+// number). The arguments say which rules exist. Forgeyard 0.9.0 stored rules without editions.
 func (e Editions) Including(access, maintenance bool) Editions {
 	if access {
 		e.Access = cmp.Or(e.Access, Edition{Number: 1})
@@ -34,8 +35,8 @@ func (e Editions) Including(access, maintenance bool) Editions {
 	return e
 }
 
-// KeptRules says which of its own rules a host enforces in place of those of its order. A field is nil if the host follows
-// the order, and otherwise says whether the rule is on.
+// KeptRules says where a host keeps its stored access or maintenance rule instead of applying the coordinator's.
+// A nil field means that the host follows the coordinator. Otherwise the field says whether the kept rule is on.
 type KeptRules struct {
 	Access      *bool `json:"access,omitempty"`
 	Maintenance *bool `json:"maintenance,omitempty"`

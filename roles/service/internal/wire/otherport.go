@@ -13,9 +13,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// OtherPort is a port of an unrelated environment that is reachable through a host name under `uses`.
+// OtherPort describes an unintended route: a host name in the `uses` setting also reaches a port of an unrelated environment.
 type OtherPort struct {
-	Name     string `json:"name"` // the name under `uses`
+	Name     string `json:"name"` // the host name, as listed in the setting `uses`
 	Used     string `json:"used"`
 	UsedPort string `json:"used_port"`
 	Other    string `json:"other"`
@@ -26,7 +26,7 @@ func (o OtherPort) String() string {
 	return fmt.Sprintf("%s:%s leads to %s, which shares a host with %s; to reach %[4]s, write %[1]s:%[5]s", o.Name, o.Port, o.Other, o.Used, o.UsedPort)
 }
 
-// defaultPorts maps a part of a URL's scheme to the port that clients use if the URL names none.
+// defaultPorts maps a substring of a URL scheme to that scheme's default port.
 var defaultPorts = map[string]string{
 	"postg": "5432", "pgsql": "5432", "mysql": "3306", "mariadb": "3306", "redis": "6379", "valkey": "6379", "mongodb": "27017",
 	"amqp": "5672", "memcache": "11211", "nats": "4222", "sqlserver": "1433",
@@ -76,7 +76,7 @@ func (o OtherPort) namedBy(variable string, all map[string]string) bool {
 		return port[1] == o.Port
 	case all["PGPORT"] == o.UsedPort:
 		return false
-	case url == nil: // the kind of server is unknown, so flag a well-known default port, unless the used environment has such a port itself
+	case url == nil: // The kind of server is unknown. Flag any well-known default port, unless the environment in `uses` also listens on a well-known port.
 		return isDefault && !slices.Contains(slices.Collect(maps.Values(defaultPorts)), o.UsedPort)
 	}
 	for scheme, port := range defaultPorts {

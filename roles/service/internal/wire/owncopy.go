@@ -11,13 +11,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// OwnCopyAddress returns the address that stands for a port on the private address of whichever host runs the process.
+// OwnCopyAddress returns a placeholder address for the given port on the process's own host.
+// ResolveOwnCopies later fills in that host's private IP address.
 func OwnCopyAddress(port string) string { return net.JoinHostPort(model.PrivateAddress, port) }
 
 // IsOwnCopy reports whether an address is an OwnCopyAddress.
 func IsOwnCopy(address string) bool { return model.ListensPrivately(address) }
 
-// ResolveOwnCopies returns the revision with privateIP in each OwnCopyAddress. It fails if there is one and privateIP is empty.
+// ResolveOwnCopies fills privateIP into each of the revision's addresses that refers to a dependency on the
+// same host (see OwnCopyAddress). It returns an error if there is such an address and privateIP is empty.
 func ResolveOwnCopies(r model.Revision, privateIP string) (model.Revision, error) {
 	r.Addresses = maps.Clone(r.Addresses)
 	for name, address := range r.Addresses {

@@ -17,10 +17,10 @@ const (
 
 // Readiness is what a host tells the others about itself.
 type Readiness struct {
-	Copies map[string]CopyState `json:"copies,omitempty"` // by environment
+	Copies map[string]CopyState `json:"copies,omitempty"` // the state of each service on this host, keyed by environment
 	// Unready says that the host answers 503 because it is starting or stopping.
 	Unready bool `json:"unready,omitempty"`
-	// Stopping says that the host has begun its planned stop, and must get no new work. Daemons store it from feature version 10 on.
+	// Stopping reports that the host has begun a planned shutdown, and must get no new work. Daemons store it from feature version 10 on.
 	Stopping bool `json:"stopping,omitempty"`
 	// Claim announces that the host intends to leave the load balancer. Each announcement has a new random value.
 	Claim string `json:"claim,omitempty"`
@@ -38,21 +38,22 @@ func (r Readiness) NeedsPeers() bool {
 
 // Peers is a consistent snapshot, from the database, of the readiness that the hosts have reported.
 type Peers struct {
-	// Claim is the receiving host's own announcement that it intends to leave the load balancer (Readiness.Claim), as the snapshot has it.
+	// Claim echoes the receiving host's Readiness.Claim, as stored in the database. A claim announces that
+	// the host intends to leave the load balancer.
 	Claim string `json:"claim,omitempty"`
 	// Others lists the hosts that share an environment with the receiving one.
 	Others []Peer `json:"others,omitempty"`
 }
 
-// Peer is the last Readiness of another host.
+// Peer is the latest readiness report of another host.
 type Peer struct {
 	Readiness
-	// Absent says that the Readiness is not recent. It then only shows which environments the host has.
+	// Absent is true if the Readiness is out of date. It can then be used only to see which environments the host has.
 	Absent bool `json:"absent,omitempty"`
 }
 
 const (
-	// PeersEvery is how often a daemon sends Peers again although it has not changed.
+	// PeersEvery is how often a daemon resends an unchanged Peers message.
 	PeersEvery = 2 * time.Second
 	// PeersTTL is how long a host relies on Peers. It is longer than the host needs to reconnect to another daemon.
 	PeersTTL = 10 * time.Second

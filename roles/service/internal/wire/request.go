@@ -14,9 +14,9 @@ type Request interface {
 // LogRequest asks for the last lines of an environment's output, at most MaxLogBytes of them.
 type LogRequest struct {
 	Lines int
-	// After is the Next of an earlier answer. It asks for the lines that follow that answer.
+	// After is a cursor, taken from the field Next of an earlier response. If it is set, only later lines are returned.
 	After string
-	// Query, if set, asks for one page of the matching lines. The field Lines limits them to the last so many, and 0 means all.
+	// Query, if set, asks for one page of the matching lines. Lines then selects only the last N matches, or all of them if it is 0.
 	Query *model.LogQuery
 }
 
@@ -25,7 +25,7 @@ func (r LogRequest) Encode(environment string) EncodedRequest {
 	return EncodedRequest{Environment: environment, Lines: r.Lines, After: r.After, Query: r.Query}
 }
 
-// SecretCheck asks which secrets the host could not give to the service. The answer's text has one line for each.
+// SecretCheck asks a host which of the named secrets it cannot provide to the service. The answer has one line for each such secret.
 type SecretCheck struct {
 	Names []string // the names of the secrets; there is at least one
 }
@@ -61,13 +61,13 @@ func (e EncodedRequest) Decode() Request {
 	return LogRequest{Lines: e.Lines, After: e.After, Query: e.Query}
 }
 
-// Question is a request with the ID that its Answer repeats. The link uses the ID 0 as a ping, which every keeper answers.
+// Question is a request with an ID, which the matching Answer repeats. The link uses ID 0 as a ping, which every keeper answers.
 type Question struct {
 	ID uint64 `json:"id"`
 	EncodedRequest
 }
 
-// MaxLogBytes bounds the text of an Answer.
+// MaxLogBytes is the maximum length of the log text in one Answer.
 const MaxLogBytes = 128 << 10
 
 // Answer answers a Question. Secrets are masked in the text.

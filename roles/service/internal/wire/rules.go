@@ -13,7 +13,7 @@ import (
 // rulesDigest is the value of Fetch.Digest that asks for an environment's Rules instead of a file.
 const rulesDigest = "rules:"
 
-// FetchRules asks for the rules of an environment that this host has an order for.
+// FetchRules asks for the access and maintenance rules of an environment that is assigned to this host.
 func FetchRules(environment string) Fetch {
 	return Fetch{Environment: environment, Digest: rulesDigest}
 }
@@ -26,7 +26,7 @@ type Rules struct {
 	Digest      string       `json:"digest,omitempty"`
 	Access      *Access      `json:"access,omitempty"`
 	Maintenance *Maintenance `json:"maintenance,omitempty"`
-	// Unknown is set only by a host, when it has not fetched the rules that its order refers to. It then admits nobody.
+	// Unknown means that the host has not fetched the environment's rules yet, and so refuses all visitors. Only a host sets it.
 	Unknown bool `json:"unknown,omitempty"`
 }
 
@@ -38,7 +38,7 @@ type Access struct {
 	Origins   []string  `json:"origins,omitempty"`  // the sites whose CORS preflight requests the proxy answers without a password
 }
 
-// Maintenance answers 503 to all visitors but those with one of the addresses.
+// Maintenance configures the maintenance page. All visitors get status 503, except those that come from one of Addresses.
 type Maintenance struct {
 	Addresses  []string      `json:"addresses,omitempty"`
 	RetryAfter time.Duration `json:"retry_after"`
@@ -68,9 +68,10 @@ func (v Verifier) Matches(password string) bool {
 	return err == nil && subtle.ConstantTimeCompare(hash, v.Hash) == 1
 }
 
-// RequireRules puts the digest of the environment's access and maintenance rules into the order. It also sets Leave, which keepers that support
-// rules then ignore. A keeper before 0.9.0 obeys Leave, and so stops the service instead of serving it unprotected.
+// RequireRules sets o.Rules to the digest of the environment's access and maintenance rules. It also sets o.Leave, so that a
+// keeper older than 0.9.0 stops the service instead of serving it unprotected. Newer keepers ignore Leave when Rules is set.
 func (o *Order) RequireRules(digest string) { o.Rules, o.Leave = digest, true }
 
-// Leaves reports whether the order really tells the host to leave the environment. See RequireRules for the other use of Leave.
+// Leaves reports whether the order tells the host to leave the environment. The field Leave alone does
+// not show this, because RequireRules also uses it.
 func (o Order) Leaves() bool { return o.Leave && o.Rules == "" }

@@ -27,7 +27,7 @@ type Transfer struct {
 	After int64 `json:"after,omitempty"`
 }
 
-// Transferred says how much of its whole input a command has taken.
+// Transferred reports how many bytes of input a command has consumed in total.
 type Transferred struct {
 	Offset int64 `json:"offset"`
 }
@@ -74,15 +74,15 @@ func Copy(to io.Writer, from io.Reader) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, transferFrame))
 }
 
-// Relay passes a transfer's input towards the keeper and its answer back.
-// When the answer is complete or the input is interrupted, it calls the function abort, which must make the reads and writes of both sides fail.
+// Relay copies the caller's input to the keeper, and the keeper's response to the caller. It calls abort as
+// soon as either direction ends. The abort callback must make reads and writes fail on both connections.
 func Relay(caller, keeper io.ReadWriter, abort func()) error {
 	var input tasks.Children
 	defer input.Wait()
 	defer abort()
 	input.Go(func() {
 		defer abort()
-		_, _ = Copy(keeper, caller) // the caller keeps its side open for as long as it wants the answer
+		_, _ = Copy(keeper, caller) // The caller keeps its side of the connection open until it no longer wants the answer.
 	})
 	_, err := Copy(caller, keeper)
 	return err

@@ -29,7 +29,7 @@ const (
 	WarnUnwritable    WarningCode = "unwritable-volume"
 	WarnUnconverted   WarningCode = "unconverted-files"
 	WarnUnkeptVolume  WarningCode = "unkept-volume"
-	WarnUnkeptScratch WarningCode = "unkept-scratch" // the image's VOLUME folders that the service does not keep hold only temporary files
+	WarnUnkeptScratch WarningCode = "unkept-scratch" // the service does not keep some of its image's VOLUME folders, but they hold only temporary files
 	WarnForcedStop    WarningCode = "forced-stop"
 	WarnDeactivate    WarningCode = "deactivate-failed"
 	WarnBackupStop    WarningCode = "stopped-for-backup"
@@ -37,7 +37,7 @@ const (
 	WarnRefusedHeader WarningCode = "refused-proxy-header"
 )
 
-// The texts of four warnings begin with these prefixes, because daemons and keepers of 0.9.0 or older know no codes.
+// These prefixes identify four warnings by their text, because daemons and keepers of 0.9.0 or older do not know warning codes.
 const (
 	Blocked    = "a firewall may be in the way"
 	SharedUser = "it runs with the same user id"
@@ -47,7 +47,7 @@ const (
 
 var uncodedPrefixes = map[WarningCode]string{WarnBlocked: Blocked, WarnSharedUser: SharedUser, WarnFewUsers: FewUsers, WarnUnkeptVolume: unkept}
 
-// WarnOfUnkeptVolumes calls warn if an image declares a VOLUME that the service does not keep.
+// WarnOfUnkeptVolumes calls warn if a container image declares a VOLUME for which the service has no volume.
 func WarnOfUnkeptVolumes(s model.Service, declared map[string]struct{}, warn func(WarningCode, string)) {
 	switch text := s.UnkeptVolumes(declared); {
 	case s.LosesData(declared):
@@ -71,7 +71,7 @@ func (r *Report) Warn(code WarningCode, text string) {
 	r.Warnings = append(r.Warnings, Warning{code, text})
 }
 
-// WarningOf looks for the given codes in turn, and returns the text of the first one that the report has a warning for.
+// WarningOf returns the text of the report's warning with one of the given codes. Earlier codes take precedence.
 func (r Report) WarningOf(codes ...WarningCode) (text string, found bool) {
 	for _, code := range codes {
 		if i := slices.IndexFunc(r.Warnings, func(w Warning) bool { return w.Code == code }); i >= 0 {

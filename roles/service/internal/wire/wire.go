@@ -15,13 +15,14 @@ import (
 
 // Opening is the first frame of a stream. Exactly one field is set.
 type Opening struct {
-	// Link opens a link. The host then sends FromHost frames and the daemon ToHost frames. The daemon's first frame
-	// says that it has stored the link.
+	// Link opens a host's control stream. The host then sends FromHost frames, and the daemon sends ToHost
+	// frames. The daemon's first frame confirms that it has recorded the connection.
 	Link *Hello `json:"link,omitempty"`
 	// Fetch requests a file. The daemon answers with a FetchAnswer, then with raw frames of the file's bytes, and
 	// closes the stream.
 	Fetch *Fetch `json:"fetch,omitempty"`
-	// Transfer is the id from a ToHost. The daemon answers with a Transfer, and raw frames follow in both directions.
+	// Transfer is the id that the daemon sent in ToHost.Transfer. The daemon replies with a Transfer
+	// message, and raw frames follow in both directions.
 	Transfer string `json:"transfer,omitempty"`
 }
 
@@ -30,7 +31,7 @@ type Hello struct {
 	Build string `json:"build"`
 }
 
-// Fetch asks for a file of a revision that an order for this host refers to.
+// Fetch asks for one file of a revision. The revision must be part of this host's desired state.
 type Fetch struct {
 	Environment string `json:"environment"`
 	Digest      string `json:"digest"`
@@ -39,7 +40,7 @@ type Fetch struct {
 
 // FetchAnswer precedes a file's bytes.
 type FetchAnswer struct {
-	Error string `json:"error,omitempty"` // no bytes follow
+	Error string `json:"error,omitempty"` // why the fetch failed; if it is set, no file content follows
 	Retry bool   `json:"retry,omitempty"` // the error is temporary, as when PostgreSQL is unavailable
 	// NoKey says that this daemon lacks a key for secrets. Another daemon may have it.
 	NoKey bool `json:"no_key,omitempty"`
@@ -51,11 +52,13 @@ type ToHost struct {
 	// Complete is set once the daemon has sent all the orders that it had when the link connected. An environment without an order keeps running unchanged.
 	Complete bool      `json:"complete,omitempty"`
 	Question *Question `json:"logs,omitempty"`
-	// Forget names an environment that has no order for this host any more. A host that has left it deletes its state.
+	// Forget names an environment for which the coordinator no longer has an Order for this host. If the
+	// host has left that environment, it deletes the state that it kept for it.
 	Forget string `json:"forget,omitempty"`
-	// Transfer asks the link to open a stream with this id.
+	// Transfer asks the host's link process to open a transfer stream with this id.
 	Transfer string `json:"transfer,omitempty"`
-	// Peers is sent repeatedly while the host reports an environment that is not serving there. It needs feature version 9.
+	// Peers holds the readiness of the other hosts. It is sent repeatedly while this host reports that one
+	// of its environments is not serving. It needs feature version 9.
 	Peers *Peers `json:"peers,omitempty"`
 }
 
@@ -83,13 +86,13 @@ type Stamp struct {
 	Seq        uint64 `json:"seq"`
 }
 
-// Compare returns -1, 0 or 1.
+// Compare returns -1 if s is older than other, 1 if it is newer, and 0 if they are equal.
 func (s Stamp) Compare(other Stamp) int {
 	return cmp.Or(cmp.Compare(s.Generation, other.Generation), cmp.Compare(s.Epoch, other.Epoch), cmp.Compare(s.Seq, other.Seq))
 }
 
-// Instance is a revision as one rollout has started it. A restart has the same revision under a new ID. A rollback has
-// the earlier instance's ID, so a host that still runs that process uses it.
+// Instance is a revision as started by one rollout. A restart keeps the revision but gets a new ID. A rollback
+// reuses the earlier instance's ID, so that a host can keep that instance's process if it is still running.
 type Instance struct {
 	ID       string         `json:"id"`
 	Revision model.Revision `json:"revision"`
@@ -100,30 +103,32 @@ type Order struct {
 	Environment string   `json:"environment"` // PROJECT/NAME; each part matches [a-z0-9][a-z0-9._-]{0,63}
 	Stamp       Stamp    `json:"stamp"`
 	Live        Decision `json:"live"`
-	// Rollout is the rollout in progress on this host. If it is nil or differs from the previous order's, the earlier rollout has finished.
-	// If that rollout's candidate is now Live.Instance, the host makes it live. Otherwise the host reverts at once, even if it had committed.
+	// Rollout is the rollout in progress on this host. If it becomes nil or changes, the previous rollout has finished, and Live shows the result.
+	// If Live.Instance is that rollout's candidate, the host makes the candidate live. Otherwise the host reverts at once, even if it had committed.
 	Rollout *Rollout `json:"rollout,omitempty"`
-	// Leave tells the host to stop the service and delete the environment's revisions and output, unless it runs a rollout that a restored database has lost
-	// (see Decision).
+	// Leave tells the host to stop the service, and to delete the environment's revisions and logs. The
+	// host ignores it if its current rollout is missing from a restored database (see Decision).
 	Leave bool `json:"leave,omitempty"`
-	// Lease names a rollout whose `before` command, once started, may run to completion even if that rollout has failed or finished.
-	// The coordinator starts no other `before` meanwhile.
+	// Lease is the ID of the rollout that may run a `before` command. Once started, the command may run to
+	// completion even if the rollout fails or finishes. The coordinator starts no other `before` command meanwhile.
 	Lease string `json:"lease,omitempty"`
-	// Domains is the digest of the environment's Domains, which the host fetches; "": it has none.
+	// Domains is the digest of the environment's domain configuration, which the host fetches separately. It is "" if the environment has no domains.
 	Domains string `json:"domains,omitempty"`
-	// Rules is the digest of the environment's Rules, which the host fetches; "": it has none. See RequireRules.
+	// Rules is the digest of the environment's access and maintenance rules, or "" if it has none. The
+	// host fetches the rules separately. See RequireRules.
 	Rules string `json:"rules,omitempty"`
 	// Editions holds the version numbers of the rules, even if the rules have been removed. It is set from feature version 10 on.
 	Editions *Editions `json:"editions,omitempty"`
-	// Commands lists the ids of the commands that are offered to the host or run on it.
-	// The host must claim a command before starting it, and reports its result until the order no longer lists it.
+	// Commands lists the ids of the commands that are offered to the host or are running on it. The host must
+	// claim a command before starting it. It keeps reporting the result until the id disappears from this list.
 	Commands []string `json:"commands,omitempty"`
-	// Dormant is the instance that was live last. It is set while a stopped environment has Commands, which run with it.
+	// Dormant is the last live instance of a stopped environment. It is set only while Commands is not
+	// empty, because commands need an instance to run with.
 	Dormant *Instance `json:"dormant,omitempty"`
 
 	Home     *Home     `json:"home,omitempty"` // the host that holds the data; nil if the environment has never had a home
 	Handover *Handover `json:"handover,omitempty"`
-	// TrackVolumes lets the home record which of its volumes have had files.
+	// TrackVolumes lets the home host record which of its volumes have ever contained files.
 	TrackVolumes bool `json:"track_volumes,omitempty"`
 }
 
@@ -139,29 +144,29 @@ type Order struct {
 type Decision struct {
 	ID       string    `json:"id,omitempty"` // the id of the rollout that went live; "" with Number 0 means that nothing was ever live
 	Number   uint64    `json:"number"`
-	Instance *Instance `json:"instance,omitempty"` // nil: the service is stopped
-	// Watch is how long a host monitors the new instance after switching to it. An old HTTP process keeps running for that time. If the new instance dies or
-	// exceeds MaxErrors meanwhile, the host switches back and reports Rejected. It does not adopt the decision again. Without a prior instance it keeps
-	// serving, and reports WatchFailure. The watch ends with its time or with a newer decision; a rollout that has not gone live does not end it.
+	Instance *Instance `json:"instance,omitempty"` // the instance to run, or nil if the service is stopped
+	// Watch is how long a host monitors the new instance after switching to it. The old HTTP process keeps running for that time. If the new instance
+	// dies or exceeds MaxErrors, the host switches back, reports Rejected, and does not apply this Decision again. If there is no old instance, the
+	// host keeps the new one and reports WatchFailure. A newer Decision ends the watch early, but a rollout that is not live yet does not.
 	Watch     time.Duration `json:"watch,omitempty"`
 	MaxErrors float64       `json:"max_errors,omitempty"` // the tolerated fraction of 5xx responses, from 0 to 1, once there are at least MinRequests
 	// LeftOut is true if the host is excluded from the watch period. If it has already switched back to the prior instance, it switches to the live one again.
 	LeftOut bool `json:"left_out,omitempty"`
 }
 
-// MinRequests is the minimum number of requests from which an error rate is evaluated.
+// MinRequests is the number of requests needed before an error rate is evaluated.
 const MinRequests = 20
 
-// Rollout is a host's part in a rollout. A host that has failed a step, or whose token has expired (see TokenTTL), reverts, reports
-// the failure, and never goes forward in that rollout again. So does one that has rebooted after Prepared and before
-// Committed. One that has rebooted after Committed serves the prior instance until it learns whether the rollout went live.
+// Rollout is a host's part in a rollout. A host gives up if it fails a step, if its token expires (see TokenTTL), or if it
+// reboots after Prepared and before Committed. It then reverts, reports the failure, and never advances in that rollout
+// again. A host that reboots after Committed serves the prior instance until it learns whether the rollout went live.
 type Rollout struct {
 	ID        string     `json:"id"`
 	Candidate Instance   `json:"candidate"` // the instance to roll out; the host may already run or serve it
 	Step      model.Step `json:"step"`      // the step that the host must reach, and not go beyond
 	Before    bool       `json:"before,omitempty"`
-	// Traffic means that an HTTP candidate gets the requests as soon as it is Applied, and fails if it exceeds MaxErrors.
-	// Otherwise the candidate gets no requests until it is live. Workers and files always switch in the step Applied.
+	// Traffic is true if an HTTP candidate gets requests from the Applied step on. It then fails if it exceeds MaxErrors. If
+	// Traffic is false, the candidate gets no requests until it is live. Workers and files always switch at the Applied step.
 	Traffic   bool    `json:"traffic,omitempty"`
 	MaxErrors float64 `json:"max_errors,omitempty"`
 	// TokenTTL is how long the host waits for a new order before it reverts by itself. It applies from Prepared until Committed, on the host's monotonic clock.
@@ -178,46 +183,51 @@ type Report struct {
 	Stamp       Stamp  `json:"stamp"` // the highest stamp that the host has accepted; the rest of the report reflects that order
 
 	Decision string `json:"decision,omitempty"` // the ID of the last live rollout (Decision) that the host has adopted
-	Number   uint64 `json:"number,omitempty"`   // the Number of that Decision
+	Number   uint64 `json:"number,omitempty"`   // the sequence number of the rollout in the Decision field
 	Holds    bool   `json:"holds,omitempty"`
-	// Serving is the instance that gets the requests, or runs as the worker, or is `current`; "" if there is none.
+	// Serving is the active instance, or "" if there is none. Depending on the kind of service, that
+	// instance gets the requests, runs as the worker, or is the target of the symlink `current`.
 	Serving  string `json:"serving,omitempty"`
 	Revision string `json:"revision,omitempty"` // the revision of Serving
-	Version  string `json:"version,omitempty"`  // the version of Serving
+	Version  string `json:"version,omitempty"`  // the serving instance's version
 	Healthy  bool   `json:"healthy,omitempty"`  // whether Serving is healthy
-	Restarts int    `json:"restarts,omitempty"` // how often Serving was restarted after a crash in the last ten minutes
-	Problem  string `json:"problem,omitempty"`  // why Serving is not healthy, or why the host has not switched to the live instance or reverted
+	Restarts int    `json:"restarts,omitempty"` // how often the serving instance was restarted after a crash in the last ten minutes
+	// Problem says why the instance in Serving is unhealthy. It may instead say why the host has failed to switch to the live instance, or to revert.
+	Problem  string `json:"problem,omitempty"`
 	Watching bool   `json:"watching,omitempty"`
-	Rejected string `json:"rejected,omitempty"` // why the host has switched back from Decision during the watch
+	Rejected string `json:"rejected,omitempty"` // Rejected says why the host rolled back the instance in the field Decision during its watch period.
 	Left     bool   `json:"left,omitempty"`     // the host has carried out Order.Leave
 	Warning  string `json:"warning,omitempty"`  // the texts of Warnings, joined
-	Before   string `json:"before,omitempty"`   // the rollout whose `before` is running
+	Before   string `json:"before,omitempty"`   // the rollout whose `before` command is running
 
-	// Warnings concern the serving instance, which is still healthy. Use Warn and WarningOf, which are compatible with 0.9.0 and older.
+	// Warnings lists problems of the serving instance that do not make it unhealthy. Access it through
+	// Warn and WarningOf, which are compatible with Forgeyard 0.9.0 and older.
 	Warnings []Warning `json:"warnings,omitempty"`
-	// WatchFailure says why Decision failed its watch period, if the host keeps serving it because there is no earlier instance to switch back to.
+	// WatchFailure says why the instance in the field Decision failed its watch period. It is set only if
+	// that instance keeps serving because the host has no earlier one to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
-	// GaveUp is true if the host no longer tries to switch to the order's live instance. Problem says why.
+	// GaveUp is true if the host has stopped trying to switch to the instance that the coordinator made live. The field Problem says why.
 	GaveUp bool `json:"gave_up,omitempty"`
 	// CatchingUp is true while the host makes its first attempt to switch to the order's live instance, and that attempt is not overdue.
 	CatchingUp bool `json:"catching_up,omitempty"`
-	// While Decision is a stop, either Exited is set, or Remains says what still runs. Keepers of 0.9.0 set neither.
+	// Exited and Remains apply while Decision is to stop the environment. Either Exited is true, or
+	// Remains describes what is still running. Keepers of Forgeyard 0.9.0 set neither.
 	Exited  bool   `json:"exited,omitempty"`
 	Remains string `json:"remains,omitempty"`
 
 	Processes string          `json:"processes,omitempty"` // the healthy and desired copies of each process, such as "web 1/1, worker 2/2"
-	Switching bool            `json:"switching,omitempty"` // true until all workers of the serving instance have been steady
+	Switching bool            `json:"switching,omitempty"` // true until every worker of the serving instance has stayed healthy for health.steady
 	Commands  []CommandReport `json:"commands,omitempty"`
 
 	ProcessRestarts map[string]int `json:"process_restarts,omitempty"` // by the name of a process, like web or worker.2
 
 	Domains       string `json:"domains,omitempty"`        // the digest of the domains that the host serves
-	DomainProblem string `json:"domain_problem,omitempty"` // why the host does not serve the ordered domains
-	Rules         string `json:"rules,omitempty"`          // the digest of the rules that the host enforces
-	// Editions holds the newest rule versions that the host has accepted. It is nil if the host's order has none.
+	DomainProblem string `json:"domain_problem,omitempty"` // why the host does not serve the domains that the coordinator has asked for
+	Rules         string `json:"rules,omitempty"`          // the digest of the access and maintenance rules that the host enforces
+	// Editions holds the newest versions of the access and maintenance rules that the host has accepted. It is nil if the host's order has none.
 	Editions  *Editions `json:"editions,omitempty"`
 	KeptRules KeptRules `json:"kept_rules,omitzero"`
-	// NewerCertificates lists the space-separated domains for which the host keeps a certificate that a restored database lacks.
+	// NewerCertificates is a space-separated list of domains. For each, the host still has a certificate that was lost in a database restore.
 	NewerCertificates string `json:"newer_certificates,omitempty"`
 
 	Home         *Home            `json:"home,omitempty"` // the record of the home host that this host has written to disk
@@ -225,7 +235,7 @@ type Report struct {
 	VolumesSince time.Time        `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
 	SetAside     []model.SetAside `json:"set_aside,omitempty"`
 
-	// Rollout is the last rollout that the host has received. These fields stay after it has ended.
+	// Rollout is the id of the last rollout that the host has received. It and the following fields keep their values after the rollout has finished.
 	Rollout string     `json:"rollout,omitempty"`
 	Step    model.Step `json:"step,omitempty"`    // the step reached; NoStep once the host has reverted and the prior instance serves again
 	Failure string     `json:"failure,omitempty"` // why the rollout failed on this host, possibly after Step was reached
@@ -236,16 +246,16 @@ type Report struct {
 	CandidateWarning string `json:"candidate_warning,omitempty"`
 	// Snapshot describes the backup snapshot that a restore has downloaded. It is set from the step Ready on.
 	Snapshot string `json:"snapshot,omitempty"`
-	// Refusal says why the host may not use its volumes until a person decides.
+	// Refusal says why the host may not use its volumes. An operator must resolve it.
 	Refusal string `json:"refusal,omitempty"`
 	// Blameless says that Failure was caused by the host and not by the candidate.
 	Blameless bool `json:"blameless,omitempty"`
-	// BeforeFailed says that Failure comes from `before`, which has exited.
+	// BeforeFailed is true if Failure was caused by the `before` command, and that command has exited.
 	BeforeFailed bool `json:"before_failed,omitempty"`
 }
 
-// These are prefixes of failure messages. Keepers of 0.3.0 do not set Blameless, and those of 0.9.0 or older do not set
-// BeforeFailed, so only the prefixes show their causes.
+// These prefixes of failure messages identify the cause of a failure reported by an old keeper.
+// Version 0.3.0 does not set Blameless, and versions up to 0.9.0 do not set BeforeFailed.
 const (
 	FailedByRestart = "the host or its keeper restarted during the rollout"
 	FailedByToken   = "the host's token expired"
@@ -262,8 +272,8 @@ func (r Report) BlamesCandidate() bool {
 	return r.Failure != "" && !r.Blameless && r.Failure != FailedByRestart && !strings.HasPrefix(r.Failure, FailedByToken)
 }
 
-// Idle reports whether the host neither runs nor stores anything for the environment. Such a report is not kept unless the
-// host has an order.
+// Idle reports whether the host neither runs nor stores anything for the environment. An idle report
+// is stored only if the coordinator has sent the host an Order for the environment.
 func (r Report) Idle() bool {
 	return r.Left || r.Number == 0 && r.Serving == "" && r.Before == "" && r.Step == model.NoStep && r.Failure == ""
 }

@@ -39,7 +39,7 @@ type Config struct {
 	Logger     *slog.Logger
 }
 
-// API serves the routes.
+// API serves the HTTP routes for repositories and builds.
 type API struct{ Config }
 
 // Routes returns the routes of repositories and builds.

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// The codes of the findings.
+// These are the codes of this package's findings.
 const (
 	CodeUnreadable  = "FY-SRC-020"
 	CodeUndelivered = "FY-SRC-021"
@@ -48,7 +48,8 @@ SELECT code, (array_agg(name ORDER BY since, name))[1], (array_agg(detail ORDER 
    WHERE b.finished_at IS NULL AND b.state = 'pending' AND b.reason <> '' AND b.created_at < coordination.clock() - interval '5 min') p
  GROUP BY code ORDER BY code`
 
-// evidence describes the oldest case. It names the other repositories first, because chat notifications truncate long texts.
+// evidence describes the oldest occurrence of the problem. If several repositories are affected, it
+// lists them first, because chat notifications truncate long texts.
 func (p problem) evidence() string {
 	oldest := fmt.Sprintf("%s: %.300s", p.Repository, p.Detail)
 	if len(p.Repositories) == 1 {
@@ -107,8 +108,8 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	return found
 }
 
-// exposedSQL lists the repositories whose releases may be built on untrusted agents. Those are the repositories added before feature
-// version 5, and those whose newest release, or a later build, got that warning under the current rights.
+// exposedSQL lists the repositories whose releases may be built on untrusted agents. That includes those added before feature version 5.
+// It also includes those with warning $1 on the build of their newest release or on a later build, unless their rights have changed since.
 const exposedSQL = `
 SELECT name, detail FROM (
   SELECT r.name, CASE WHEN $2 AND r.rights->'releases' <> '[]' AND NOT (r.rights @> '{"prefer_trusted": true}' OR r.rights @> '{"require_trusted": true}')

@@ -77,9 +77,9 @@ func (a API) showRepository(_ http.ResponseWriter, r *http.Request) (int, model.
 	return http.StatusOK, repo, err
 }
 
-// addSQL adds a repository. One that is added again continues its build numbers, so it never releases a version twice.
-// A scoped caller ($6) may set neither pools nor secrets, so its repository gets no secrets, and keeps the agent pools that a removed repository of that name
-// had.
+// addSQL adds a repository. If it was removed earlier, its build numbers continue, so that no version is
+// released twice. $6 is true for a caller with scoped permissions, who may not set pools or secrets. The
+// repository then gets no secrets, and inherits the agent pools of any removed repository with the same name.
 const addSQL = `
 INSERT INTO forge.repositories (name, forge, rights, added_by, webhook, last_build)
 VALUES ($1, $2, $3::jsonb || $4::jsonb || CASE WHEN NOT $6 THEN '{}' ELSE '{"secrets": []}' || coalesce((

@@ -29,7 +29,7 @@ SELECT $1, $2, nullif($3, ''), r.id, 'start', CASE WHEN f.pull IS NULL THEN 'man
  WHERE r.name = $4 AND r.removed_at IS NULL AND f.ref = ANY ($5::text[]) ORDER BY array_position($5::text[], f.ref::text) LIMIT 1
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 
-	// A rerun keeps the original build's position in the order of pushes to its ref, and the approval of its commit.
+	// A rerun inherits two things from the original build: its position among the pushes to the ref, and the approval of its commit.
 	rerunSQL = `
 INSERT INTO forge.builds (id, requested_by, idempotency_key, repository_id, cause, event, ref, commit, seq,
   since, pull, schedule, rerun_of, approved_by, rerun_request, state)
@@ -40,8 +40,8 @@ SELECT $1, $2, nullif($3, ''), b.repository_id, 'rerun', b.event, b.ref, b.commi
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 )
 
-// insert stores a requested build, or returns the build that was created earlier with the caller's idempotency key. It returns the error in the parameter
-// none if the statement finds nothing to build. The function same reports whether an earlier build answers the same request.
+// insert stores a requested build. If the caller's idempotency key was used before, it returns the earlier build, and calls same()
+// to check that this build matches the request. If the SQL statement finds nothing to build, insert returns the error "none".
 func (a API) insert(r *http.Request, none error, same func(model.Build) bool, sql string, args ...any) (int, model.Build, error) {
 	ctx, id := r.Context(), ulid.Make().String()
 	key, err := access.IdempotencyKey(r)

@@ -29,8 +29,8 @@ SELECT DISTINCT ON (e.name) forge.version_facts(e.name, made->>'version'), coale
     ORDER BY ordinal DESC LIMIT 1) p ON true
  WHERE b.id = $1 AND made->>'version' <> '' ORDER BY e.name, p.id IS NULL`
 
-// rolloutsOf lists the rollouts of a build's releases, and those that are still to come because an environment
-// follows the channel. A promotion that has failed or was cancelled keeps its release from that environment.
+// rolloutsOf lists the rollouts of a build's releases. It includes the rollouts that are expected because an
+// environment follows the release's channel. No rollout is expected if the promotion failed or was cancelled.
 func rolloutsOf(deliveries []delivery) (list []model.Rollout) {
 	for _, d := range deliveries {
 		r := model.Rollout{Outcome: d.Facts.Outcome().Outcome, Version: d.Facts.Version}
@@ -62,7 +62,7 @@ func (d delivery) prospect() (expected bool, reason string) {
 	return d.State != "Published" || !d.Followed, ""
 }
 
-// link adds the pages of a build's commit and pull request at its forge.
+// link adds the forge's URLs for a build's commit and pull request.
 func (a API) link(b *model.Build, forge string) {
 	if f := a.Forges[forge]; f != nil {
 		b.CommitURL, b.PullRequestURL = f.Pages(b.Repository, b.Commit, b.Ref.Pull())

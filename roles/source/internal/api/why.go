@@ -111,7 +111,8 @@ func (a API) explainRef(ctx context.Context, repo model.Repository, name, commit
 	if e.Explanation, err = a.explainBuild(ctx, stored.Build); err != nil || e.Cause != model.Cause(model.Filtered) {
 		return e.Explanation, err
 	}
-	// If the build file builds only pull requests, the push's build is filtered out. The author then wants the build of the pull request, so look for that.
+	// If .forgeyard.yaml builds only pull requests, the push's own build is filtered out. Look for the
+	// pull request's build, which is the one that the author wants.
 	var ofPull []string
 	if err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Column(b, &ofPull, pullBuildSQL, stored.Build, e.Ref.Branch()) }); err != nil || len(ofPull) == 0 {
 		return e.Explanation, err
@@ -119,7 +120,7 @@ func (a API) explainRef(ctx context.Context, repo model.Repository, name, commit
 	return a.explainBuild(ctx, ofPull[0])
 }
 
-// pullBuildSQL selects the newest build of the same commit for a pull request from the branch.
+// pullBuildSQL selects the newest pull request build that has the same commit as build $1. The pull request must come from branch $2.
 const pullBuildSQL = `
 SELECT p.id FROM forge.builds b JOIN forge.refs f ON f.repository_id = b.repository_id AND f.pull @> jsonb_build_object('branch', $2::text, 'fork', false)
   JOIN forge.builds p ON (p.repository_id, p.ref, p.commit) = (b.repository_id, f.ref, b.commit) WHERE b.id = $1 ORDER BY p.number DESC LIMIT 1`

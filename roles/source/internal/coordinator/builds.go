@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// build is an open build with its repository, as one scan has read it.
+// build is an unfinished build and its repository, as read from the database in one scan.
 type build struct {
 	ID            string
 	Number, Seq   int64
@@ -207,7 +207,7 @@ func (c *Coordinator) advance(ctx, calls context.Context, g cluster.RoleGuard, b
 	return err
 }
 
-// noForkPool ends the build of a pull request from a fork if the repository has no agent pool for forks.
+// noForkPool is the outcome of building a pull request from a fork when the repository has no agent pool for forks.
 var noForkPool = &ending{model.Declined, "forks are not built: the repository has no pool for them (forgeyard repo set --fork-pool)"}
 
 func (c *Coordinator) awaitApproval(ctx context.Context, g cluster.RoleGuard, b build) error {
@@ -228,7 +228,8 @@ func queueState(q *pgx.Batch, b build, state model.State, reason string) {
 	q.Queue(`UPDATE forge.builds SET state = $2, reason = $3 WHERE id = $1 AND finished_at IS NULL`, b.ID, state, store.Text(reason, maxReason))
 }
 
-// end cancels a build's run and finishes the build, without reporting job results. It is for builds that have no such results, or have already reported them.
+// end cancels a build's run and finishes the build without reporting job results. Use it only if the
+// build has no job results or has already reported them.
 func (c *Coordinator) end(ctx context.Context, g cluster.RoleGuard, b build, e ending) (err error) {
 	if b.Run == "" && b.HasPlan {
 		if b.Run, err = c.findRun(ctx, b); err != nil {

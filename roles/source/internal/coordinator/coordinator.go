@@ -128,8 +128,8 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	}
 }
 
-// reconcile runs when this daemon takes over the role. It marks the commit statuses that the previous owner may still be
-// sending. All other work resumes from its database row.
+// reconcile runs when this daemon takes over the role. The previous owner may still be sending some commit
+// statuses, so reconcile marks those to be checked again. All other work resumes from its database row.
 func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	var repositories, builds, statuses int
 	err := c.fenced(ctx, g, func(b *pgx.Batch) {

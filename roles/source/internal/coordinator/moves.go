@@ -45,8 +45,8 @@ func headsOf(commits map[model.Ref]string) heads {
 	return h
 }
 
-// moved returns the heads that differ from the stored ones, branches first. A pull request with a new target has
-// moved too: the target selects its jobs, so a success for the old one must not pass the new one's branch protection.
+// moved returns the heads that differ from the stored ones, branches first. A pull request also counts as moved if its target branch has
+// changed. The target selects the jobs, so a successful build for the old target must not satisfy the new target's branch protection.
 func (h heads) moved(stored heads) (moved []head) {
 	for ref, now := range h {
 		if was := stored[ref]; was.Commit != now.Commit || was.target() != now.target() {
@@ -104,8 +104,8 @@ func (c *Coordinator) remoteOf(ctx context.Context, f *forge.Forge, name string)
 	return f.Remote(ctx, name)
 }
 
-// apply stores what has changed. Pushes come before pull requests, so a forge whose API is down still builds them. The
-// parameter stored holds the branches and tags of forge.refs; if it is nil, apply reads them.
+// apply writes the changes in a repository's refs to the database. It handles pushes before pull requests, so that pushes are built even while
+// the forge's API is down. The last argument holds the branches and tags from the table forge.refs. If it is nil, apply reads them itself.
 func (s *comparison) apply(ctx, calls context.Context, refs git.Refs, stored map[model.Ref]string) error {
 	var rows []head
 	if refs.DefaultBranch == "" && s.DefaultBranch == "" {
@@ -173,7 +173,7 @@ func (s *comparison) first(ctx, calls context.Context, pushed heads) error {
 	})
 }
 
-// advance stores the changed and deleted refs that the function ofKind selects.
+// advance stores the refs that have moved. It also deletes each stored ref that ofKind selects and the forge no longer lists.
 func (s *comparison) advance(ctx, calls context.Context, now heads, ofKind func(model.Ref) bool) error {
 	for _, h := range now.moved(s.stored) {
 		if err := s.confirm(ctx, calls); err != nil {
@@ -199,8 +199,9 @@ func (s *comparison) advance(ctx, calls context.Context, now heads, ofKind func(
 	})
 }
 
-// moveSQL stores a ref's new commit, and inserts a build for it only if the commit has changed, so seeing the same commit again has no effect. A ref that the
-// first scan has stored without a build does not count as a new branch, and has nothing to compare paths with.
+// moveSQL stores a ref's new commit and inserts a build for it. It does nothing if neither the commit
+// nor the pull request's target has changed. The repository's first scan may have stored the ref
+// without a build. Such a ref is not treated as a new branch, and has no base commit for path filters.
 const moveSQL = `
 WITH moved AS (
   INSERT INTO forge.refs AS f (repository_id, ref, commit, pull) VALUES ($1, $2, $3, $4)
@@ -248,8 +249,8 @@ func (s *comparison) pulls(ctx context.Context) (heads, error) {
 			open[ref] = head{Ref: ref, Commit: p.Commit, Pull: &p.PullRequest}
 		}
 	}
-	// If the list changes between two pages, an entry can be skipped. So ask about each missing pull request: if it were
-	// wrongly treated as closed, it would be built again at the next poll.
+	// An entry can be skipped if the list changes between two pages, so query each missing pull request
+	// individually. One that was wrongly treated as closed would be built again at the next poll.
 	for ref, h := range s.stored {
 		if _, listed := open[ref]; listed || h.Pull == nil || ref.Pull() == 0 {
 			continue

@@ -119,7 +119,8 @@ func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration
 	return next, err
 }
 
-// unstamped returns the repositories whose latest poll time is not in the database yet. It returns none until stampEvery has passed.
+// unstamped returns the repositories whose latest poll time has not been saved to the database. To
+// limit writes, it returns none until the stampEvery interval has passed.
 func (o *observer) unstamped() (ids []int64) {
 	if o.Now().Sub(o.stampedAt) < stampEvery {
 		return nil

@@ -17,10 +17,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// environmentContext is the prefix of the status contexts of environments. Unlike other commit statuses, these may stay pending after their build has finished.
+// environmentContext is the name prefix of the commit statuses that report on environments. Unlike
+// other commit statuses, these may stay pending after their build has finished.
 const environmentContext = "forgeyard/env/"
 
-// unreported is a released version whose rollout result in an environment may have changed, so that its commit status needs an update.
+// unreported is a version in one environment whose commit status must be updated, because the result of its rollout may have changed.
 type unreported struct {
 	IDs                  []int64
 	Environment, Version string
@@ -51,8 +52,8 @@ ON CONFLICT (repository_id, commit, context) DO UPDATE
    SET build = excluded.build, state = excluded.state, description = excluded.description, link = excluded.link, ` + resendSQL + `
  WHERE (s.state, s.description) <> (excluded.state, excluded.description)`
 
-// reportOutcomes stores the commit statuses of environments. It checks a version again later while hosts are still switching
-// to it or are in its post-rollout watch period, because no rollout row changes when they finish.
+// reportOutcomes stores the commit statuses of environments. If hosts are still switching to a version or watching its
+// health, the version is checked again later. Polling is needed because no rollout row changes when the hosts finish.
 func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	var all []unreported
 	if err := c.fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &all, unreportedSQL) }); err != nil || len(all) == 0 {
@@ -67,8 +68,8 @@ func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (
 		if u.result().Settled || u.Build == "" {
 			done = append(done, u.IDs...)
 		}
-		// Report these statuses only from feature version 4 on, because the coordinator of Forgeyard before 0.4.0 would finalise a pending status
-		// together with its build.
+		// Report an environment's commit status only from feature version 4 on. Before Forgeyard 0.4.0, the
+		// coordinator would finalise a pending status as soon as its build finished.
 		if f := c.Forges[u.Forge]; u.Build != "" && (f == nil || f.API != nil) && c.View().Feature >= fsm.Feature4 {
 			latest[place{u.RepositoryID, u.Commit, u.Environment}] = u
 		}

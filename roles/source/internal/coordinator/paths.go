@@ -14,12 +14,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// maxBases limits the earlier commits that a build is compared with to find the changed paths. If there are more, every path counts as changed.
+// maxBases limits how many earlier commits a build is compared with to find the changed paths. Beyond the limit, every path counts as changed.
 const maxBases = 12
 
-// earlierSQL lists the commits of the ref's earlier builds, back to the last one that had passed when the ref moved. Any of them
-// may have released something, or may still, even if a force push has removed it from the history. Of the builds that were filtered
-// out, only the first counts, because it marks the start of a branch that has never passed.
+// earlierSQL lists the commits of a ref's earlier builds, back to the last build that had succeeded at the time of the push. All of them matter,
+// because each may have created a release or may still do so, even if a force push has dropped its commit. Builds in the state "filtered" are
+// omitted, unless such a build is the oldest in the list. It then marks the start of a branch that has never had a successful build.
 const earlierSQL = `
 SELECT DISTINCT commit FROM (
   SELECT commit, state, seq = min(seq) OVER () AS first FROM forge.builds
@@ -40,8 +40,8 @@ func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGua
 	case b.Event != model.PushEvent:
 		return nil, nil
 	case base == "" && b.isTopic():
-		// Compare a new topic branch with its merge base. If the commit is the merge base itself, treat all paths as changed: the branch has no
-		// changes of its own, but it has never built the commits that it received from the default branch.
+		// Compare a new topic branch with its merge base. If the branch has no commits of its own yet, treat all paths
+		// as changed, because the commits that it shares with the default branch have never been built for this branch.
 		if base, err = commit.MergeBase(calls, b.DefaultBranch); err != nil || base == commit.ID {
 			return nil, err
 		}
@@ -64,7 +64,8 @@ func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGua
 	return &all, nil
 }
 
-// isTopic reports whether the branch is a topic branch, for which the default branch's builds count as earlier builds.
+// isTopic reports whether b builds a topic branch: one that is not the default branch and may not make
+// releases. For a topic branch, the default branch's builds count as earlier builds.
 func (b build) isTopic() bool {
 	coversRef := func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }
 	return b.Ref.Branch() != b.DefaultBranch && !slices.ContainsFunc(b.Rights.Releases, coversRef)

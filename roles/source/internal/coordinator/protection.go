@@ -54,8 +54,8 @@ func (b build) exposureWarning(jobs []string, noSecrets bool) string {
 	return fmt.Sprintf("%.120s may run on agents where other branches can change what is built (%s): %s", strings.Join(jobs, ", "), model.CodeExposed, why)
 }
 
-// grantSecretsCommand returns the command that gives this build's ref a right to secrets. It repeats the current rights,
-// because the flag replaces the whole list, and adds the ref pattern under which this ref may release.
+// grantSecretsCommand returns the `forgeyard repo set` command that gives this build's ref access to secrets. It uses the ref
+// pattern that already lets the ref make releases. It also repeats the existing rights, because --secrets replaces the whole list.
 func (b build) grantSecretsCommand() string {
 	rights := slices.Clone(b.Rights.Secrets)
 	if i := slices.IndexFunc(b.Rights.Releases, func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }); i >= 0 {

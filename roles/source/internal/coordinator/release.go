@@ -25,7 +25,7 @@ func (c *Coordinator) release(ctx, calls context.Context, g cluster.RoleGuard, b
 	if err != nil {
 		return err
 	}
-	// Check the releases again, because an earlier Forgeyard release may have stored a plan with conflicting ones.
+	// Check the plan's releases again, because an older Forgeyard version may have stored a plan in which they conflict.
 	if err := model.CheckReleases(plan.Releases); err != nil {
 		return &ending{model.Failed, "release: " + err.Error()}
 	}
@@ -56,7 +56,8 @@ const replaceableSQL = `
 SELECT promotion_id FROM forge.promoted_refs
  WHERE (project, channel, repository) = ($1, $2, $3) AND (ref = $4 OR tag_rank <= nullif($5, '') OR build < $6) ORDER BY build DESC LIMIT 16`
 
-// unrankSQL stops a tag from blocking the promotion of lower versions if the tag was deleted, or its promotion was rejected or cancelled.
+// unrankSQL clears the rank of a promoted Git tag, so that it no longer blocks the promotion of lower
+// versions. It applies if the tag was deleted, or its promotion was rejected or cancelled.
 const unrankSQL = `
 UPDATE forge.promoted_refs m SET tag_rank = NULL WHERE (project, channel, repository) = ($1, $2, $3) AND tag_rank IS NOT NULL
    AND (NOT EXISTS (SELECT FROM forge.refs f WHERE (f.repository_id, f.ref) = ($4, m.ref))
@@ -149,8 +150,8 @@ func notShipped(b build, made model.Release) string {
 	return text
 }
 
-// versionMovedTag handles a tag without a number, such as nightly, that has moved. If the tag's name is already taken as a version, the build gets a version
-// like that of a branch.
+// versionMovedTag chooses the release version for a Git tag that has no number and can move, such as "nightly".
+// If a release already uses the tag's name as its version, the build is versioned as a branch would be.
 func (c *Coordinator) versionMovedTag(ctx context.Context, g cluster.RoleGuard, b build, plan *model.Plan) error {
 	if b.Ref.Tag() == "" || b.Ref.TagRank() != "" || len(plan.Releases) == 0 {
 		return nil

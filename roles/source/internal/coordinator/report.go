@@ -37,7 +37,7 @@ func (c *Coordinator) newReporter(pool *loop.Pool[int64]) loop.Step {
 	}
 }
 
-// dueStatus is a status to send or, if it has been sent, to read back.
+// dueStatus is a commit status that must be sent to the forge. If Sent is true, it must be read back from the forge instead.
 type dueStatus struct {
 	Commit, Context   string
 	State             model.StatusState
@@ -58,8 +58,8 @@ const nextCheckSQL = `CASE WHEN state <> 'pending' THEN coordination.clock() + (
 
 const thisVersionSQL = ` WHERE (repository_id, commit, context, version) = ($1, $2, $3, $4)`
 
-// reportAll works through a repository's due statuses, one request at a time, so that they arrive in order. It stops at
-// the first failure; each status has its own backoff, so one that the forge never accepts does not block the others.
+// reportAll sends a repository's due commit statuses one at a time, so that they arrive in order. It stops at the
+// first failure. Each status has its own backoff, so a status that the forge never accepts does not block the others.
 func (c *Coordinator) reportAll(ctx context.Context, g cluster.RoleGuard, r repository) error {
 	record, failed := func(*pgx.Batch) {}, false
 	for {
@@ -80,7 +80,7 @@ func (c *Coordinator) reportAll(ctx context.Context, g cluster.RoleGuard, r repo
 	}
 }
 
-// deliver sends a status or reads it back, and returns the UPDATE that records the result.
+// deliver sends a commit status to the forge, or reads back one that was sent earlier. It returns the SQL UPDATE that records the result.
 func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, r repository, s dueStatus) (update string, err error) {
 	f, err := c.forgeOf(r)
 	switch {
@@ -114,7 +114,8 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, r reposi
 }
 
 func queueFailure(b *pgx.Batch, r repository, s dueStatus, failure error) {
-	if !s.Sent && forge.OutcomeUnknown(failure) { // The request may still arrive late, so mark the row, even if it has a newer value by now.
+	// The forge may still apply this request late and overwrite a newer status. So reset the row's checks, even if the row has changed since.
+	if !s.Sent && forge.OutcomeUnknown(failure) {
 		b.Queue(`UPDATE forge.statuses SET checks = 0 WHERE (repository_id, commit, context) = ($1, $2, $3)`, r.ID, s.Commit, s.Context)
 	}
 	pause := new(backoff.Delay(s.Failures, time.Second, time.Minute))

@@ -17,11 +17,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// rightsDigestSQL is the SQL expression for a hash of everything that determines what a ref of the repository r may do.
+// rightsDigestSQL is an SQL expression that hashes all settings that determine the rights of a repository's refs. The repository's table alias is r.
 const rightsDigestSQL = `md5(r.rights::text || r.default_branch)`
 
-// withdrawn returns an *ending if the plan uses a right that has been withdrawn, and nil otherwise. Releases are
-// checked when they are created.
+// withdrawn returns an error that cancels the build if its plan needs a right that the repository has
+// since lost. The right to make releases is checked later, when a release is created.
 func (b build) withdrawn(plan model.Plan) error {
 	lost := func(format string, args ...any) error {
 		return &ending{model.Cancelled, fmt.Sprintf(format, args...) + " after the build was planned; run it again with the present rights"}
@@ -45,7 +45,7 @@ func (b build) withdrawn(plan model.Plan) error {
 	return nil
 }
 
-// recheckRights stops a running build that has lost a right, since its jobs may wait for days.
+// recheckRights stops a running build if a permission that it uses has been withdrawn. This matters because its jobs may be queued for days.
 func (c *Coordinator) recheckRights(ctx context.Context, g cluster.RoleGuard, b build) error {
 	plan, _, err := c.storedPlan(ctx, g, b)
 	if err != nil {
@@ -61,7 +61,8 @@ func queueChecked(q *pgx.Batch, b build) {
 	q.Queue(`UPDATE forge.builds SET checked_rights = $2 WHERE id = $1`, b.ID, b.RightsDigest)
 }
 
-// checkRightsNow reloads the rights into b and checks them, because fetching and packing can take minutes.
+// checkRightsNow reloads the repository's rights into b and checks them. They may have changed,
+// because fetching and packing a commit can take minutes.
 func (c *Coordinator) checkRightsNow(ctx context.Context, g cluster.RoleGuard, b *build, plan model.Plan) error {
 	err := c.fenced(ctx, g, func(q *pgx.Batch) {
 		q.Queue(`SELECT rights, default_branch FROM forge.repositories WHERE id = $1`, b.RepositoryID).QueryRow(func(row pgx.Row) error {
@@ -95,8 +96,8 @@ func (c *Coordinator) identify(ctx context.Context, f *forge.Forge, r repository
 	return id, err
 }
 
-// confirm checks the repository's identity once per poll, before a changed ref is stored. Pushes are still built while the
-// forge's API is down, but awaitIdentity holds back those that use a right.
+// confirm checks that the repository at the forge is still the same one. It does so once per poll, before a changed ref is stored. While
+// the forge's API is down, pushes are still built, but awaitIdentity delays the builds that need a right, such as access to secrets.
 func (s *comparison) confirm(ctx, calls context.Context) error {
 	if s.confirmed {
 		return nil
@@ -112,13 +113,14 @@ func (s *comparison) confirm(ctx, calls context.Context) error {
 	return s.fenced(ctx, s.guard, func(b *pgx.Batch) { b.Queue(`UPDATE forge.repositories SET forge_id = $2 WHERE id = $1`, s.ID, id) })
 }
 
-// awaitIdentity returns an error if the build could use a right, such as secrets, but the forge has not confirmed that its repository is still the same one.
+// awaitIdentity returns an error until the forge has confirmed that the repository's name still refers
+// to the same repository. It applies only to builds that could use a right, such as access to secrets.
 func (c *Coordinator) awaitIdentity(ctx, calls context.Context, g cluster.RoleGuard, f *forge.Forge, b build, plan model.Plan) error {
 	if identified, _ := c.identified.Load(b.RepositoryID); identified == true || b.ForgeID == "" {
 		return nil
 	}
 	usesRight := len(plan.Releases)+len(plan.Submodules) > 0 || slices.ContainsFunc(plan.Run.Jobs, func(j runs.JobSpec) bool { return len(j.Secrets) > 0 })
-	// Check for agents that have secrets too, because a job can read its agent's secrets without naming them.
+	// Also check whether any agent has secrets, because a job can read its agent's secrets without declaring them.
 	if !usesRight && !plan.Confinement.NoSecrets {
 		err := c.fenced(ctx, g, func(q *pgx.Batch) {
 			query.Row(q, &usesRight, `SELECT EXISTS (SELECT FROM forge.agents WHERE $1 = ANY (labels))`, runs.FeatureSecrets)

@@ -20,14 +20,16 @@ const (
 	maxCatchUp  = 24 * time.Hour   // after a longer outage, all scheduled times older than this are recorded as a single missed build
 )
 
-// setScheduleSQL keeps the next due time of an unchanged schedule, so that a push just after that time does not skip the scheduled build. The time is replaced
-// only by an earlier one. Forgeyard before 0.4.0 could miss such an earlier time, because it required both day fields of a cron line to match.
+// setScheduleSQL inserts or updates a schedule. If the schedule is unchanged, its next due time never moves
+// later, so a push just after that time does not skip the scheduled build. The time may move earlier. Forgeyard
+// before 0.4.0 could store too late a time, because it required both day fields of a cron line to match.
 const setScheduleSQL = `
 INSERT INTO forge.schedules AS s (repository_id, name, cron, zone, next_at) VALUES ($1, $2, $3, $4, $5)
 ON CONFLICT (repository_id, name) DO UPDATE SET cron = excluded.cron, zone = excluded.zone, next_at = excluded.next_at
  WHERE (s.cron, s.zone) <> (excluded.cron, excluded.zone) OR excluded.next_at < s.next_at`
 
-// syncSchedules stores the schedules of the default branch's commit. An invalid file leaves them as they are.
+// syncSchedules stores the schedules that the build file defines at the given commit of the default
+// branch. If the file is invalid, the stored schedules are kept.
 func (s *comparison) syncSchedules(ctx, calls context.Context, commit string) error {
 	if commit == "" || commit == s.SchedulesCommit {
 		return nil
@@ -94,7 +96,7 @@ func (c *Coordinator) fire(ctx context.Context, g cluster.RoleGuard, s dueSchedu
 		after = oldest
 	}
 	next, err := model.Schedule{Cron: s.Cron, Zone: s.Zone}.Next(after)
-	if err != nil { // The schedule is never due again, until a changed build file replaces it.
+	if err != nil { // Disable the schedule until a changed build file replaces it.
 		next = s.Now.AddDate(100, 0, 0)
 	}
 	c.At(Due)
@@ -103,8 +105,8 @@ func (c *Coordinator) fire(ctx context.Context, g cluster.RoleGuard, s dueSchedu
 	})
 }
 
-// rewindScheduleSQL resets a schedule after the clock was set back. A time that was wrongly recorded as missed is deleted,
-// so that it can be built. A time that was built early keeps its row, and is not built again.
+// rewindScheduleSQL resets a schedule after the clock was set back. It deletes the builds that were wrongly
+// recorded as missed, so that they can still run. A build that ran too early keeps its row, and does not run again.
 const rewindScheduleSQL = `
 WITH moved AS (UPDATE forge.schedules SET next_at = $4 WHERE repository_id = $1 AND name = $2 AND next_at = $3)
 DELETE FROM forge.builds WHERE repository_id = $1 AND cause = 'schedule' AND schedule = $2 AND due_at >= $4 AND state = 'missed'`
@@ -113,7 +115,7 @@ const rewindStatusesSQL = `
 UPDATE forge.statuses SET due_at = coordination.clock()
  WHERE due_at > (SELECT coordination.clock()) AND sent <> version AND greatest(changed_at, due_at - interval '1 hour') > coordination.clock()`
 
-// rewind resets the schedules and the unsent statuses that a wrong clock has postponed.
+// rewind resets due times that a wrong clock has set too far in the future. It covers build schedules and unsent commit statuses.
 func (c *Coordinator) rewind(ctx context.Context, g cluster.RoleGuard) error {
 	var all []dueSchedule
 	err := c.fenced(ctx, g, func(b *pgx.Batch) {

@@ -22,8 +22,9 @@ import (
 )
 
 const (
-	leastBase  = 256 << 10 // the uncompressed size in bytes below which a tree is stored whole, because a base would save nothing
-	maxChanges = 1 << 30   // the maximum stored size of the changes to a base, in bytes; it is the same as for any source
+	leastBase = 256 << 10 // the uncompressed size in bytes below which a tree is stored whole, because a base would save nothing
+	// maxChanges is the maximum stored size, in bytes, of a commit's changes relative to a base. A whole source tree has the same limit.
+	maxChanges = 1 << 30
 )
 
 // storedBase is a row of forge.source_bases.
@@ -33,7 +34,8 @@ type storedBase struct {
 	Spent           int64
 }
 
-// baseSQL selects the repository's base archive. It skips one with a submodule that this build may not read, because the agent receives the whole base.
+// baseSQL selects the repository's base archive. It skips an archive that contains a submodule that
+// this build may not read, because the agent receives the whole archive.
 const baseSQL = `
 SELECT id, digest, listing, spent FROM (SELECT * FROM forge.source_bases WHERE repository_id = $1 ORDER BY id DESC LIMIT 1) newest
  WHERE NOT damaged AND submodules <@ $2`
@@ -56,15 +58,17 @@ func (c *Coordinator) pack(
 	if err != nil {
 		return source, nil, err
 	}
-	// Create a new base once the changes stored against the old one add up to the size of a base. That keeps the total storage, whatever the commits change,
-	// within a small factor of the minimum.
+	// Pack a new base once the changes stored against the old base add up to the size of a whole tree.
+	// Whatever the commits change, total storage then stays within a small factor of the minimum.
 	whole, changed := tree.Cost(nil), tree.Cost(base)
 	worn := row.Spent+changed >= whole
 	switch {
 	case !useBases || whole < leastBase || b.Pull != nil && changed > whole/2:
 		source, err = c.putWhole(calls, func(w io.Writer) error { return tree.Pack(calls, nil, w) })
 		return source, tree.Warnings(), err
-	case b.Pull != nil: // A pull request's files are not merged yet, so it never creates a base, and its changes do not count towards replacing one.
+	case b.Pull != nil:
+		// A pull request is not merged yet, so it never creates a base archive. Its changes also do not count
+		// when deciding whether to replace the base.
 		changed = 0
 	case worn:
 		if row, base, err = c.putBase(calls, tree); err != nil {
@@ -82,13 +86,13 @@ func (c *Coordinator) pack(
 				source.Bytes(), b.RepositoryID, row.Digest, row.Listing, tree.Submodules)
 			return
 		}
-		// If retention has deleted the base meanwhile, the insert fails, and the next attempt makes another.
+		// If retention has deleted the base source tree meanwhile, the insert fails. The next attempt then packs a new base.
 		q.Queue(`WITH base AS (UPDATE forge.source_bases SET spent = spent + $3 WHERE id = $2 RETURNING id)`+changesSQL, source.Bytes(), row.ID, changed)
 	})
 }
 
-// changesSQL records a source that is stored as changes to a base. If the row exists, its assembled source is kept, because a tag and a branch
-// at the same commit share the row, and a job may be fetching it.
+// changesSQL records a source archive that holds only the changes to a base. If the row exists, it keeps the full archive
+// that was assembled for it. A tag and a branch at the same commit share the row, so a job may be downloading that archive.
 const changesSQL = `
 INSERT INTO forge.source_changes (digest, base_id) VALUES ($1, (SELECT id FROM base))
 ON CONFLICT (digest) DO UPDATE SET base_id = excluded.base_id, needed_at = excluded.needed_at`
@@ -132,7 +136,7 @@ func (c *Coordinator) putBase(ctx context.Context, tree *git.Tree) (storedBase, 
 	return storedBase{Digest: digest.Bytes(), Listing: listing.Bytes()}, tree.AsBase(digest), err
 }
 
-// putWhole stores an archive unless an agent would refuse to unpack it.
+// putWhole stores the archive of a complete source tree, and returns its digest. It rejects an archive that an agent would refuse to unpack.
 func (c *Coordinator) putWhole(ctx context.Context, write func(io.Writer) error) (artifact.Digest, error) {
 	var source artifact.Source
 	err := sourcebase.Pipe(write, func(r io.Reader) (err error) {
@@ -174,15 +178,15 @@ func (c *Coordinator) submoduleFetcher(b build, f *forge.Forge, allowed []string
 	}
 }
 
-// queueDamagedBase makes the next build create a new base, if a job of the run has encountered a damaged blob.
+// queueDamagedBase makes the next build create a new base source archive, if any job of the run found a damaged blob.
 func queueDamagedBase(q *pgx.Batch, run string) {
 	q.Queue(`UPDATE forge.source_bases SET damaged = true WHERE id = (
 		SELECT c.base_id FROM forge.runs r JOIN forge.source_changes c ON c.digest = r.source WHERE r.id = $1
 		   AND EXISTS (SELECT FROM forge.jobs j WHERE j.run_id = $1 AND strpos(j.reason, $2) > 0))`, run, artifact.ErrCorrupt.Code)
 }
 
-// pruneChangesSQL deletes the stored source changes that no run refers to. It checks each row once a day, which also
-// leaves enough time between packing a source and submitting its run.
+// pruneChangesSQL deletes the rows of forge.source_changes that no run refers to. It checks each row
+// once a day. A newly packed source archive therefore has a day for its run to be submitted.
 const pruneChangesSQL = `
 WITH due AS MATERIALIZED (
   SELECT c.digest, EXISTS (SELECT FROM forge.runs r WHERE r.source = c.digest) AS named FROM forge.source_changes c

@@ -32,7 +32,8 @@ const submoduleGrace = 10 * time.Minute
 
 var errSubmodule = errors.New("it cannot be fetched; check that it exists and that the forge's credential may read it")
 
-// givesUp reports whether a build of that age fails because a commit cannot be fetched.
+// givesUp reports whether a build should fail because its commit or a submodule still cannot be
+// fetched. It compares the build's age with a grace period.
 func givesUp(err error, age time.Duration) bool {
 	if errors.Is(err, errSubmodule) && !git.Refused(err) && !errors.Is(err, git.ErrNoCommit) {
 		return age > submoduleGrace
@@ -40,7 +41,8 @@ func givesUp(err error, age time.Duration) bool {
 	return age > commitGrace && (errors.Is(err, git.ErrNoCommit) || errors.Is(err, errSubmodule))
 }
 
-// errInOrder pauses a build with a concurrency group at its first step, so that builds enter the group in order. The build loop decides when it continues.
+// errInOrder pauses the start of a build that has a concurrency group, so that builds enter the group
+// in order. The coordinator's build loop decides when to resume the build.
 var errInOrder = errors.New("the build is waiting for its turn to enter its concurrency group")
 
 func (c *Coordinator) start(ctx, calls context.Context, g cluster.RoleGuard, b build) (err error) {
@@ -135,7 +137,7 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 	plan.Run.Source = source.String()
 	run, err = c.Others.SubmitRun(b.repository().as(ctx), g, plan.Run, b.key(), plan.Confinement, b.Rerun, protectionOf(plan, b.Rights))
 	switch {
-	// A previous coordinator has already submitted the run. Its source differs because another version of Forgeyard packed it.
+	// A previous coordinator has already submitted the run. The two requests differ because another Forgeyard version packed the source archive.
 	case errors.Is(err, runner.ErrKeyReused):
 		run, err = c.findRun(ctx, b)
 	case errors.Is(err, runner.ErrSourceMissing):

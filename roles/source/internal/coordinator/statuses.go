@@ -45,8 +45,8 @@ func (b build) jobStatus(name string, state model.StatusState, text string) stat
 	return s
 }
 
-// endedJobStatus returns the status of a finished job, which is not a failure unless the job fails the build. The parameter passing is true if no job has
-// failed the build yet.
+// endedJobStatus returns the commit status for a finished job. The status is a failure only if the job
+// fails the build. `passing` is true if no job has failed the build yet.
 func (b build) endedJobStatus(j job, passing bool) status {
 	switch {
 	case j.State == runner.JobSucceeded:
@@ -78,8 +78,8 @@ func (b build) describe(text string) string {
 	return string(chars)
 }
 
-// wantSQL stores the statuses to send. Several builds can share a commit. The newest result wins, and a build without a result never replaces another build's
-// result. A job's first pending status is delayed by $6. If $7 is true, a status is sent only if its state has changed.
+// wantSQL queues commit statuses to send to the forge. If several builds share a commit, the newest result wins, and a build without a result never
+// replaces another build's result. A job's first pending status is delayed by $6. If $7 is true, a status is sent only if its state has changed.
 const wantSQL = `
 INSERT INTO forge.statuses AS s (repository_id, commit, build, context, state, description, link, verdict, due_at)
 SELECT $1, $2, $3, n.context, n.state, n.description, n.link, n.verdict,
@@ -127,7 +127,7 @@ func (c *Coordinator) queueFinalStatuses(q *pgx.Batch, b build, e ending, jobs [
 	default:
 		summary.Verdict = false
 	}
-	// If a build with successful jobs is stopped while it releases, its commit status stays successful.
+	// If a build is stopped while it creates its releases, its jobs have already passed, so its commit status stays successful.
 	if b.State != model.Releasing || e.state == model.Failed {
 		c.queueStatuses(q, b, append(jobs, summary)...)
 	}

@@ -44,8 +44,7 @@ func giteaError(answer *sdk.Response, err error) error {
 	return refusal(answer.Response, err)
 }
 
-// giteaPages reads a list. The server may return shorter pages than requested, so only its links show where the list
-// ends.
+// giteaPages reads all pages of a list. Gitea may return shorter pages than requested, so only its pagination links show where the list ends.
 func giteaPages[T any](read func(sdk.ListOptions) ([]T, *sdk.Response, error)) ([]T, error) {
 	return allPages(func(page int) ([]T, int, error) {
 		items, answer, err := read(sdk.ListOptions{Page: page, PageSize: pageSize})

@@ -52,8 +52,8 @@ func newGitHub(cfg config.Forge, transport http.RoundTripper, now func() time.Ti
 	if err != nil {
 		return nil, err
 	}
-	// The App's own requests get a separate rate limiter. Git fetches need the tokens that these requests return, even if an
-	// installation has used up its limit.
+	// Use a separate rate limiter for the GitHub App's token requests. Git fetches need those tokens even
+	// after an installation has exhausted its API limit.
 	if g.app, err = ghinstallation.NewAppsTransport(&rateLimiter{next: transport, now: now}, cfg.AppID, []byte(key)); err != nil {
 		return nil, fmt.Errorf("app_key: %w", err)
 	}

@@ -25,7 +25,7 @@ const (
 const (
 	postEvery = time.Second
 	postBurst = 20
-	maxTurn   = 10 * time.Second // a request that would have to wait longer fails instead
+	maxTurn   = 10 * time.Second // the longest wait for the rate limit; a request that would wait longer fails instead
 )
 
 // rateLimiter is an HTTP transport that sends no requests while a forge has asked for a pause. Forges block clients that keep sending.
@@ -84,7 +84,7 @@ func (l *rateLimiter) RoundTrip(r *http.Request) (*http.Response, error) {
 	if pause == 0 {
 		pause = backoff.Delay(l.refusals, defaultPause, maxPause)
 	}
-	if !l.until.After(l.now()) { // The refusals of concurrent requests count as one.
+	if !l.until.After(l.now()) { // Concurrent rate-limited requests increase the backoff only once.
 		l.refusals++
 	}
 	l.until = l.now().Add(pause)

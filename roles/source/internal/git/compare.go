@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// Compare returns the commits that are in the history of only one of the two commits, newest first. It returns no more
-// than the parameter most allows, and reports whether there are more.
+// Compare returns the commits that are in the history of only one of the two given commits, newest
+// first. It stops at the given limit, and reports whether there are more.
 func (c Commit) Compare(ctx context.Context, earlier Commit, most int) (list []model.ChangedCommit, more bool, err error) {
 	out, err := c.run(ctx, c.mirror.command("log", "--left-right", "--max-count="+strconv.Itoa(most+1),
 		"--format=%m%x00%H%x00%<(100,trunc)%an%x00%<(200,trunc)%s", earlier.ID+"..."+c.ID, "--"))

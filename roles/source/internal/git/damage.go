@@ -10,8 +10,8 @@ import (
 )
 
 var (
-	// unusable matches the errors of a fetch into a mirror that a killed process has left behind. A refused credential
-	// must not match: git then says "unable to read askpass response".
+	// unusable matches git's fetch errors for a mirror that was damaged by a killed process. It must not
+	// match "unable to read askpass response", which means that the credential was rejected.
 	unusable = regexp.MustCompile(
 		`\.lock': File exists|cannot lock ref|not a git repository: '|bad object|bad config|did not send all necessary objects|unresolved delta`)
 	// damagedObject matches git's errors for an object that a power cut or a bad disk has corrupted.
@@ -36,8 +36,8 @@ func (c Commit) noteDamage(err error) error {
 	return err
 }
 
-// condemn marks one generation of the mirror as damaged; a new generation begins each time that the mirror is deleted. Later generations are unaffected, so a
-// reader whose mirror was deleted under it cannot cause the new one to be deleted too.
+// condemn marks the mirror as damaged, unless it has been deleted since the caller read m.generation, which counts
+// deletions. This keeps a reader that failed because of a deletion from getting the new mirror deleted too.
 func (m *Mirror) condemn(generation int64) {
 	if generation == m.generation.Load() {
 		m.condemned.Store(generation + 1)

@@ -22,8 +22,8 @@ const (
 	ManyRefs = 200
 
 	maxNarrow = 64 // the maximum number of refs in one selective fetch
-	// wholeEvery is the interval between full fetches, which remove the refs that appeared and disappeared between two
-	// listings.
+	// wholeEvery is the interval between fetches of all refs. Such a fetch prunes refs that were too
+	// short-lived to appear in any listing of the remote.
 	wholeEvery = 24 * time.Hour
 )
 
@@ -41,7 +41,7 @@ func (m *Mirror) hasJustFetched(id string) bool {
 	return f != nil && f.generation == m.generation.Load() && slices.Contains(f.arrived, id)
 }
 
-// Follow updates the mirror's branches and tags to match the parameter refs, or a newer state of the remote. It retains the map refs.Commits.
+// Follow updates the mirror's branches and tags to match refs, or a newer state of the remote. It keeps a reference to the refs.Commits map.
 func (m *Mirror) Follow(ctx context.Context, r Remote, refs Refs) error {
 	return m.write(ctx, func(ctx context.Context) error {
 		was := m.followed.Swap(nil)
@@ -104,7 +104,8 @@ func (m *Mirror) fetchMoved(ctx context.Context, r Remote, was map[model.Ref]str
 	return arrived, err
 }
 
-// fetchAside fetches refs into the helper repository, and returns the object ID of each. The forge omits the history of the commits listed in known.
+// fetchAside fetches refs into the helper repository, and returns the object ID of each. The parameter
+// "known" lists commits whose history the forge need not send.
 func (m *Mirror) fetchAside(ctx context.Context, r Remote, refs []model.Ref, known []string) (ids []string, err error) {
 	dir := filepath.Join(m.dir, "aside")
 	defer os.RemoveAll(dir)

@@ -100,8 +100,8 @@ func (g *Git) slot(ctx context.Context, forge string) (release func(), err error
 	return slots.take(ctx)
 }
 
-// take acquires a slot. A slow operation gives up its quick slot, so that a few hung repositories do not block the
-// others.
+// take acquires a slot in both semaphores, g.all and g.quick. An operation that turns out to be slow
+// gives up its slot in g.quick, so that a few hung repositories do not block the others.
 func (g gate) take(ctx context.Context) (release func(), err error) {
 	select {
 	case g.all <- struct{}{}:
@@ -192,7 +192,7 @@ func (c command) environment() []string {
 	return append(append(env, fmt.Sprintf("GIT_CONFIG_COUNT=%d", len(settings))), c.env...)
 }
 
-// stream runs the command and lets the function read consume its output. If read fails, git is killed.
+// stream runs the command and passes its output to read(). If read fails, git is killed.
 func (c command) stream(ctx context.Context, read func(io.Reader) error) error {
 	running, kill := context.WithCancel(ctx)
 	defer kill()

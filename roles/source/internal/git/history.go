@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// history builds a .git in a temporary folder beside the mirror, and packs it.
+// history adds a .git directory for commit c to the archive. It builds the directory in a temporary folder beside the mirror.
 func (p *packer) history(ctx context.Context, c Commit) error {
 	dir, err := os.MkdirTemp(filepath.Dir(c.mirror.dir), "history-")
 	if err != nil {

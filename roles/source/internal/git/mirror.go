@@ -30,7 +30,7 @@ type Mirror struct {
 	writing chan struct{} // a lock, held while the mirror is modified
 
 	generation atomic.Int64 // incremented each time the mirror is deleted
-	condemned  atomic.Int64 // the generations below this one are damaged
+	condemned  atomic.Int64 // copies of the mirror with a generation below this value are damaged
 	used       atomic.Bool  // whether the mirror was used since it was last tidied
 	followed   atomic.Pointer[followed]
 }
@@ -149,10 +149,10 @@ type Commit struct {
 	Message             string
 	Time                time.Time
 	mirror              *Mirror
-	generation          int64 // the mirror's generation
+	generation          int64 // how often the mirror had been deleted when the commit was read
 }
 
-// Commit returns a commit, and fetches it if the mirror lacks it. The parameter pull is its pull request's number, or 0.
+// Commit returns a commit, and fetches it if the mirror lacks it. `pull` is the number of the commit's pull request, or 0.
 func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (Commit, error) {
 	if !objectID.MatchString(id) {
 		return Commit{}, fmt.Errorf("%w %.64q", ErrNoCommit, id)
@@ -164,8 +164,7 @@ func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (C
 	if err := m.Fetch(ctx, r); err != nil {
 		return Commit{}, err
 	}
-	// A commit that no branch or tag has can still be fetched by its pull request's ref and, from most servers, by its
-	// id.
+	// A commit that is not on any branch or tag can still be fetched by its pull request's ref. Most servers also allow fetching it by its id.
 	others := []string{id}
 	if pull != 0 {
 		others = []string{string(model.PullRef(pull)), id} // Fetch without creating a local ref, because a ref would keep the objects forever.
@@ -214,8 +213,8 @@ func (c Commit) Describe(ctx context.Context) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-// ChangedSince returns the paths that differ from an earlier commit's, or that a commit between them has touched.
-// It returns nil if the mirror lacks that commit, or there are too many.
+// ChangedSince returns the paths that differ between an earlier commit and c, plus those touched by any
+// commit in between. It returns nil if the mirror lacks the earlier commit, or if there are too many paths.
 func (c Commit) ChangedSince(ctx context.Context, earlier string) (*[]string, error) {
 	if !objectID.MatchString(earlier) {
 		return nil, nil

@@ -16,7 +16,8 @@ import (
 // objects reads the answers of `git cat-file --batch`.
 type objects struct{ *bufio.Reader }
 
-// next returns the type and size of the next object, whose content and a newline follow. A missing object has neither type nor size.
+// next reads the header of the next Git object, and returns its type and size. The content and a
+// newline follow in the stream. For a missing object, next returns "" and 0.
 func (o objects) next() (kind string, size int64, err error) {
 	line, err := o.ReadString('\n')
 	fields := strings.Fields(line)
@@ -89,8 +90,8 @@ type entry struct {
 	note           note
 }
 
-// entries lists the commit's tree, and stops if the function admit returns an error, because a few objects can make a tree
-// of billions of files. Getting the sizes requires a lookup of every object.
+// entries lists the files in the commit's tree. It calls admit() for each, and stops at the first error. That lets the caller
+// set a limit, since a few Git objects can describe billions of files. Asking for sizes costs a lookup of every object.
 func (c Commit) entries(ctx context.Context, sizes bool, admit func(entry) error) (list []entry, err error) {
 	args, columns := []string{"ls-tree", "-r", "-z", "--full-tree"}, 3
 	if sizes {

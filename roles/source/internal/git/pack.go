@@ -21,7 +21,7 @@ const (
 	lfsPointer    = "version https://git-lfs.github.com/spec/"
 )
 
-// note marks a file that needs a warning when it is packed. The numeric values are stored in the file listings of bases.
+// note is the reason why packing a file causes a warning. The numeric values are stored in each base's file listing, so they must not change.
 type note uint8
 
 const (
@@ -44,7 +44,8 @@ func (t *Tree) Warnings() (all []string) {
 	return all[:min(len(all), maxWarnings)]
 }
 
-// Pack writes a job's source as a tar in zstd, with the commit's time on every file. If base is not nil, it writes only the changes relative to that base.
+// Pack writes a job's source tree as a zstd-compressed tar archive. Every file gets the commit's time.
+// If base is not nil, Pack writes only the changes relative to it.
 func (t *Tree) Pack(ctx context.Context, base *Base, w io.Writer) error {
 	return t.pack(ctx, base, t.options.History, w)
 }

@@ -30,9 +30,8 @@ type Refs struct {
 	Fingerprint   Fingerprint
 }
 
-// UsualBranch returns the default branch to use when HEAD names a branch that was never pushed. That is main or master,
-// if the repository has only one of them; else "". Any other branch may be a topic that was pushed first, and must not
-// get the secrets.
+// UsualBranch guesses the default branch when HEAD names a branch that was never pushed. It returns main or master if exactly one
+// of them exists, and otherwise "". No other branch qualifies, because it could be a topic branch, which must not get the secrets.
 func (r Refs) UsualBranch() string {
 	switch main, master := r.Commits[model.BranchRef("main")] != "", r.Commits[model.BranchRef("master")] != ""; {
 	case main && !master:
@@ -183,8 +182,8 @@ func readAdvertisement(body io.Reader) (listing []byte, err error) {
 	return listing, nil
 }
 
-// readFolder returns the fingerprint of a local repository's refs. It gives up when ctx is cancelled. A read on a network share that hangs cannot be
-// interrupted, so it is abandoned, and no other read of that folder begins before it has returned.
+// readFolder returns the fingerprint of a local repository's refs. It gives up when ctx is cancelled. A read that hangs on a
+// network share cannot be interrupted, so it is left running. No new read of that folder starts until the hung one returns.
 func (g *Git) readFolder(ctx context.Context, dir string) (Fingerprint, error) {
 	g.mu.Lock()
 	if g.reading[dir] == nil {

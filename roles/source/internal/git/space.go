@@ -142,7 +142,7 @@ func (g *Git) Repositories() (ids []int64) {
 	return ids
 }
 
-// Tidy deletes the mirrors that are unused or whose repositories are gone, and the leftovers and garbage of the others.
+// Tidy deletes the Git mirrors that are unused or whose repositories are gone. In the remaining mirrors, it removes leftover files and garbage.
 func (g *Git) Tidy(ctx context.Context, gone func(repository int64) bool) (err error) {
 	for _, id := range g.Repositories() {
 		name := strconv.FormatInt(id, 10)

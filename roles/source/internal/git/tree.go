@@ -25,8 +25,8 @@ type PackOptions struct {
 	Repository string // the commit's repository
 	Limits     artifact.Limits
 	History    bool // add a .git with the commit's history and tags
-	// Submodule resolves a submodule that is referenced by the given URL in the repository named by the parameter parent. It returns the submodule's repository
-	// name and its commit. The name is "" if the build may not fetch the submodule.
+	// Submodule returns the repository name and the commit of a submodule. The parameter parent names the
+	// repository that contains the submodule. The returned name is "" if the build may not fetch the submodule.
 	Submodule func(ctx context.Context, parent, url, commit string) (name string, c Commit, err error)
 }
 
@@ -36,7 +36,8 @@ type Base struct {
 	files  map[string]entry // by path
 }
 
-// has returns the base's entry at e's path, and reports whether it equals e. A submodule's commit is not compared, because its own entry only creates a folder.
+// has returns the base's entry at e's path, and reports whether it equals e. For a submodule the
+// commit is ignored, because a submodule's entry only creates a folder.
 func (b *Base) has(e entry) (entry, bool) {
 	if b == nil {
 		return e, false
@@ -55,7 +56,7 @@ type Tree struct {
 	warnings []string
 }
 
-// part is the entries of one commit, with their paths in the whole tree.
+// part holds the entries that one commit contributes to a source tree. Their paths are relative to the root of the whole tree.
 type part struct {
 	commit  Commit
 	entries []entry
@@ -69,7 +70,7 @@ func (c Commit) Tree(ctx context.Context, o PackOptions, base *Base) (*Tree, err
 	return t, t.add(ctx, c, base, o.Repository, "", 0)
 }
 
-// add lists a commit below the folder dir, and then its submodules.
+// add adds the files of commit c to the tree under dir, and then does the same for the commit's submodules.
 func (t *Tree) add(ctx context.Context, c Commit, base *Base, repository, dir string, depth int) error {
 	own, urls, err := t.list(ctx, c, base, dir)
 	if err != nil {
@@ -190,7 +191,8 @@ func (t *Tree) Cost(base *Base) (bytes int64) {
 	return bytes
 }
 
-// header returns the header that, together with the entries that base lacks, turns base into this tree.
+// header returns the header for an incremental archive of t. It identifies the base, and lists the
+// files to remove from the base before the changed files are added.
 func (t *Tree) header(base *Base, at time.Time) sourcebase.Header {
 	h, kept := sourcebase.Header{Base: base.Digest, Time: at}, make(map[string]bool, len(base.files))
 	for e := range t.entries {
@@ -230,7 +232,7 @@ func (t *Tree) WriteListing(w io.Writer) error {
 	return z.Close()
 }
 
-// ReadBase reads the listing of a base.
+// ReadBase reads the compressed file list of a base source tree.
 func ReadBase(digest artifact.Digest, listing io.Reader) (*Base, error) {
 	z, err := sourcebase.Decompress(listing)
 	if err != nil {
@@ -264,7 +266,7 @@ func (c Commit) measure(ctx context.Context, entries []*entry) error {
 	})
 }
 
-// readObjects calls the function read for each entry's blob. With the mode --batch, that function must consume its content and a newline.
+// readObjects calls read for each entry's blob. In --batch mode, the callback must consume the blob's content and the newline after it.
 func (c Commit) readObjects(ctx context.Context, mode string, entries []*entry, read func(o objects, e *entry, size int64) error) error {
 	if len(entries) == 0 {
 		return nil

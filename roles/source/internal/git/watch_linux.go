@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Watch calls the function wake when a ref changes in a local repository that List has read since Watch began. It returns nil when ctx ends.
+// Watch calls wake whenever a ref changes in a watched local repository. A repository is watched once
+// List reads it while Watch is running. Watch returns nil when ctx is done.
 func (g *Git) Watch(ctx context.Context, wake func()) error {
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {

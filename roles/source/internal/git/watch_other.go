@@ -6,7 +6,7 @@ package git
 
 import "context"
 
-// Watch waits until ctx is done.
+// Watch only blocks until ctx is done on this platform.
 func (g *Git) Watch(ctx context.Context, _ func()) error {
 	<-ctx.Done()
 	return nil

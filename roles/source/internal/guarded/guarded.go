@@ -16,25 +16,24 @@ import (
 
 // ReleaseAPI is the release subsystem as builds use it. Its methods act on behalf of the context's caller.
 type ReleaseAPI interface {
-	// Create makes a release of a run's outputs (JOB/NAME). It does nothing if that run has made it already.
+	// Create creates a release from a run's outputs, each given as JOB/NAME. It does nothing if the release was already created from that run.
 	Create(ctx context.Context, project, version, run string, outputs []string) error
-	// Prepare runs the admission checks for a promotion. It returns the promotion's ID, and a function that queues the SQL to store it. That SQL first cancels
-	// the channel's current promotion, if it is listed in the parameter replaces and waits for approval. The returned function is nil while any other promotion
-	// is in flight.
+	// Prepare runs the admission checks for a promotion. It returns the promotion's ID, and a function that adds
+	// the SQL for storing it to a batch. If the channel's current promotion awaits approval and is listed in the
+	// parameter replaces, that SQL cancels it first. If any other promotion is in progress, the function is nil.
 	Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error)
 	// EnsureChannel creates a channel without publishers and approvals, unless it exists.
 	EnsureChannel(ctx context.Context, project, channel string) error
 }
 
-// Subsystems gives fenced access to runs and releases. A write fails with cluster.ErrFenced if the guard's epoch is
-// over.
+// Subsystems gives fenced access to runs and releases. A write fails with cluster.ErrFenced if the guard's epoch is no longer current.
 type Subsystems struct {
 	db       *store.Store
 	runs     *runner.API
 	releases ReleaseAPI
 }
 
-// New wraps the subsystems.
+// New returns a Subsystems that wraps the database and the APIs for runs and releases.
 func New(db *store.Store, runs *runner.API, releases ReleaseAPI) Subsystems {
 	return Subsystems{db: db, runs: runs, releases: releases}
 }

@@ -40,7 +40,7 @@ type API struct {
 	Console  string       // the console's public name in this daemon's configuration, or ""
 	ReadLog  func(ctx context.Context, host model.Host, environment string, query *model.LogQuery, lines int, after string) model.HostLog
 	Stream   func(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error)
-	// Transfer connects to the host's keeper, and calls the function use with that connection.
+	// Transfer connects to the host's keeper, and passes the connection to the callback.
 	Transfer func(ctx context.Context, host model.Host, t wire.Transfer, use func(keeper io.ReadWriter) error) error
 	// CheckSecrets returns a line for each secret that the host cannot give to the environment.
 	CheckSecrets func(ctx context.Context, host model.Host, environment string, names []string) model.HostLog
@@ -153,7 +153,8 @@ func (a API) read(ctx context.Context, name string) (record.Snapshot, error) {
 	return s, err
 }
 
-// requireReadable fails if an environment other than except could not be decoded. Checks that must see every environment call it first.
+// requireReadable returns an error if any environment, other than the one named by `except`, could not
+// be decoded. Checks that must see every environment call it first.
 func requireReadable(ctx context.Context, s record.Snapshot, except string) error {
 	for name := range s.Unreadable {
 		if name != except {

@@ -19,8 +19,8 @@ import (
 
 const storedBackupFirstSQL = `SELECT (SELECT settings->'rollout'->'backup_first' FROM forge.environments WHERE name = $1 AND NOT deleted)`
 
-// completeBackupFirst keeps the stored value of rollout.backup_first if the client may not know that setting, such as the CLI of 0.9.0.
-// For each new entry, the caller needs the permission to run that backup task.
+// completeBackupFirst preserves the stored rollout.backup_first if the client may be too old to know that
+// setting, as the 0.9.0 CLI is. To add an entry, the caller needs permission to run that backup task.
 func (a API) completeBackupFirst(ctx context.Context, settings *model.Settings, replace bool) error {
 	backups := settings.Rollout.Backups()
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "rollout.backup_first"); err != nil && backups != nil {
@@ -90,7 +90,7 @@ SELECT (SELECT d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d
                   WHERE o.environment = u.environment AND (o.state, o.action) = ('live', 'deploy') AND o.ordinal < u.ordinal), 0)
          ORDER BY d.ordinal LIMIT 1)`
 
-// addBackups completes the document of a rollout with the backups that other rollouts have taken.
+// addBackups adds the relevant pre-migration backups to a rollout's API document, if other rollouts took them.
 func (a API) addBackups(ctx context.Context, doc *model.Rollout, r record.Rollout) error {
 	migratedBy := r.ID
 	if r.Undoes != "" {

@@ -29,7 +29,7 @@ const maxCertificate = 64 << 10
 
 func (a API) domainRoutes() []access.Route {
 	list := access.JSONOf[model.DomainList]()
-	// A wildcard certificate serves other environments too, so storing one needs a permission that is not limited to some environments.
+	// A wildcard certificate can serve several environments, so storing one needs an unscoped permission.
 	owner := &access.Scope{Of: "environment", Name: func(_ http.ResponseWriter, r *http.Request) (name string, err error) {
 		if model.CheckDomain(r.PathValue("name")) != nil {
 			return "", nil

@@ -71,8 +71,8 @@ const requestCommandSQL = `
 INSERT INTO forge.commands (id, environment, task, request, host, requested_by, idempotency_key)
   VALUES ($1, $2, $3, $4, $5, $6, nullif($7, '')) ON CONFLICT DO NOTHING`
 
-// requestCommand stores a command, or returns the command that was stored under the caller's idempotency key. The function choose returns
-// the host for the command, or an error that refuses it.
+// requestCommand stores a request to run a command on a host. If the caller's idempotency key was used before, it
+// returns the earlier command instead. The function choose picks the host, or returns an error to reject the request.
 func (a API) requestCommand(r *http.Request, task string, in record.CommandRequest, choose func(place) (string, error)) (int, model.Command, error) {
 	ctx, id := r.Context(), ulid.Make().String()
 	key, err := access.IdempotencyKey(r)
@@ -164,7 +164,7 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 	})
 }
 
-// refuseLostHome returns an error while no task can start because the home host, which holds the data, has lost that data or is gone.
+// refuseLostHome returns an error if the environment's home host is gone or has lost its data. No task can start in that state.
 func (p place) refuseLostHome() error {
 	problem := ""
 	if refusal := p.Reports[p.Home.Host].Refusal; refusal != "" {
@@ -227,7 +227,8 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 	return status, command, err
 }
 
-// visible removes the arguments and the output of an exec unless the caller has the permission env.exec.
+// visible returns c as the caller may see it. The arguments and output of an `env exec` command are
+// removed unless the caller has the permission env.exec.
 func visible(ctx context.Context, c model.Command) model.Command {
 	if c.Task == "" && !access.CallerOf(ctx).MayOn(access.EnvExec, c.Environment) {
 		c.Run, c.Log, c.Reason = nil, "", ""
@@ -291,7 +292,7 @@ func (a API) showCommand(_ http.ResponseWriter, r *http.Request) (int, model.Com
 	return http.StatusOK, visible(r.Context(), c), err
 }
 
-// ownExec returns the exec that a request names, and refuses everybody but the caller who started it.
+// ownExec returns the `env exec` command named in the request. Only the caller who started it may access it.
 func (a API) ownExec(r *http.Request) (model.Command, model.Host, error) {
 	c, host, err := a.command(r)
 	if err == nil && (c.Task != "" || c.RequestedBy != caller(r)) {
@@ -305,8 +306,8 @@ type streamAnswer struct {
 	relayed bool // the request goes through another daemon
 }
 
-// stream sends a request to the host that runs the caller's exec. If the host cannot be reached, the answer is empty and not
-// an error, because the command keeps running.
+// stream sends a request to the host that runs the caller's `env exec` command. If the host is
+// unreachable, it returns an empty answer and no error, because the command keeps running.
 func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command, streamAnswer, error) {
 	const pause, limit = 25 * time.Millisecond, 2 * time.Second // Give up after 2 s, because a client tries another daemon after 3 s.
 	c, host, err := a.ownExec(r)

@@ -30,8 +30,9 @@ func noBackupNote(s model.Service) string {
 		strings.Join(s.VolumeNames(), ", "))
 }
 
-// portNotes returns warnings about ports of other environments, which the service could reach by mistake through the host names under `uses`.
-// Once a rollout has checked the variables and secrets for one of those host names, the warning remains only if a variable contains such a port.
+// portNotes warns about ports of other environments that the service could reach by mistake through the
+// host names in `uses`. If the live revision already uses a host name, its rollout has checked the
+// variables and secrets for such ports. That name then gets a warning only if a variable now contains one.
 func (p place) portNotes(uses map[string]string) (notes []string) {
 	_, likely := p.OtherPorts(p.Name, uses)
 	for _, port := range likely {
@@ -115,7 +116,8 @@ func (p place) newVolumesWarning(h model.Host) string {
 	return fmt.Sprintf("it started on new volumes, which lack the files that were written on %s", oldest)
 }
 
-// execHost chooses the host for an `env exec` command from those that are able to run it. The result note is shown to a caller who did not specify a host.
+// execHost chooses the host for an `env exec` command from those that can run it. It may also return a
+// note that explains the choice to a user who did not specify a host.
 func (p place) execHost(able []string) (host, note string) {
 	all := slices.Concat(p.Place(p.Environment, p.Live.Selector))
 	if len(p.Served.Revision.Service.Volumes) == 0 || len(all) < 2 {
@@ -125,8 +127,8 @@ func (p place) execHost(able []string) (host, note string) {
 	return host, fmt.Sprintf("running on %s, which has had its volumes longest; each host has volumes of its own, and --host chooses another", host)
 }
 
-// labelNotes says what a host's new labels mean for the data of the environments that the caller may read. s is the state
-// before the change.
+// labelNotes explains how a change of a host's labels affects each environment's data. It skips
+// environments that the caller may not read. s is the state before the change.
 func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes []string) {
 	before := s.Host(now.Name)
 	for _, e := range s.Environments {
@@ -155,7 +157,8 @@ func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes [
 	return notes
 }
 
-// planData returns what a plan says about the data and the addresses of a revision on some hosts.
+// planData checks the volumes and network addresses that a revision would use on the given hosts. It
+// returns the problems and notes to show in the rollout's plan.
 func (p place) planData(revision model.Revision, labels, hosts []string, feature fsm.FeatureVersion) (problems, notes []string) {
 	_, unknown := p.AddressesOn(revision.Uses, slices.Concat(p.Place(p.Environment, labels)), feature)
 	problems = []string{cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, labels)), unknown, p.Unreachable(revision.Uses, hosts)}

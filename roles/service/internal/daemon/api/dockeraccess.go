@@ -15,7 +15,7 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// CodeDockerAccess is the code of the finding.
+// CodeDockerAccess is the code of the finding that an untrusted agent with access to Docker shares a machine with a trusted agent or a host.
 const CodeDockerAccess = "FY-SVC-029"
 
 // The query matches agents to hosts by name. `forgeyard fleet` gives the agent and the host on one machine the same name, and adds a suffix for its trusted

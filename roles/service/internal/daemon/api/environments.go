@@ -238,7 +238,7 @@ func pageOf(r *http.Request) (limit, before int, err error) {
 	return cmp.Or(limit, 50), before, err
 }
 
-// number reads an integer query parameter from 0 to most, which defaults to usual. Unlike access.QueryInt, it accepts 0, and fails with model.ErrInvalid.
+// number reads an integer query parameter, given its default and its maximum. Unlike access.QueryInt, it accepts 0, and fails with model.ErrInvalid.
 func number(r *http.Request, name string, usual, most int) (int, error) {
 	query := r.URL.Query()
 	text := query.Get(name)

@@ -114,7 +114,7 @@ var (
 		"Number of current problems of services, by the code of their finding; only on the coordinator.", []string{"code"}, nil)
 )
 
-// Gauges reads the metrics from PostgreSQL when this daemon is scraped, but only if this daemon, whose id is Self, owns the coordinator's role.
+// Gauges reads metrics from PostgreSQL at each scrape. It does so only while this daemon (Self) owns the coordinator's role.
 type Gauges struct {
 	API
 	Self fsm.NodeID

@@ -43,7 +43,7 @@ func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, erro
 	if only != "" && len(hosts) == 0 {
 		return 0, logs, model.ErrNoHost.Because("no host named %.80s has run %s", only, p.Name)
 	}
-	if query != nil && only == "" { // each host has its own cursor, so this only lists the hosts
+	if query != nil && only == "" { // Each host has its own log cursor, so a query that names no host returns only the list of hosts.
 		logs.Hosts = make([]model.HostLog, len(hosts))
 		for i, h := range hosts {
 			logs.Hosts[i] = model.HostLog{Host: h.Name, Paged: true, More: true}

@@ -112,7 +112,7 @@ func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, mode
 	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)
 }
 
-// keepFields copies the named fields from the maintenance in progress, which may be nil.
+// keepFields copies the fields in a comma-separated list from the current maintenance settings to m. inProgress may be nil.
 func keepFields(m, inProgress *model.Maintenance, fields string) error {
 	from := cmp.Or(inProgress, m)
 	for field := range strings.SplitSeq(fields, ",") {
@@ -145,13 +145,14 @@ func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.
 	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)
 }
 
-// replaceKeptSQL stamps the rule %[1]s with the current generation, so that hosts treat it as newer than a rule from before a database restore.
+// replaceKeptSQL stamps an environment's access or maintenance rule with the current generation. Hosts
+// then prefer it to a rule from before a database restore. %[1]s is the rule's name.
 const replaceKeptSQL = `
 UPDATE forge.environments SET %[1]s_edition = forge.next_edition(%[1]s_edition)
  WHERE name = $1 AND coalesce((%[1]s_edition->>'generation')::bigint, 1) < (SELECT generation FROM coordination.cluster)`
 
-// replaceKept makes hosts apply the stored rule in place of a newer one that they kept when the database was restored.
-// It does so even if the request did not change the stored rule. It returns the environment.
+// replaceKept makes hosts apply the database's access or maintenance rule, and returns the environment. After a database
+// restore, hosts may have kept a newer rule. That rule is overridden even if the API request did not change the stored one.
 func (a API) replaceKept(ctx context.Context, name string, rule model.Rule) (int, model.Environment, error) {
 	if _, err := a.Store.Exec(ctx, fmt.Sprintf(replaceKeptSQL, rule), name); err != nil {
 		return 0, model.Environment{}, err

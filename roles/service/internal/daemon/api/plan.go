@@ -55,7 +55,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	present, absent := p.PlaceRollout(p.Environment, selector)
 	plan.Hosts, plan.Absent = append([]string{}, present...), absent
 	obstacle := record.Obstacle(selector, present, p.MarkStopping(absent), plan.Policy.Absent)
-	if obstacle != "" && back == nil { // The obstacle does not apply to a rollback, which never waits for a host.
+	if obstacle != "" && back == nil { // Unavailable hosts do not block a rollback, which never waits for a host.
 		plan.Problems = append(plan.Problems, cmp.Or(p.HomeObstacle(p.Environment, selector), obstacle))
 	}
 	if access.Deployment.BlockedBy(a.View().Maintenance) {

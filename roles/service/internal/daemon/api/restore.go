@@ -116,8 +116,8 @@ func (a API) backupSource(ctx context.Context, p place, from string) (_ place, e
 	return p, nil
 }
 
-// firstVersionFrom returns the version to deploy when an environment that has never run restores data from another environment of its project.
-// It returns "" in all other cases.
+// firstVersionFrom returns the version to deploy with a restore. It applies only if the environment has
+// never run, and the data comes from another environment of the same project. Otherwise it returns "".
 func (p place) firstVersionFrom(source place) string {
 	if p.Served != nil || source.Served == nil || source.Settings.Project() != p.Settings.Project() {
 		return ""
@@ -195,7 +195,8 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 	return request, p.requireOldHomeOff(t.To, t.OldHomeIsOff)
 }
 
-// lacksAddress reports whether ip belongs to one specific machine and differs from the host's private address.
+// lacksAddress reports whether ip differs from the host's known private address. It returns false for
+// loopback and wildcard addresses, which work on any machine.
 func (p place) lacksAddress(host, ip string) bool {
 	parsed, own := net.ParseIP(ip), wire.PrivateAddressOf(p.Host(host))
 	return parsed != nil && !parsed.IsUnspecified() && !parsed.IsLoopback() && own != "" && own != ip
@@ -210,8 +211,8 @@ func (p place) refuseAbandoned() error {
 	return nil
 }
 
-// chooseTarget returns the destination host of a restore or a move. The parameter named is "" if the environment has no home host and the caller has specified
-// none.
+// chooseTarget returns the destination host of a restore or a move. The first argument is the
+// requested host, or else the environment's home. If it is "", exactly one host must have the labels.
 func (p place) chooseTarget(named string, labels []string) (string, error) {
 	hosts := slices.Concat(p.Select(labels))
 	if named == "" && len(hosts) != 1 {

@@ -25,7 +25,7 @@ import (
 // A builder makes the rollout request for one action. version is "" if the caller has named none.
 type builder func(ctx context.Context, p place, version string) (record.Request, error)
 
-// request returns a handler that calls the function build and stores the resulting rollout request.
+// request returns a handler that creates a rollout request with the given builder, and stores it.
 func (a API) request(action model.Action, build builder) http.Handler {
 	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
 		var in model.RolloutRequest
@@ -39,8 +39,8 @@ func (a API) request(action model.Action, build builder) http.Handler {
 	})
 }
 
-// requestOnce stores the rollout request that the function build returns.
-// If the caller's idempotency key was used before for a request with the same summary, it returns that earlier rollout.
+// requestOnce calls build() and stores the rollout request that it returns. If the caller has already used
+// the same idempotency key for a request with the same summary, it returns that earlier rollout instead.
 func (a API) requestOnce(r *http.Request, summary string, in model.RolloutRequest, build builder) (int, model.Rollout, error) {
 	key, err := access.IdempotencyKey(r)
 	if err != nil {
@@ -110,8 +110,8 @@ func (a API) repeated(ctx context.Context, by, key, summary string) (doc model.R
 	return doc, true, err
 }
 
-// refuseHold refuses a request without a version while hosts run a revision that a restored database has lost. Such a request
-// would start from the database's live revision, which is older than what those hosts run.
+// refuseHold returns an error if a host runs a revision that the database lacks because it was restored. It applies to requests
+// that name no version. Such a request would use the database's live revision, which is older than what the host runs.
 func (p place) refuseHold() error {
 	host := p.Holder()
 	if host == "" {
@@ -122,13 +122,13 @@ func (p place) refuseHold() error {
 		Hinted("choose what is to run: forgeyard env deploy %s VERSION", p.Name)
 }
 
-// version returns the release that a deployment is for.
+// version returns the version of the release that a rollout request should deploy.
 func (p place) version(given string) (string, error) {
 	if err := p.refuseHold(); err != nil && given == "" {
 		return "", err
 	}
 	if given == "" && p.Served != nil {
-		for _, r := range p.Open() { // deploying the live version would undo or supersede that rollout
+		for _, r := range p.Open() { // Defaulting to the live version would undo or supersede an unfinished rollout of another version.
 			if v := r.Revision.Version; v != "" && v != p.Served.Revision.Version {
 				return "", model.ErrState.Because("%s has a rollout of %s in progress, so you must name the version to deploy", p.Name, v).
 					Hinted("wait for it, or: forgeyard env deploy %s %s", p.Name, v)

@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// scopeOf returns the access.Scope that finds the environment that a route is about.
-// It returns nil if the route needs a permission for all environments, as those that change hosts do.
+// scopeOf returns an access.Scope that extracts the environment from a route's requests. It returns
+// nil if the route needs permission for all environments, as the routes that change hosts do.
 func (a API) scopeOf(method, pattern string) *access.Scope {
 	const of = "environment"
 	switch route := method + " " + pattern; {
@@ -39,8 +39,8 @@ func uses(e *record.Environment, h model.Host) bool {
 	return !e.Deleted && h.Carries(e.Settings.Hosts) || e.Reports[h.Name].Serving != ""
 }
 
-// maySet checks a caller whose env.manage is limited to some names. Such a caller must not deploy indirectly through `follow`,
-// or select the hosts of other environments.
+// maySet checks that the caller may store these settings. A caller who has env.manage for only some
+// environments must not gain the right to deploy through `follow`, or select the hosts of other environments.
 func (a API) maySet(ctx context.Context, settings model.Settings) error {
 	who := access.CallerOf(ctx)
 	if who.May(access.EnvManage) {

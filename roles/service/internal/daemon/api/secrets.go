@@ -29,7 +29,7 @@ func (a API) newestSecrets(ctx context.Context, environment string, r model.Revi
 	return versions, err
 }
 
-// newerSecrets names the secrets of which the live instance lacks the newest version.
+// newerSecrets lists the secrets whose newest version the live instance does not have.
 func (a API) newerSecrets(ctx context.Context, p place) ([]string, error) {
 	if !p.Serves() {
 		return nil, nil

@@ -89,7 +89,7 @@ func (a API) changeVariables(w http.ResponseWriter, r *http.Request) (_ int, doc
 	return http.StatusOK, doc, e.commit(ctx, func(b *pgx.Batch) { update.Queue(b, doc.Environment) })
 }
 
-// check reads the environment, and refuses a request that does not suit it.
+// check loads the named environment, and returns an error if the requested change of variables is not allowed there.
 func (e *variableEdit) check(ctx context.Context, name string) (err error) {
 	if e.place, err = e.api.findForVariables(ctx, name); err != nil {
 		return err
@@ -161,8 +161,8 @@ func (e *variableEdit) isLive() bool {
 	return maps.Equal(live.Overlay.Variables, live.Overlay.Variables.With(e.in))
 }
 
-// rollOut requests the restart. The restart reuses the live revision, with its hosts, its image and its versions of secrets, so other pending changes do not
-// take effect with it.
+// rollOut requests a restart that applies the changed variables. The restart keeps the live revision's
+// hosts, image and secret versions, so other pending changes do not take effect with it.
 func (e *variableEdit) rollOut(ctx context.Context) (model.Rollout, error) {
 	p := e.place
 	var live model.Revision // The revision in p.Live lacks its list of files, so read the complete one.
@@ -197,8 +197,9 @@ func (e *variableEdit) rollOut(ctx context.Context) (model.Rollout, error) {
 	return e.api.rollout(ctx, request.ID)
 }
 
-// refuseLoss refuses a restart that would delete the files in a VOLUME of the image, unless the request accepts that. It checks both the hosts' reports and the
-// release's image: only the hosts know a registry's image, but they report nothing about the named processes of a service.
+// refuseLoss refuses a restart that would delete the files in a VOLUME of the image, unless the request sets
+// DiscardUnkept. It checks the hosts' reports, because only hosts can inspect an image from a registry. It
+// also checks the release's image, because the reports do not cover a service's named processes.
 func (e *variableEdit) refuseLoss(ctx context.Context, live model.Revision) error {
 	if e.in.DiscardUnkept {
 		return nil
@@ -214,7 +215,8 @@ func (e *variableEdit) refuseLoss(ctx context.Context, live model.Revision) erro
 	return nil
 }
 
-// commit stores the proposed secrets and runs the SQL statements that the function fill queues, unless the environment has changed since it was read.
+// commit stores the proposed secrets, and runs the SQL statements queued by fill(). It stores nothing
+// if the environment has changed since it was read.
 func (e *variableEdit) commit(ctx context.Context, fill func(*pgx.Batch)) error {
 	err := e.api.Store.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(`SELECT forge.lock_variables($1, $2, $3)`, e.place.Name, e.place.LastOrdinal(), e.place.Variables)

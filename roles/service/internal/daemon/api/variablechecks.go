@@ -16,8 +16,8 @@ import (
 // maxSecretBytes is MaxValue of roles/secret/model, which this role may not import.
 const maxSecretBytes = 64 << 10
 
-// checkMayChangeVariables refuses a caller who may only deploy existing releases.
-// A variable such as NODE_OPTIONS runs code with the service's secrets, so the caller needs one of the permissions that already allow running such code.
+// checkMayChangeVariables rejects a caller who may only deploy existing releases. A variable such as NODE_OPTIONS can run code
+// with access to the service's secrets. Changing variables therefore needs a permission that already allows running such code.
 func (p place) checkMayChangeVariables(who access.Caller) error {
 	project := p.Settings.Project()
 	if who.MayOn(access.ReleaseCreate, access.Project(project)) || who.MayOn(access.EnvManage, p.Name) || who.MayOn(access.EnvExec, p.Name) {
@@ -81,7 +81,8 @@ func (p place) checkVariables(in model.VariableRequest) (warnings []string, err 
 	return warnings, p.checkVariablesFit(in)
 }
 
-// checkVariablesFit applies the validation rules of service.yaml and of environment files to the variables that the service would have after a request.
+// checkVariablesFit validates the variables that the service would have after a request. It applies
+// the same rules as for service.yaml and environment files.
 func (p place) checkVariablesFit(in model.VariableRequest) error {
 	files := model.Revision{Env: p.Settings.Env}
 	if p.Served != nil {

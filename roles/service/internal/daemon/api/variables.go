@@ -34,8 +34,8 @@ func (a API) variableRoutes(environment string) []access.Route {
 	}
 }
 
-// findForVariables reads the named environment. It also accepts a project's first environment before it exists, because `ship` creates and deploys that in one
-// step. The result then counts as deleted. In a project that has environments, an unknown name is more likely a typing mistake.
+// findForVariables reads the named environment. If the project has no environments yet, it returns a placeholder marked Deleted,
+// because `ship` creates and deploys the first one in one step. Otherwise an unknown name is an error, since it is probably a typo.
 func (a API) findForVariables(ctx context.Context, name string) (place, error) {
 	if err := model.CheckName(name); err != nil {
 		return place{}, err

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// maxWaitMillis is less than the time after which a client skips a silent daemon.
+	// maxWaitMillis limits how long a long poll waits. It is shorter than the time after which a client gives up on a silent daemon.
 	maxWaitMillis = 2000
 	// waitRest is the minimum pause between two database reads for one waiting request. Without it, every host report in the fleet would cause a read.
 	waitRest = 5 * time.Millisecond
@@ -32,7 +32,8 @@ func (a API) showRollout(_ http.ResponseWriter, r *http.Request) (int, model.Rol
 	return http.StatusOK, doc, err
 }
 
-// awaitRollout returns a rollout once it has ended and its hosts have switched, or in its current state when the duration wait has passed.
+// awaitRollout waits until a rollout has finished and its hosts have switched, and returns it. If the
+// wait times out, it returns the rollout in its current state.
 func (a API) awaitRollout(ctx context.Context, id string, wait time.Duration) (model.Rollout, error) {
 	reported, unsubscribe := a.Reports.Subscribe()
 	defer unsubscribe()

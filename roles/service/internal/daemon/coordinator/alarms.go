@@ -24,12 +24,12 @@ import (
 
 const (
 	judgeEvery = 10 * time.Second
-	// newsAfter is how long a failure or a recovery must last before it is announced. Hosts reconnect sooner after a
-	// failover.
+	// newsAfter is how long a failure or a recovery must last before users are notified. It is longer than hosts need to reconnect after a failover.
 	newsAfter = time.Minute
-	// crashNewsAfter replaces newsAfter for a process that crashes or hangs. It is shorter, because the host restarts such a process within newsAfter.
+	// crashNewsAfter is how long a crash or hang must last before it is announced. It is shorter than
+	// newsAfter, because the host restarts such a process within that time.
 	crashNewsAfter = 30 * time.Second
-	// alarmPrefix is the prefix of the subjects under which alarms are stored in forge.conditions.
+	// alarmPrefix is the prefix of an alarm's key (its subject) in the table forge.conditions.
 	alarmPrefix = "running/"
 )
 
@@ -39,8 +39,8 @@ type alarm struct {
 	disk     judge.Disk // set only for judge.TopicDisks
 	topic    judge.Topic
 	problems []judge.Problem // the topic's problems, the most urgent first
-	// told records what has been announced, as it is stored in forge.conditions: the kind of the last message, and from feature version
-	// 8 each cause that was announced since the alarm opened. It is empty while the alarm is closed.
+	// told records which notifications were sent for this alarm, as stored in forge.conditions. It holds the kind of the last notification.
+	// From feature version 8 on, it also holds each cause that was reported since the alarm opened. It is empty while the alarm is closed.
 	told []string
 }
 
@@ -65,8 +65,8 @@ func (a alarm) knows(p judge.Problem) bool {
 	return wasFull || slices.Contains(a.told, causeOf(p))
 }
 
-// alarmsOf returns the alarms that are open or have a problem, keyed by their subjects in forge.conditions.
-// It leaves out an open alarm whose subject was stopped or removed.
+// alarmsOf returns the alarms that are already open or should be raised, keyed by the subject column
+// of forge.conditions. It omits open alarms about anything that was stopped or removed.
 func alarmsOf(s record.Snapshot, counts []record.RequestCount, told map[string]string) map[string]alarm {
 	all := diskAlarms(s, told)
 	for _, j := range judge.Fleet(s, counts) {
@@ -108,7 +108,8 @@ func diskAlarms(s record.Snapshot, told map[string]string) map[string]alarm {
 	return all
 }
 
-// changes lists the differences from what has been announced. If byCause is false, new causes are ignored, so an open alarm can only close.
+// changes lists how the alarm has changed since its last notification. If byCause is false, new causes
+// are ignored, so the only change to an open alarm is that it closes.
 func (a alarm) changes(byCause bool) (changes []string) {
 	switch open := len(a.told) > 0; {
 	case a.topic == judge.TopicService && a.Changing:
@@ -125,14 +126,14 @@ func (a alarm) changes(byCause bool) (changes []string) {
 			changes = append(changes, causeOf(p))
 		}
 	}
-	// Announce a partial recovery only for a host that returns. A service that keeps crashing would seem to recover at each start.
+	// Announce a partial recovery only when a host comes back. For other alarms, a service that keeps crashing would seem to recover at each start.
 	if a.topic == judge.TopicHosts && slices.Contains(a.told, causeDown) && !a.problems[0].Down {
 		changes = append(changes, servesAgain)
 	}
 	return changes
 }
 
-// patience returns how long one of the alarm's changes must last before it is announced.
+// patience returns how long a change in the alarm's state must persist before users are notified.
 func (a alarm) patience(change string) time.Duration {
 	isCrash := func(p judge.Problem) bool {
 		return p.Code == judge.CodeCrashing && (change == opens || change == causeOf(p))
@@ -161,14 +162,14 @@ func (a alarm) trouble(m message, byCause bool) string {
 
 type change struct{ subject, what string }
 
-// alarms records when each change began. A new coordinator starts from scratch, which delays a notification by at most
-// newsAfter.
+// alarms records when each failure or recovery was first seen. A new coordinator starts with no
+// records, which delays a notification by at most newsAfter.
 type alarms struct {
 	judgedAt time.Time
 	since    map[change]time.Time
 }
 
-// news returns the subjects of the alarms whose change has lasted long enough to be announced.
+// news returns the keys of the alarms to announce. An alarm is announced once its new state has lasted long enough.
 func (a *alarms) news(all map[string]alarm, byCause bool, now time.Time) (subjects []string) {
 	// Restart the timing after a long gap since the last evaluation. Such a gap means that the database was unavailable, so the hosts could
 	// not report meanwhile.
@@ -210,7 +211,7 @@ func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Sna
 	byCause := r.View().Feature >= fsm.Feature8
 	all := alarmsOf(s, counts, told)
 	news := r.alarms.news(all, byCause, s.Now)
-	// The alarm of something that was stopped or removed closes without a message, because nothing has recovered.
+	// If an alarm is about something that was stopped or removed, close it without a notification, because nothing has recovered.
 	gone := slices.DeleteFunc(slices.Collect(maps.Keys(told)), func(subject string) bool {
 		environment, _, _ := strings.Cut(strings.TrimPrefix(subject, alarmPrefix), " ")
 		return all[subject].topic != "" || s.Unreadable[environment] != nil

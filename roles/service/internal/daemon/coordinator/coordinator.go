@@ -29,12 +29,12 @@ import (
 
 // These are the intervals at which the loops poll without a wake-up.
 const (
-	busyPoll = 250 * time.Millisecond // while a rollout is open
+	busyPoll = 250 * time.Millisecond // the polling interval while a rollout is unfinished
 	poll     = time.Second
 	idlePoll = 5 * time.Second // while there is no environment
 )
 
-// Config is what the coordinator uses.
+// Config holds the coordinator's dependencies.
 type Config struct {
 	Store     *store.Store
 	View      func() cluster.View
@@ -92,7 +92,7 @@ SELECT format('rollouts: %s running, %s waiting; open tasks and commands: %s', c
               count(*) FILTER (WHERE state = 'waiting'), (SELECT count(*) FROM forge.commands WHERE finished_at IS NULL))
   FROM forge.rollouts WHERE finished_at IS NULL`
 
-// Reconcile reports what the previous coordinator has left unfinished. The loops resume all of it from the rows.
+// Reconcile reports the work that the previous coordinator left unfinished. The coordinator's loops resume that work from the database.
 func (c *Coordinator) Reconcile(ctx context.Context, g cluster.RoleGuard) (found string, err error) {
 	if c.View().Feature < fsm.Feature3 {
 		return "rollouts need feature version 3", nil

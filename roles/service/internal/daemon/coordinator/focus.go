@@ -12,14 +12,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 )
 
-// focus holds what the loop has learnt from its last read of all environments.
+// focus records when the coordinator last read all environments, and how many there were.
 type focus struct {
 	environments int
 	allAt        time.Time
 }
 
-// read returns one snapshot of all environments or, if that is cheaper, a snapshot of each environment that has an open
-// rollout. The other environments then wait for about one polling interval.
+// read reads the state of all environments in one record.Snapshot. If it is cheaper, it instead reads only the
+// environments with an unfinished rollout, in one Snapshot each. The others then wait for about one polling interval.
 func (f *focus) read(fenced func(func(*pgx.Batch)) error) (snapshots []record.Snapshot, all bool, err error) {
 	var open []string
 	most := f.environments / record.EnvironmentsPerRead

@@ -32,7 +32,7 @@ const (
 	environmentRestored newsKind = "environment.restored"
 )
 
-// message is the part of a Notification of roles/release/model that is written here.
+// message holds the fields of a Notification (see roles/release/model) that this package fills in.
 type message struct {
 	Kind    newsKind `json:"kind"`
 	Project string   `json:"project"`
@@ -64,7 +64,7 @@ func messageAboutDisk(d judge.Disk) message {
 	return m
 }
 
-// queue adds a statement that stores the message, together with details of the commit from which its version was built.
+// queue adds a statement to b that stores m as a notification. The statement adds details of the commit from which m.Version was built.
 func (m message) queue(b *pgx.Batch) {
 	b.Queue(`INSERT INTO forge.notifications (id, message)
 		VALUES (gen_random_uuid(), jsonb_strip_nulls(forge.commit_facts(forge.release_build($1, $2))) || $3)`, m.Project, m.Version, m)
@@ -77,7 +77,7 @@ func (a alarm) message(s record.Snapshot) message {
 	switch a.topic {
 	case judge.TopicService:
 		raised, ended = serviceFailing, serviceMended
-		if a.State != "" { // Only this topic gets a version, because the other alarm topics are unrelated to a commit.
+		if a.State != "" { // Only service alarms name a version, because other alarms are unrelated to the deployed commit.
 			m.Version = a.Environment.Live.Revision.Version
 		}
 	case judge.TopicHosts:

@@ -17,7 +17,8 @@ import (
 const (
 	pruneEvery = time.Minute
 	pruneBatch = 500
-	// An environment always keeps its newest rollouts. It also keeps its newest rollouts that went live (decisions), because rollbacks and `follow` read them.
+	// Pruning always spares an environment's newest keptRollouts rollouts. It also spares the newest
+	// keptDecisions rollouts that went live, because rollbacks and `follow` read them.
 	keptRollouts, keptDecisions = 50, 20
 )
 
@@ -27,8 +28,8 @@ DELETE FROM forge.host_reports WHERE (host, environment) IN (
   SELECT host, environment FROM forge.host_reports r
    WHERE environment = $1 AND host = ANY ($2) AND NOT report ? 'serving' AND NOT report ? 'number' FOR UPDATE SKIP LOCKED)`
 
-// pruneSQL deletes old rollouts. It keeps the last one that went live, even for a deleted environment, because the next one to go live must get a higher
-// number.
+// pruneSQL deletes old rollouts. It keeps each environment's last live rollout, even if the
+// environment was deleted, because the next live rollout must get a higher number.
 const pruneSQL = `
 WITH old AS (
   SELECT r.id FROM forge.environments e, LATERAL (

@@ -28,7 +28,7 @@ type run struct {
 	focus   focus
 	used    bool // true once the loop has seen an environment or a public domain name for the console
 
-	// While a worker runs, only that worker may use its fields below.
+	// Each of the following fields belongs to one worker. While that worker runs, nothing else may use the field.
 	prunedAt time.Time
 	alarms   alarms
 }
@@ -84,7 +84,8 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 	return next, nil
 }
 
-// plan returns the work that takes an environment's next step, or nil if there is nothing to store. See plan.Step.MayContinue.
+// plan returns the work for an environment's next step, or nil if nothing needs to be written to the
+// database. For the second result, see plan.Step.MayContinue.
 func (r *run) plan(ctx context.Context, g cluster.RoleGuard, p *plan.Planner) (_ loop.Work, mayContinue bool) {
 	e := p.Environment
 	if p.WantsRollback() {
@@ -118,11 +119,12 @@ INSERT INTO forge.host_orders (environment, host, wanted) SELECT $1, o.host, o.w
 ON CONFLICT (host, environment) DO UPDATE
    SET (wanted, generation, epoch, seq, stamped_at) = (excluded.wanted, excluded.generation, excluded.epoch, excluded.seq, excluded.stamped_at)`
 
-// requestBackupSQL requests a run of a backup task. It does nothing if another run has begun meanwhile; a later step then asks again.
+// requestBackupSQL asks for a backup task to be started. It does nothing if the task has been started
+// meanwhile. The coordinator then asks again later.
 const requestBackupSQL = `
 INSERT INTO forge.commands (id, environment, task, request, requested_by) VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING`
 
-// storeStep stores what was planned for an environment, with the orders that follow from it.
+// storeStep stores the result of one planning step for an environment, together with the resulting orders for its hosts.
 func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step) error {
 	e := step.After
 	if step.Receipt != nil {
@@ -159,7 +161,7 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 				restoredMessage(*step.Receipt, e.Home.Host).queue(b)
 			}
 		}
-		for _, x := range step.Backups { // Retention counts extra snapshots separately, so that frequent deployments cannot push out the scheduled ones.
+		for _, x := range step.Backups { // Retention counts extra snapshots separately, so that frequent rollouts cannot push out the scheduled ones.
 			b.Queue(requestBackupSQL, x.Command, x.Environment, x.Task, record.CommandRequest{Extra: x.Task == model.BackupTask}, e.Running.RequestedBy)
 		}
 		if step.Orders != nil {

@@ -25,10 +25,10 @@ type taskRun struct {
 	workers  *workers
 	clock    loop.Clock
 	prunedAt time.Time
-	settled  map[string]string // by environment: the taskOutline.Version for which the last plan had nothing to store
+	settled  map[string]string // settled maps each environment to the last taskOutline.Version for which planning produced no changes.
 }
 
-// taskOutline has the few facts that tell whether a step must read the whole environment.
+// taskOutline is a short summary of an environment's tasks. The coordinator uses it to decide whether it must read the whole environment.
 type taskOutline struct {
 	Name    string
 	Version string // identifies the live rollout and the backup settings, which determine the tasks
@@ -131,8 +131,8 @@ VALUES ($1, $2, $3, $4, $5, $6, $7, CASE WHEN $6 = 'missed' THEN coordination.cl
 	scheduleSQL = `
 INSERT INTO forge.task_schedules VALUES ($1, $2, $3, $4, $5, $6, $7)
 ON CONFLICT (environment, task) DO UPDATE SET (cron, zone, next_at, generation, unsure_until) = ($3, $4, $5, $6, $7)`
-	// pruneCommandsSQL always keeps the last start of each task, because doctor reports its result. It also keeps a start
-	// that ran early under a wrong clock until its due time is over, because only that row prevents a second start.
+	// pruneCommandsSQL deletes old commands. It keeps the last execution of each task, because doctor reports its result. If a wrong clock
+	// made a task run early, its row is kept until the scheduled time has passed, because only that row prevents a second execution.
 	pruneCommandsSQL = `
 DELETE FROM forge.commands WHERE id IN (
   SELECT id FROM (SELECT id, due_at, finished_at, row_number() OVER (PARTITION BY environment, task ORDER BY ordinal DESC) AS place FROM forge.commands) c

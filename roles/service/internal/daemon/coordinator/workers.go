@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// maxPause is the longest pause after a failure.
-	// It is shorter than renewEvery, so that a rollout whose writes recover can renew its token before its hosts revert.
+	// maxPause is the longest pause after a failure. It is shorter than renewEvery, so that once database
+	// writes work again, a rollout's token is renewed in time. Hosts revert a rollout whose token expires.
 	maxPause = 4 * time.Second
 	// stalledAfter is how long a worker may run before it counts as stalled. Its few transactions need far less.
 	stalledAfter = time.Minute
@@ -27,7 +27,8 @@ const (
 	maxFailure = 500
 )
 
-// key identifies a worker. A worker handles one environment, a side job of one environment, or a job for all environments.
+// key identifies one of the coordinator's workers. A worker handles an environment (job is empty), a separate
+// task for one environment (both fields are set), or a task for all environments (environment is empty).
 type key struct{ environment, job string }
 
 func (k key) String() string { return strings.Trim(k.environment+":"+k.job, ":") }
@@ -44,7 +45,7 @@ func newWorkers(name string, db *store.Store, pool *loop.Pool[key]) *workers {
 	return &workers{Pool: pool, loop: name, store: db}
 }
 
-// failUnreadable fails the workers of the environments whose rows could not be decoded.
+// failUnreadable starts a worker for each environment whose database rows could not be decoded. The worker just returns the decoding error.
 func (w *workers) failUnreadable(ctx context.Context, s record.Snapshot) {
 	for name, err := range s.Unreadable {
 		w.Start(ctx, key{environment: name}, func(_, _ context.Context) error { return err })

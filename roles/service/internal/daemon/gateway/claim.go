@@ -20,7 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// A host repeats its claim if the answer was lost. The command has not started in that case, so its lease begins again.
+// These statements let a host claim a command before running it. A host repeats its claim if the reply
+// was lost. The command has not started in that case, so its lease starts over.
 const (
 	claimable = `(c.id, c.environment, c.host) = ($1, $2, $3) AND (c.state = 'waiting' OR c.state = 'running' AND c.nonce = $4)`
 	offerSQL  = `
@@ -46,7 +47,7 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		Instance string
 		Revision model.Revision
 		Backup   *model.Backup
-		Held     *string // the version that the host runs, if a restored database has lost its revision
+		Held     *string // the version that the host still runs, if a database restore has lost the record of it
 	}
 	id, environment, nonce := store.Text(claim.Command, 64), store.Text(environment, 256), store.Text(claim.Nonce, 64)
 	if err := g.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &offers, offerSQL, id, environment, host, nonce) }); err != nil {
@@ -63,14 +64,16 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		}
 		claimed.Repository.Extra = o.Request.Extra
 		if o.Request.Extra || claimed.Repository.Problem(environment) != "" {
-			// Clear the retention policy, because a keeper before 0.7.0 ignores both conditions, and would delete snapshots.
+			// An extra backup, or one whose repository has a problem, must not delete old backups. Keepers before
+			// 0.7.0 do not know that, so clear the retention policy.
 			claimed.Repository.Keep = model.Keep{}
 		}
 		claimed.Timeout = o.Backup.Tasks()[o.Task].Timeout
 	} else if o.Task != "" {
 		claimed.Timeout = o.Revision.Service.Tasks[o.Task].Timeout
 	}
-	if claimed.Repository != nil && o.Held != nil { // A restored database has lost the host's revision, so let the host back up with the one that it runs.
+	// The host runs a revision that is missing from the restored database. Let it use that revision for the backup.
+	if claimed.Repository != nil && o.Held != nil {
 		o.Instance = claim.Instance
 		o.Revision.ID, o.Revision.Version = "", *o.Held
 	}

@@ -22,16 +22,16 @@ import (
 
 const (
 	poll = time.Second
-	// seenEvery is how often a link is recorded as alive. It is well below the 10 s after which forge.host_present considers a link dead.
+	// seenEvery is how often the gateway records that a host's connection is alive. It is well below the
+	// 10 s after which the SQL function forge.host_present considers the host gone.
 	seenEvery = 3 * time.Second
-	// outage is how long a daemon keeps its hosts' links while it cannot reach PostgreSQL. The hosts then try another daemon,
-	// which may reach it.
+	// outage is how long a daemon keeps hosts connected while it cannot reach PostgreSQL. It then disconnects them, so that they try another daemon.
 	outage = 5 * time.Second
 	// stalledAfter is how long one pass of Run may take before the actor's status shows it as stalled.
 	stalledAfter = 2 * time.Minute
 )
 
-// exchanger is the state of one Run.
+// exchanger holds the state of one call of Gateway.Run.
 type exchanger struct {
 	*Gateway
 	seenAt   time.Time
@@ -39,8 +39,8 @@ type exchanger struct {
 	savedAt  time.Time                        // when the request counts were last saved
 	rollouts map[string]record.OrderedRollout // the rollouts that the most recently read orders refer to
 	suspects suspects
-	// These fields hold the last errors that do not block the main transaction: of storing reports, sending orders, saving request counts and dropping the
-	// counts of deleted environments.
+	// These fields hold the last error of four tasks whose failure does not block the main transaction. In order, the
+	// tasks are storing reports, sending orders, saving request counts, and dropping the counts of deleted environments.
 	refused, withheld, unsavedCounts, staleCounts error
 }
 
@@ -80,7 +80,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	}
 }
 
-// gravestFailure chooses the failure to report, because the status shows one line for each actor.
+// gravestFailure returns the most serious failure. Only one can be reported, because the status shows one line per actor.
 func (x *exchanger) gravestFailure() error {
 	switch {
 	case x.refused != nil:
@@ -126,7 +126,8 @@ type reportRow struct {
 	Idle   bool        `json:"idle"`
 }
 
-// hostsSQL records each host's link. A newer link replaces the stored one. An older link, which a paused daemon may still hold, changes nothing.
+// hostsSQL records each host's current connection. A newer connection replaces the stored one. An
+// older one, which a paused daemon may still hold, changes nothing.
 const hostsSQL = `
 WITH given AS (SELECT * FROM jsonb_to_recordset($1)
   AS g(name text, link text, build text, keeper_error text, new boolean, capabilities text[], disks jsonb, expires timestamptz, readiness jsonb,
@@ -144,7 +145,8 @@ ON CONFLICT (name) DO UPDATE SET link = excluded.link, node = excluded.node, bui
    last_seen = CASE WHEN excluded.keeper_error = '' OR h.last_seen IS NULL THEN excluded.last_seen ELSE h.last_seen END
  WHERE h.link = excluded.link OR (SELECT g.new FROM given g WHERE g.name = h.name)`
 
-// reportsSQL stores no report about an environment that the host does not run, unless the host has an order for it.
+// reportsSQL stores the hosts' reports. It skips a report about an environment that the host does not
+// run, unless the database already has a desired state or a report for that host and environment.
 const reportsSQL = `
 INSERT INTO forge.host_reports (environment, host, report)
 SELECT r.report->>'environment', r.host, r.report FROM jsonb_to_recordset($1) AS r(host text, link text, report jsonb, idle boolean)
@@ -163,7 +165,7 @@ type batch struct {
 	news    bool // the batch has changes that concern the coordinator
 
 	needsPeers   bool // a host has a service that is not serving, and so needs the other hosts' readiness
-	newReadiness bool // true if a host's readiness has changed, and the host waits for the next list of its peers to confirm that
+	newReadiness bool // a host's readiness has changed; the host waits to see the change confirmed in its next peer list
 }
 
 func (x *exchanger) take() batch {
@@ -270,7 +272,8 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 		holder[h.Host] = h.Link
 	}
 	for _, l := range b.links {
-		// The host has a newer link, or the database was replaced. The host sends all its reports again on a new link.
+		// Close a link that the database does not record as the host's current one. Either the host has a
+		// newer link, or the database was replaced. The host sends all its reports again on a new link.
 		l.registered = true
 		if holder[l.host] != l.id {
 			l.end()
@@ -288,8 +291,8 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	return true, err
 }
 
-// readRollouts reads the rollouts that the orders refer to and that are not in memory, and forgets the others. It adds the
-// environments of the rollouts that cannot be decoded to unreadable.
+// readRollouts loads the rollouts that the hosts' orders refer to, unless they are already cached, and evicts
+// those that no order refers to. If a rollout cannot be decoded, its environment is added to "unreadable".
 func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order, unreadable map[string]error) error {
 	needed, missing := map[string]record.OrderedRollout{}, map[string]string{} // missing maps the id of each rollout that must be read to its environment
 	for _, o := range orders {
@@ -357,11 +360,11 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unrea
 	}
 }
 
-// understands reports whether the link's keeper has every capability that an order needs.
-// The check at the start of the rollout did not cover a host that was absent during the rollout, or that got its labels later.
+// understands reports whether the link's keeper has every capability that an order needs. Capabilities are
+// also checked when a rollout starts, but that misses hosts that were absent then or got their labels later.
 func (l *link) understands(o *wire.Order) bool {
 	if o.Rules != "" && wire.Missing(l.capabilities, wire.CanRules) != nil {
-		return true // Send the order anyway. It makes a keeper without support for rules stop the service, which it would otherwise keep serving unprotected.
+		return true // Send the order anyway. A keeper that does not support access rules will then stop the service, instead of serving it unprotected.
 	}
 	var needs []wire.Capability
 	if o.Live.Instance != nil {
@@ -370,7 +373,8 @@ func (l *link) understands(o *wire.Order) bool {
 	if o.Rollout != nil {
 		needs = append(needs, wire.Needs(o.Rollout.Candidate.Revision)...)
 	}
-	if o.Handover != nil || o.Rollout != nil && o.Rollout.Restore != nil { // a keeper before 0.6.0 would start the candidate on the volumes that it has
+	// A keeper before 0.6.0 would ignore the restore or move, and start the candidate on its existing volumes.
+	if o.Handover != nil || o.Rollout != nil && o.Rollout.Restore != nil {
 		needs = append(needs, wire.CanBackups)
 	}
 	return wire.Missing(l.capabilities, needs...) == nil

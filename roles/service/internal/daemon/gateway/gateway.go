@@ -40,7 +40,7 @@ const (
 type Config struct {
 	Store  *store.Store
 	Files  artifact.Kept // nil without an artifact store
-	Vault  *vault.Vault  // nil: hosts get no stored secrets
+	Vault  *vault.Vault  // if nil, hosts get no stored secrets
 	View   func() cluster.View
 	Bus    *events.Bus
 	Node   fsm.NodeID
@@ -53,7 +53,7 @@ type Gateway struct {
 	Config
 	Traffic   Traffic
 	wake      *loop.Wake
-	entry     atomic.Pointer[actors.Entry] // the status entry of Run, whose workers are the links
+	entry     atomic.Pointer[actors.Entry] // the entry of Gateway.Run in the actor tree; each host's link is listed as a worker below it
 	transfers sync.Map                     // maps a host name and a transfer id to an awaitedTransfer
 
 	mu    sync.Mutex
@@ -73,7 +73,7 @@ func New(cfg Config) *Gateway {
 	return g
 }
 
-// link is one host's session. The gateway's mutex guards the fields that follow the field end.
+// link is one host's connection to the gateway. The gateway's mutex guards registered and the fields below it.
 type link struct {
 	id, host, build string
 	expires         time.Time // when the host's certificate expires
@@ -88,7 +88,7 @@ type link struct {
 	disks        []model.Disk
 	usage        *model.Usage           // the latest CPU and memory usage; nil once it has been handed over for storing
 	answered     bool                   // a keeper has answered on this link, so its capabilities are known
-	unsaved      map[string]wire.Report // by environment
+	unsaved      map[string]wire.Report // the host's reports that are not yet in the database, by environment
 	reported     map[string]bool        // the environments that the host has reported
 	idle         map[string]bool        // the environments that the host may forget once they have no order
 	stamps       map[string]wire.Stamp  // the version stamp of the last order queued for each environment
@@ -211,7 +211,7 @@ func (g *Gateway) receiveInMemory(l *link, frame wire.FromHost) error {
 	return l.receive(frame)
 }
 
-// update calls the function change to modify the links, and wakes Run to store the result in PostgreSQL.
+// update runs a callback that modifies the links, and wakes Run to store the result in PostgreSQL.
 func (g *Gateway) update(change func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -226,7 +226,7 @@ func (l *link) receive(frame wire.FromHost) error {
 			l.capabilities = append(l.capabilities, store.Text(string(c), 64))
 		}
 	}
-	if frame.Disks != nil || frame.Keeper != nil { // The disks and the keeper's details are stored the next time that the link is recorded as alive.
+	if frame.Disks != nil || frame.Keeper != nil { // The disk and keeper details are written to the database with the link's next liveness update.
 		l.disks = storableDisks(frame.Disks)
 	}
 	if frame.Usage != nil {
@@ -264,7 +264,7 @@ func (l *link) receiveReport(r wire.Report) error {
 			return fmt.Errorf("the host reports more than %d environments", maxEnvironments)
 		}
 	case !ordered && len(l.idle) >= maxEnvironments:
-		// Drop the excess without an error, because keepers of 0.3.0 report every environment that they have ever had.
+		// Ignore the reports beyond the limit without an error, because keepers of 0.3.0 report every environment that they have ever had.
 		return nil
 	default:
 		l.idle[r.Environment] = true
@@ -309,7 +309,7 @@ func storable(r wire.Report) wire.Report {
 		*text = store.Text(*text, maxText)
 	}
 	r.NewerCertificates = store.Text(r.NewerCertificates, 32<<10) // 32 KiB is enough for a hundred domain names.
-	// Cap the number, because the next rollout that goes live gets a higher one, which must still fit into its column.
+	// Cap the reported number. The next rollout to go live gets a higher number, which must still fit in the database column.
 	r.Number = min(r.Number, 1<<53)
 	return r
 }

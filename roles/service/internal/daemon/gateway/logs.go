@@ -18,13 +18,13 @@ import (
 
 const methodLogs = "service.logs"
 
-// hostRequest is the request between daemons.
+// hostRequest is a request for a host that one daemon forwards to another.
 type hostRequest struct {
 	Host string
 	wire.EncodedRequest
 }
 
-// hostReply is the answer between daemons. A daemon before 0.4.0 reads it as a model.HostLog.
+// hostReply carries a host's reply from one daemon to another. A daemon before 0.4.0 decodes it as a model.HostLog.
 type hostReply struct {
 	model.HostLog
 	Stream *wire.StreamAnswer `cbor:",omitempty"`
@@ -32,8 +32,8 @@ type hostReply struct {
 
 var errNotConnected = errors.New("the host is not connected")
 
-// Logs returns the last lines of an environment's output on a host, or those after an earlier answer's Next. With a
-// query it returns a page of that search.
+// Logs returns the last lines of an environment's log on a host. If the parameter after is the Next cursor
+// of an earlier result, it continues from there. If query is not nil, it returns a page of matching lines.
 func (g *Gateway) Logs(ctx context.Context, host model.Host, environment string, query *model.LogQuery, lines int, after string) model.HostLog {
 	return g.route(ctx, host, environment, wire.LogRequest{Query: query, Lines: lines, After: after}).HostLog
 }
@@ -53,7 +53,7 @@ func (g *Gateway) CheckSecrets(ctx context.Context, host model.Host, environment
 	return g.route(ctx, host, environment, wire.SecretCheck{Names: names}).HostLog
 }
 
-// route asks a host through the daemon that holds its link.
+// route sends a request to a host through the daemon that the host is connected to, and returns the reply.
 func (g *Gateway) route(ctx context.Context, host model.Host, environment string, r wire.Request) hostReply {
 	question := hostRequest{host.Name, r.Encode(environment)}
 	log := hostReply{HostLog: model.HostLog{Host: host.Name}}

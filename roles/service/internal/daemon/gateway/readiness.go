@@ -16,7 +16,7 @@ import (
 // These limits keep a wire.Peers message within one frame. Truncation is safe: a host that learns of fewer peers stays in the load balancer.
 const maxPeers, maxPeerCopies = 64, 16 * maxEnvironments
 
-// linkReadiness is the part of a link that concerns readiness.
+// linkReadiness holds the readiness state of one connected host.
 type linkReadiness struct {
 	reported *wire.Readiness // nil until the keeper has reported its readiness in its current session
 	unsaved  bool
@@ -64,7 +64,7 @@ const peersSQL = `
 SELECT name, readiness, NOT (forge.host_present(h) AND readiness_link IS NOT DISTINCT FROM link) AS absent
   FROM forge.hosts h WHERE readiness ? 'copies' ORDER BY absent, name`
 
-// deliverPeers queues the readiness of its peers for each host that needs one. The caller holds the mutex.
+// deliverPeers tells each connected host about the readiness of its peers, if the host needs to know. The caller must hold the mutex.
 func deliverPeers(links map[string]*link, rows []peerRow) {
 	for _, l := range links {
 		r := &l.readiness

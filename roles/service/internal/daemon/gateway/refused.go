@@ -14,10 +14,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 )
 
-// suspects are the environments whose reports were in a refused transaction, and have not been stored since.
+// suspects is the set of environments whose reports may have made PostgreSQL reject a transaction. An
+// environment stays in the set until its report is stored.
 type suspects map[string]bool
 
-// add marks the environments of a failed transaction's reports as suspects, if PostgreSQL rejected that transaction.
+// add handles a failed attempt to store reports. If PostgreSQL rejected the transaction, it marks each report's environment as a possible cause.
 func (s suspects) add(reports []reportRow, err error) {
 	if query.State(err) != "" {
 		for _, r := range reports {
@@ -26,7 +27,7 @@ func (s suspects) add(reports []reportRow, err error) {
 	}
 }
 
-// split returns the reports that can share a transaction, and the others by their environment.
+// split separates the reports of the environments in s, grouped by environment, from the reports that can share one transaction.
 func (s suspects) split(reports []reportRow) (shared []reportRow, apart map[string][]reportRow) {
 	if len(s) == 0 {
 		return reports, nil

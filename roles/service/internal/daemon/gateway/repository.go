@@ -44,8 +44,8 @@ func (g *Gateway) openRepository(ctx context.Context, host, environment, rollout
 	return io.NopCloser(bytes.NewReader(text)), err
 }
 
-// repository returns a backup's repository with the newest values of its secrets. It is left to the host to report
-// which are missing, because it may have them as files.
+// repository returns the settings of a backup's restic repository, with the newest values of its secrets. Missing
+// secrets are not an error here, because the host may have them as files. The host reports any that it lacks.
 func (g *Gateway) repository(ctx context.Context, environment string, backup model.Backup) (r *wire.Repository, err error) {
 	r = &wire.Repository{Backup: backup, Of: environment}
 	if err := g.addHistory(ctx, r); err != nil {
@@ -57,11 +57,11 @@ func (g *Gateway) repository(ctx context.Context, environment string, backup mod
 	return r, err
 }
 
-// historySQL gives the next backup snapshot its sequence number. It uses the sequence that also numbers the hosts' orders, because that sequence never goes
-// back within a generation.
+// historySQL selects an environment's last backup, and a sequence number for the next one. It reuses
+// the sequence forge.order_stamps, which never decreases within a generation.
 const historySQL = `SELECT coalesce((SELECT last_backup FROM forge.environments WHERE name = $1), '{}'), nextval('forge.order_stamps')`
 
-// addHistory adds what the fleet knows about its snapshots, and the position of the next snapshot in their history.
+// addHistory adds two things to r: what the database records about earlier backups, and the position of the next backup in the backup history.
 func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	var last record.LastBackup
 	view := g.View()

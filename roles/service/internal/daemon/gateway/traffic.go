@@ -59,8 +59,8 @@ const (
 	lockNotAvailable = "55P03"
 )
 
-// saveCounts adds the new counts to the last hour's statistics. It does nothing if no HTTP request has been counted. Counts whose
-// transaction may have committed are dropped, so that none is counted twice.
+// saveCounts adds the new HTTP request counts, if any, to the last hour's statistics. If it is unknown
+// whether the transaction committed, the counts are dropped rather than counted twice.
 func (x *exchanger) saveCounts(ctx context.Context) {
 	if time.Since(x.savedAt) < saveCountsEvery {
 		return
@@ -91,7 +91,7 @@ func (x *exchanger) saveCounts(ctx context.Context) {
 	}
 }
 
-// forgetEvery is how often the gateway looks for the counts of deleted environments.
+// forgetEvery is how often the gateway drops the request counts of deleted environments.
 const forgetEvery = 10 * time.Second
 
 // forgetDeleted drops the counts of the environments that no longer exist, and reports whether others are left.

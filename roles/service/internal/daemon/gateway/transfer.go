@@ -106,7 +106,7 @@ func (g *Gateway) transferHere(ctx context.Context, host string, t wire.Transfer
 	}
 }
 
-// serveTransfer hands a host's stream to the transfer that waits for it, and returns when that has ended.
+// serveTransfer passes a stream that a host has opened to the transfer that is waiting for it. It returns when the transfer has finished.
 func (g *Gateway) serveTransfer(host, id string, s *transport.Stream) error {
 	found, ok := g.transfers.LoadAndDelete(host + " " + id)
 	if !ok {

@@ -120,8 +120,8 @@ func (a *attempt) choose(answered bool) loop.Work {
 	return nil
 }
 
-// pausedUntil reports whether a pause that lasts until the time end is still in effect. No pause exceeds a week, so a more distant end is ignored as the result
-// of a wrong clock.
+// pausedUntil reports whether a pause with the given end time is still in effect. No pause lasts more
+// than a week, so a later end time must come from a wrong clock and is ignored.
 func pausedUntil(end, now time.Time) bool { return now.Before(end) && end.Sub(now) < 8*24*time.Hour }
 
 // refusal is an error with which the certificate authority has rejected an ACME order permanently.
@@ -141,7 +141,8 @@ func refusalPause(refusals int) time.Duration {
 	return 6 * time.Hour
 }
 
-// quietFailures is how many failures other than refusals are retried without a notification. These retries take about ten minutes.
+// quietFailures is how many failures are retried without a notification, which takes about ten
+// minutes. It does not apply to refusals by the certificate authority.
 const quietFailures = 9
 
 func (a *attempt) run(ctx, calls context.Context) error {

@@ -20,7 +20,7 @@ import (
 // These are the intervals at which the loop polls without a wake-up.
 const (
 	poll     = time.Second
-	idlePoll = 5 * time.Second // while there is no domain
+	idlePoll = 5 * time.Second // used while there are no domains
 )
 
 // Loop returns the loop for the DeploymentCoordinator's role.

@@ -104,7 +104,7 @@ func (a *attempt) account(ctx, calls context.Context, c *acme.Client) (acme.Acco
 	return account, err
 }
 
-// session is an attempt together with its ACME account.
+// session is an attempt to obtain a certificate, together with its ACME client and account.
 type session struct {
 	*attempt
 	client  *acme.Client
@@ -187,8 +187,8 @@ func (s session) begin(ctx, calls context.Context) (key string, err error) {
 	return key, s.save(ctx, next, map[string]string{orderKey: key})
 }
 
-// validate asks the authority to validate the challenge, unless it has been asked already, and returns the challenge's URL.
-// The challenge's status does not show whether it was asked: Let's Encrypt leaves it pending while it validates.
+// validate asks the ACME server to validate the challenge, unless that has already been requested. It returns the challenge's
+// URL. The challenge's status does not reveal an earlier request, because Let's Encrypt leaves it pending during validation.
 func (s session) validate(ctx context.Context, o acme.Order) (posted string, err error) {
 	posted = s.Issuance.Posted
 	for _, url := range o.Authorizations { // Each ACME order here is for a single domain name.
@@ -274,7 +274,7 @@ func (a *attempt) applyRenewalInfo(s *record.Issuance, info acme.RenewalInfo) {
 	}
 }
 
-// askForRenewal asks the authority when to renew. An authority moves that time earlier before it revokes certificates.
+// askForRenewal asks the ACME server when to renew the certificate. A server that is about to revoke a certificate returns an earlier time.
 func (a *attempt) askForRenewal(ctx, calls context.Context) error {
 	stored, err := a.Vault.Newest(ctx, record.CertificateScope(a.Name), []string{string(model.TLSAuto)})
 	var pair tls.Certificate

@@ -75,7 +75,8 @@ func (p Place) outage(present []string, absent []model.Host) Problem {
 	}
 }
 
-// hasStopped reports whether a present host fails to serve. One that serves an older version, or lacks only a worker, still serves.
+// hasStopped reports whether the host that sent r has stopped serving. A host still counts as serving
+// if it runs an older version, or if only a worker is down.
 func (p Place) hasStopped(r wire.Report) bool {
 	if r.Healthy || mainProcessRuns(r.Processes) {
 		return false
@@ -154,12 +155,12 @@ func (p Place) regainHost(absent []model.Host) string {
 	return "bring " + record.Names(namesOf(absent)) + " back; if that is not possible, " + advice
 }
 
-// judgeRequests evaluates an environment's rate of failed requests, except during a rollout and its watch period, which check that rate themselves. To count as
-// recovered, the service must meet a stricter condition than merely not failing.
+// judgeRequests evaluates an environment's rate of failed requests. It does nothing during a rollout and its watch
+// period, which check that rate themselves. The threshold for recovering is stricter than the one for failing.
 func (p Place) judgeRequests(j *Judgement, counts []record.RequestCount) {
 	since := *p.Live.FinishedAt
 	if n := p.Newest; n != nil && (n.State == model.Reverted || n.State == model.Failed) && n.FinishedAt.After(since) {
-		since = *n.FinishedAt // ignore errors until that rollout ended, because its canary may have caused them
+		since = *n.FinishedAt // Ignore request errors from before the failed rollout finished, because its canary may have caused them.
 	}
 	if since.Sub(p.Now) > time.Minute { // a time in the future means that the clock was wrong
 		since = time.Time{}
@@ -178,8 +179,8 @@ func (p Place) judgeRequests(j *Judgement, counts []record.RequestCount) {
 	}
 }
 
-// latestRequests sums the present minute and the one before, and as many earlier ones as it takes to have
-// wire.MinRequests. It leaves out the minutes that began before since.
+// latestRequests returns the numbers of requests and errors in the current and the previous minute. It adds
+// earlier minutes until it has wire.MinRequests requests. Minutes that began before the time "since" never count.
 func latestRequests(counts []record.RequestCount, since, now time.Time) (requests, errors int64) {
 	for _, c := range slices.Backward(counts) {
 		if c.Minute.Before(since) || requests >= wire.MinRequests && now.Sub(c.Minute) >= 2*time.Minute {

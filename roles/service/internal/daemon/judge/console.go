@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Console returns the status of the console's public domain name, as a daemon's settings configure it. The snapshot must contain all environments. The
-// parameter active is true if the feature version allows such a name.
+// Console returns the status of the console's public domain name (the setting console.name). s must contain
+// all environments. The parameter active says whether the cluster's feature version supports a console domain.
 func Console(s record.Snapshot, name string, active bool) model.Domain {
 	doc := model.Domain{Name: name, TLS: model.TLSAuto, State: model.DomainFailing}
 	switch owner := s.OwnerOf(name); {
@@ -32,7 +32,7 @@ func Console(s record.Snapshot, name string, active bool) model.Domain {
 	return doc
 }
 
-// WithConsole returns the summary with the problem of the console's public name, if it has one.
+// WithConsole adds a problem to the summary if the console's public domain has one.
 func (s Summary) WithConsole(d model.Domain) Summary {
 	if code := domainCodes[d.State]; code != "" {
 		return append(s, Problem{Code: code, About: d.Name, Detail: "the console at " + d.Name + ": " + d.Detail, Fix: "forgeyard domain list"})

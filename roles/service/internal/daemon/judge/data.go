@@ -49,7 +49,7 @@ func (p Place) WaitingNote(h model.Host) string {
 	return note
 }
 
-// BackupProblems lists the reasons why the environment's backups do not happen. The parameter service is the service to back up.
+// BackupProblems lists the problems that prevent backups of the given service in the environment.
 func (p Place) BackupProblems(service model.Service, hosts []string) (problems []string) {
 	if p.Settings.Backup == nil {
 		return nil
@@ -126,8 +126,8 @@ func (p Place) judgeData(j *Judgement) {
 	}
 }
 
-// judgeBackups raises an alarm for backup problems that cause no failed task, and so no other notification: a
-// backup that never starts, a forked history, and a warning about the repository.
+// judgeBackups raises an alarm for a backup that never starts, a forked backup history, or a warning
+// about the repository. None of these makes a task fail, so nothing else would notify the user.
 func (p Place) judgeBackups(j *Judgement) {
 	if p.Settings.Backup == nil {
 		return

@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// mostContents and mostSteps keep the cause and the fix within the length of a chat message.
+	// mostContents and mostSteps limit how many uses of disk space and how many cleanup steps are listed, so that the text fits into a chat message.
 	mostContents = 5
 	mostSteps    = 2
 	// notableShare is the share of a disk below which files are neither mentioned nor worth deleting.
 	notableShare = 0.01
-	// journalSize is the size to which the advice shrinks the systemd journal.
-	// Journal files in use are never deleted, so the advice needs at least minJournalSize.
+	// The advice for a full disk suggests shrinking the systemd journal to journalSize. It does so only
+	// for a journal of at least minJournalSize, because journal files in use are never deleted.
 	journalSize    = "100M"
 	minJournalSize = 256 << 20
 )
@@ -35,7 +35,7 @@ type Disk struct {
 	Problems []Problem // at most one
 }
 
-// Disks judges each disk of each present host once, however many environments use it.
+// Disks assesses the disks of the hosts that are present. A disk is assessed once, even if several environments use it.
 func Disks(s record.Snapshot) (all []Disk) {
 	for _, h := range s.Hosts {
 		for _, d := range h.Disks {
@@ -63,7 +63,7 @@ func diskProblem(host string, d model.Disk) (_ Problem, found bool) {
 	return p, d.Full() || d.Low()
 }
 
-// judgeDisks adds the problems of the environment's disks. They do not say what uses a disk, because that names other environments.
+// judgeDisks adds the problems of the environment's disks to j. The messages omit what uses the space, because that would reveal other environments.
 func (p Place) judgeDisks(j *Judgement) {
 	for _, h := range p.members() {
 		for _, d := range h.DisksOf(p.Name) {
@@ -95,8 +95,8 @@ func notable(d model.Disk) []model.DiskContent {
 	return slices.DeleteFunc(slices.Clone(d.Contents), func(c model.DiskContent) bool { return d.Share(c) < notableShare })
 }
 
-// describeContents returns a clause that lists the largest contents, and always includes the space that other programs use.
-// It returns "" if the host has not measured them.
+// describeContents returns a phrase that lists what takes the most space on d. The list always includes
+// the space that other programs use. It returns "" if the host has not measured the disk's contents.
 func describeContents(d model.Disk) string {
 	var list []string
 	for i, c := range notable(d) {

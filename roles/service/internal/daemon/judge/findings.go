@@ -63,7 +63,7 @@ func rank(code string) int {
 	return slices.IndexFunc(kinds, func(f health.Finding) bool { return f.Code == code })
 }
 
-// Summary has the fleet's problems, the most urgent first. Each Detail begins with the environment, or with the host of a disk.
+// Summary lists the fleet's problems, the most urgent first. Each Detail begins with the environment's name or, for a disk problem, the host's name.
 type Summary []Problem
 
 // Summarize lists the fleet's problems, except those that are too recent to report. It lists each disk once, whether many environments use it or none.
@@ -116,7 +116,8 @@ func (s Summary) Findings() (found []health.Finding) {
 		f := kinds[rank(p.Code)]
 		if p.Down {
 			f.Summary = "environments that are down"
-			cases = s.down() // Count only the environments that are down, because this finding's code also covers those that lack only a worker.
+			// Count only the environments that are down. The same finding code is also used for environments that are just missing a worker.
+			cases = s.down()
 		} else if p.Recovered {
 			f.Severity = warning
 			f.Summary = "services that were restarted, and are healthy again"

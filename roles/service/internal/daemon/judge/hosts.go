@@ -26,8 +26,8 @@ func (p Place) judgeHosts(j *Judgement) {
 			continue
 		}
 		absent := Problem{Code: CodeAbsent, About: h.Name, Detail: describeAbsent(h), Recent: p.justLeft(h)}
-		// An absence raises an alarm only if the host has run the environment, because a host can be labelled before it is installed.
-		// A host of the rollout counts even without a report, because it can be lost before it reports that it serves.
+		// An absent host raises an alarm only if it has run the environment, because a host can be labelled before it is installed. A
+		// host that took part in the live rollout counts even without a report, because it may have been lost before it could send one.
 		leftOut := slices.Contains(p.Live.Progress.Absent, h.Name) && h.LastSeen != nil && h.LastSeen.After(p.Live.RequestedAt)
 		if ranHere := p.Reports[h.Name].Serving != "" || slices.Contains(p.Live.Progress.Hosts, h.Name) || leftOut; ranHere {
 			absent.Topic = TopicHosts
@@ -43,7 +43,7 @@ func describeAbsent(h model.Host) string {
 	return h.Name + " is absent"
 }
 
-// justLeft reports whether an absent host may only be reconnecting to another daemon.
+// justLeft reports whether a host disconnected so recently that it may just be reconnecting to another daemon.
 func (p Place) justLeft(h model.Host) bool {
 	return h.LastSeen != nil && p.Now.Sub(*h.LastSeen).Abs() <= patience
 }

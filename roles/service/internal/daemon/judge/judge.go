@@ -22,7 +22,7 @@ type Place struct {
 	record.Snapshot
 }
 
-// Topic groups the problems of an environment that share one alarm. The values are stored.
+// Topic identifies a group of an environment's problems that share one alarm. The values are persisted, so they must not change.
 type Topic string
 
 // These are the alarm topics. TopicCertificate is a prefix, to which a certificate's name is appended. The alarms of TopicDisks belong to disks, not to
@@ -38,12 +38,12 @@ const (
 // Problem is one occurrence of a finding, such as one absent host.
 type Problem struct {
 	Code      string
-	About     string // the host, domain or task; with the code it identifies the cause
+	About     string // the host, domain or task concerned; together with the error code, it identifies the cause
 	Detail    string
 	Fix       string // if empty, the usual advice for the code applies
 	Topic     Topic  // if empty, the problem raises no alarm
 	Down      bool   // no host is known to serve the environment
-	Recent    bool   // a host may only be reconnecting or catching up, so doctor and the metrics do not show it yet
+	Recent    bool   // The problem is so new that a host may just be reconnecting or catching up. Doctor and the metrics do not show it yet.
 	Recovered bool   // the problem has passed, and is shown only as a warning
 }
 
@@ -166,7 +166,7 @@ func (j Judgement) Document() *model.EnvironmentHealth {
 	return doc
 }
 
-// Topics lists the topics for which a recovery can be announced. A stopped environment has none.
+// Topics lists the environment's alarm topics for which a recovery message can be sent. A stopped environment has none.
 func (j Judgement) Topics() []Topic {
 	if j.State == "" {
 		return nil

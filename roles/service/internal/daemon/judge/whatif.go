@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Without returns the live environments that the loss of the named hosts affects.
+// Without returns the live environments that would be affected if the named hosts were lost.
 func Without(s record.Snapshot, lost []string) (effects []diagnosis.EnvironmentEffect) {
 	s.Hosts = slices.Clone(s.Hosts)
 	for i, h := range s.Hosts {
@@ -75,8 +75,8 @@ func (p Place) effectOfLosing(gone []string) (effect diagnosis.EnvironmentEffect
 	return effect
 }
 
-// lacksWorkingCopy checks the dependencies that the environment's processes reach on their own host.
-// It returns "" if some present host runs all of them, and otherwise the reason.
+// lacksWorkingCopy checks the dependencies that must run on the same host as this environment. It
+// returns "" if at least one connected host runs all of them, and otherwise describes the problem.
 func (p Place) lacksWorkingCopy() string {
 	present, _ := p.Place(p.Environment, p.Live.Selector)
 	candidates := slices.Clone(present)

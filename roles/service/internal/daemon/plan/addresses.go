@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// readdressPause is the delay before a failed restart for new addresses is requested again.
+// readdressPause is the retry delay for the automatic restart that follows a change of a dependency's address.
 const readdressPause = 2 * time.Minute
 
 // presentAddresses returns the current addresses of the environments that a rollout depends on through `uses`, as its hosts would get them.
@@ -27,8 +27,8 @@ func (p *Planner) presentAddresses(r *record.Rollout) (addresses map[string]stri
 	return p.snapshot.AddressesOn(r.Revision.Uses, hosts, p.term.Feature)
 }
 
-// addresses returns the addresses of the environments that a rollout depends on. A restore or a rollback keeps the last address of an environment that has
-// none now, because two environments that use each other may have lost their host together.
+// addresses returns the addresses of the environments that a rollout depends on. If one has no address now, a restore or a rollback
+// uses its last known address. Otherwise two environments that use each other could not recover from losing their shared host.
 func (p *Planner) addresses(r *record.Rollout) (addresses map[string]string, problem string) {
 	addresses, problem = p.presentAddresses(r)
 	if recovers := r.Restore != nil || r.Wins(); problem == "" || !recovers || p.Served == nil {
@@ -69,8 +69,8 @@ func (p *Planner) watched() bool {
 	return p.Live.FinishedAt == nil || p.age(*p.Live.FinishedAt) < length || slices.ContainsFunc(p.snapshot.Hosts, watches)
 }
 
-// addressesInPlace returns the new addresses of dependencies that a host must apply during the watch period, without a rollout, or "" if there are none. Once a
-// host has been sent such addresses, it continues to get them until the restart rollout.
+// addressesInPlace returns the changed addresses of dependencies that a host must apply without a rollout, or "" if there are none. This
+// applies during the watch period. Once a host has been sent such addresses, it keeps getting them until a rollout restarts the service.
 func (p *Planner) addressesInPlace(host string) string {
 	if !p.Serves() || len(p.Live.Revision.Uses) == 0 {
 		return ""
@@ -88,8 +88,8 @@ func (p *Planner) addressesInPlace(host string) string {
 	return sent
 }
 
-// AddressRestart returns the restart that gives the live processes new addresses, if one is due. The restart leaves out absent hosts, and has no
-// canary and no watch: the old processes cannot reach their dependencies, so a rollback to them would be useless.
+// AddressRestart returns a restart request if the live processes need new addresses for their dependencies. The restart skips absent
+// hosts, and has no canary and no watch period. A rollback would be useless, because the old processes cannot reach their dependencies.
 func (p *Planner) AddressRestart() (_ record.Request, due bool) {
 	if p.newAddresses() == nil || p.term.Gated || p.Deleted {
 		return record.Request{}, false

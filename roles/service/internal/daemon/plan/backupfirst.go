@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// chooseBackups returns the backups that a rollout has to take, each with the id of its run.
+// chooseBackups returns the backups that a rollout must take, each with a new command id.
 func (p *Planner) chooseBackups(r *record.Rollout) []model.MigrationBackup {
 	if !runsBefore(r) {
 		return nil
@@ -53,7 +53,7 @@ func (p *Planner) whyNoBackup(b model.MigrationBackup) string {
 	present, absent := p.snapshot.Place(e, e.Live.Selector)
 	switch {
 	case run != nil && run.State == model.CommandSucceeded:
-		// A later backup may have replaced this one as the newest. It serves equally well, because the migration has not begun.
+		// It is fine if a later backup is now the newest one, because the migration has not begun yet.
 		if b.Task == model.BackupTask && (e.NewestBackup() == nil || e.LastBackup.At.Before(run.RequestedAt)) {
 			return "its present repository has no new snapshot"
 		}
@@ -67,8 +67,8 @@ func (p *Planner) whyNoBackup(b model.MigrationBackup) string {
 	return ""
 }
 
-// awaitBackups requests the runs that are due, and reports whether the rollout must still wait. Otherwise it records their
-// results. backupFailure must have found no failure.
+// awaitBackups requests the backups that the rollout needs, and reports whether it must still wait for
+// any. Once all have finished, it records their results. Call it only if backupFailure found no failure.
 func (p *rolloutPlanner) awaitBackups(r *record.Rollout) (waits bool) {
 	taken := slices.Clone(r.Progress.Backups)
 	for i, b := range taken {

@@ -16,14 +16,13 @@ import (
 // take to exit.
 const leaseMargin = 25 * time.Second
 
-// runsBefore reports whether the rollout runs the service's `before`, which happens only when it deploys a revision that is
-// not live.
+// runsBefore reports whether the rollout runs the service's `before` command. It does so only when it deploys a revision that is not already live.
 func runsBefore(r *record.Rollout) bool {
 	return r.Action == model.Deploy && r.Instance == r.ID && len(r.Revision.Service.Before) > 0
 }
 
-// ordersBefore reports whether the rollout's i-th host is told to run the `before` command. Only the first host is, and only until the new revision starts.
-// From then on that host may be dropped from the rollout, and the next one must not repeat the command.
+// ordersBefore reports whether the rollout's i-th host should be told to run the `before` command. That is true only for the first host, and only
+// until the new revision starts. Later the first host may be dropped from the rollout, and the host that takes its place must not repeat the command.
 func ordersBefore(r *record.Rollout, i int) bool {
 	return i == 0 && runsBefore(r) && (hasRunNothing(r) || r.Progress.Phase == model.Before)
 }
@@ -33,13 +32,13 @@ func hasRunNothing(r *record.Rollout) bool {
 	return slices.Contains([]model.Phase{model.Stage, model.Prepare, model.BackUp}, r.Progress.Phase)
 }
 
-// lease is how long `before` may run after its order was stored. A host that receives the order late can still start the
-// command until the order times out (record.TokenTTL).
+// lease returns how long the `before` command may be running, counted from when the host's order was stored.
+// It includes record.TokenTTL, because a host may start the command at any time until the order expires.
 func lease(r *record.Rollout) time.Duration {
 	return record.TokenTTL + time.Duration(r.Revision.Service.Timeout+r.Revision.Service.Drain) + leaseMargin
 }
 
-// awaitBefore reports whether the `before` of a rollout that reverts may still be running.
+// awaitBefore reports whether the `before` command may still be running for r, a rollout that is being reverted.
 func (p *rolloutPlanner) awaitBefore(r *record.Rollout) bool {
 	until := r.Progress.BeforeUntil
 	if until.IsZero() {

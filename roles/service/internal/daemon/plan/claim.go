@@ -58,7 +58,8 @@ func (p admission) start(r *record.Rollout) bool {
 	return true
 }
 
-// obstacle returns why a rollout other than a rollback or a stop cannot begin, or "" if it can. The result absent is true if an absent host may be the reason.
+// obstacle returns why a rollout cannot begin, or "" if it can. It also reports whether an absent host
+// may be the cause. It does not apply to rollbacks and stops.
 func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 	_, unknownAddress := p.addresses(r)
 	if t := r.Restore; t != nil {
@@ -87,7 +88,7 @@ func (p admission) admit(r *record.Rollout) bool {
 	case p.exposedSecret(r) != nil:
 		p.drop(r, model.Refused, fmt.Sprintf("version %s: %v", r.Revision.Version, p.exposedSecret(r)))
 		return false
-	case p.hasStaleVariables(r): // Superseding is safe, because `follow` requests the deployment again.
+	case p.hasStaleVariables(r): // Dropping the rollout is safe, because an environment that follows a channel requests it again.
 		p.drop(r, model.Superseded, "the variables have changed since the request; repeat it")
 		return false
 	case p.outdated(r):
@@ -98,7 +99,8 @@ func (p admission) admit(r *record.Rollout) bool {
 		return false
 	case obstacle == "" && p.Home.Pending && !r.Wins():
 		obstacle = "it waits for the old home to stop: " + record.Names(p.Home.Former)
-	case obstacle != "" && !patient && r.RequestedBy != record.ByFollow: // a request from `follow` is not refused here, because no person would repeat it
+	case obstacle != "" && !patient && r.RequestedBy != record.ByFollow:
+		// Never refuse a rollout that was requested automatically by following a channel, because nobody would request it again.
 		p.drop(r, model.Refused, obstacle)
 		return false
 	}
@@ -117,7 +119,7 @@ func (p admission) exposedSecret(r *record.Rollout) error {
 	return r.Revision.Service.CheckSecretsApart(p.Settings)
 }
 
-// outdated reports whether the environment has changed since the request so that the request no longer does what its author intended.
+// outdated reports whether the environment has changed since r was requested, in a way that would give r an unintended effect.
 func (p admission) outdated(r *record.Rollout) bool {
 	switch t := r.Restore; {
 	case t != nil:
@@ -137,7 +139,7 @@ func (p admission) outdated(r *record.Rollout) bool {
 // claim begins a rollout, and records its hosts and the prior revision.
 func (p admission) claim(r *record.Rollout) {
 	present, absent := p.snapshot.PlaceRollout(p.Environment, r.Selector)
-	if r.Wins() { // A stopping host still serves, so a rollback or a stop concerns it too.
+	if r.Wins() { // Include hosts that are shutting down. They still serve requests, so a rollback or a stop must reach them too.
 		present, absent = p.snapshot.Place(p.Environment, r.Selector)
 	}
 	r.State = model.Running
@@ -170,7 +172,7 @@ func (p admission) overrule(r *record.Rollout) {
 	if running := p.Running; running == nil {
 		p.enter(r, model.Stage)
 	} else {
-		// Record only the phase's start, because another rollout is running, and only one can be stored as running.
+		// Record the start of the phase without marking r as running. Another rollout is still running, and the database allows only one.
 		r.Progress.Phases = []model.PhaseStart{{Phase: model.Stage, At: p.now()}}
 		if running.Progress.Phase != model.Revert {
 			f := p.failure(running)

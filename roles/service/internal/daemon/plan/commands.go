@@ -22,24 +22,25 @@ import (
 )
 
 const (
-	// taskPatience and execPatience are how long after its request a task or an exec may still start.
+	// taskPatience and execPatience are the maximum delays between the request and the start of a task or an `env exec` command.
 	taskPatience, execPatience = 10 * time.Minute, 30 * time.Second
-	// offerTime is how long a host may take to accept a task that is offered to it, before the task is offered to the next host.
+	// offerTime is how long a host has to accept a task. After that, the task is offered to the next host.
 	offerTime = 10 * time.Second
-	// execOfferTime is how long a host may take to acknowledge the order with an exec. A person is waiting for it.
+	// execOfferTime is how long a host has to acknowledge an order that contains an `env exec` command. It is short, because a person is waiting.
 	execOfferTime = 3 * time.Second
 	// dueAtOnce limits how many scheduled starts of one task are recorded in a single planning step.
 	dueAtOnce = 200
-	// maxCatchUp is how far back missed starts of a task are recorded one by one. All older ones are recorded as a single missed start.
+	// maxCatchUp is the maximum age of a task's missed start that gets its own record. All older missed starts share one record.
 	maxCatchUp = 24 * time.Hour
 )
 
-// CommandChanges is what a step stores about commands.
+// CommandChanges holds the changes to commands and task schedules that one planning step must store.
 type CommandChanges struct {
 	Updated   []CommandUpdate
 	Added     []record.Command
 	Schedules []record.Schedule
-	// Rewound lists the entries of Schedules that were moved back after the clock had run ahead. Their due times from NextAt on were not really missed.
+	// Rewound lists the entries of Schedules whose NextAt was moved back because the clock had been ahead.
+	// Their scheduled times from NextAt on do not count as missed.
 	Rewound   []record.Schedule
 	Removed   []string // the names of removed tasks
 	Backup    *record.LastBackup
@@ -171,7 +172,7 @@ func (p *commandPlanner) leaseEnded(c *record.Command) bool {
 	return p.now().After(later(until, p.term.Since.Add(2*reconnectTime)))
 }
 
-// offer chooses a host for a task that waits, and reports whether that is a new one. The hosts take turns.
+// offer assigns a waiting task to the next host in round-robin order. It reports whether the task got a new host.
 func (p *commandPlanner) offer(c *record.Command, task model.Task) bool {
 	hosts := p.snapshot.Runners(p.Environment, c.Task)
 	i := slices.Index(hosts, c.Host)
@@ -185,8 +186,8 @@ func (p *commandPlanner) offer(c *record.Command, task model.Task) bool {
 	return true
 }
 
-// reofferExec moves a waiting exec from a host that does not respond to the next one, and reports whether it has done so. It
-// keeps a host that the caller has named, and one that was chosen for its volumes.
+// reofferExec moves a pending `env exec` command from an unresponsive host to the next host, and reports
+// whether it did. It never moves the command if the user named the host, or if the service has volumes.
 func (p *commandPlanner) reofferExec(c *record.Command) bool {
 	if c.HostNamed || p.Served == nil || len(p.Served.Revision.Service.Volumes) > 0 {
 		return false
@@ -201,8 +202,8 @@ func (p *commandPlanner) reofferExec(c *record.Command) bool {
 	return true
 }
 
-// mayRunUnrecorded returns a host that may be running a task whose row was lost in a database restore, or "".
-// For one lease period after the restore, every host is suspected until it reports that it does not run the task.
+// mayRunUnrecorded returns a host that may be running the task without a database row, or "" if there is none. A database restore
+// can lose such rows. For one lease period after a restore, any host counts until it reports that it is not running the task.
 func (p *commandPlanner) mayRunUnrecorded(name string, task model.Task) string {
 	unsure := slices.ContainsFunc(p.Schedules, func(s record.Schedule) bool {
 		return s.Task == name && s.UnsureUntil != nil && p.now().Before(*s.UnsureUntil)

@@ -131,7 +131,7 @@ func (w *world) plan() bool {
 	return !step.Empty()
 }
 
-// confirmsOff reports whether a person has told the fleet not to wait for an old home that is absent.
+// confirmsOff reports whether an operator has told the fleet not to wait for the old home host, which is absent.
 func (db rows) confirmsOff() bool {
 	return db.Request.ID != "" || db.live.Restore != nil && db.live.Restore.OldHomeIsOff
 }
@@ -157,7 +157,7 @@ func (w *world) serve() {
 	}
 }
 
-// bounds limit the faults of an exploration, so that the number of states stays manageable.
+// bounds limits the faults that the state-space search injects, so that the number of states stays manageable.
 type bounds struct {
 	faults         int
 	dumpsAtAnyStep bool // if false, the database is backed up only in the initial state, but may still be restored at any step
@@ -198,7 +198,8 @@ func (x *exploration) add(w world) {
 	}
 }
 
-// pass explores the steps that host i takes in one pass of its keeper. It also explores a crash after each step that changes the disk or starts a process.
+// pass explores the steps that host i takes in one iteration of its keeper's loop. It also explores a
+// crash after each step that changes the disk or starts a process.
 func (x *exploration) pass(w world, i int) {
 	for taken, lasting := w.Hosts[i].quickStep(); taken; taken, lasting = w.Hosts[i].quickStep() {
 		if w.serve(); lasting && w.Faults > 0 {
@@ -218,7 +219,7 @@ func (x *exploration) deliver(w world, i int, o record.Order) {
 	x.pass(w, i)
 }
 
-// progress adds the successor states that need no fault to the search, and reports whether there are any.
+// progress queues every state that can follow w without a fault, and reports whether there are any.
 func (x *exploration) progress(w world) (moves bool) {
 	if next := w; next.plan() {
 		moves = true
@@ -306,8 +307,8 @@ func (x *exploration) run(start world) {
 	}
 }
 
-// judgeRest checks the invariants of a quiescent state: both hosts are connected, and all messages have arrived.
-// It also checks a host that the operator has abandoned.
+// judgeRest checks the invariants of a quiescent state, in which both hosts are connected and all
+// messages have arrived. They apply even to a host that the operator has abandoned.
 func (x *exploration) judgeRest(w world) {
 	if w.Hosts[0].Running == home.Service && w.Hosts[1].Running == home.Service {
 		x.t.Fatalf("two hosts serve for good after:%s", w.trail)

@@ -56,7 +56,7 @@ type modelHost struct {
 	Handover  wire.HandoverReport
 
 	Absent bool
-	// Abandoned is true if an operator has confirmed that the fleet should continue without the host while it was disconnected.
+	// Abandoned is true if an operator told the fleet to continue without this disconnected host.
 	Abandoned bool
 }
 
@@ -122,8 +122,8 @@ func (h *modelHost) wanted() home.Runs {
 	return home.Nothing
 }
 
-// quickStep takes the next step of one pass of the keeper, in the same sequence as the real keeper: processes start before the
-// state is synced. It reports whether there was a step, and whether that step has changed the disk or started a process.
+// quickStep simulates the next step of one iteration of the keeper's loop. As in the real keeper, processes start before the state is
+// synced to disk. The first result reports whether a step was taken, and the second whether it changed the disk or started a process.
 func (h *modelHost) quickStep() (taken, lasting bool) {
 	d := &h.Disk
 	if h.Rules.Swap == "" {
@@ -160,8 +160,8 @@ func (h *modelHost) quickStep() (taken, lasting bool) {
 	return true, true
 }
 
-// slowStep finishes the host's next long-running operation, and reports whether there was one. The parameter snapshot is the backup snapshot through which a
-// move copies the data.
+// slowStep finishes the host's next long-running operation, and reports whether there was one. The
+// snapshot is the backup that a move uses to copy the data.
 func (h *modelHost) slowStep(snapshot *content) bool {
 	steps := []model.Step{model.NoStep, model.Staged, model.Prepared, model.Ready, model.Applied, model.Verified, model.Committed}
 	switch o := h.order; {

@@ -39,7 +39,8 @@ func (p homePlanner) update() {
 	}
 }
 
-// startsWithoutData reports whether a new environment that reuses a deleted one's name is about to run a service that needs no home host.
+// startsWithoutData reports whether a new environment is about to deploy a service that needs no home host,
+// because it has neither volumes nor backups. This matters if the environment reuses the name of a deleted one.
 func (p homePlanner) startsWithoutData() bool {
 	isNew := !p.Deleted && (p.Live == nil || p.Live.Ordinal <= p.Since)
 	return isNew && p.Settings.Backup == nil && slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool {
@@ -47,7 +48,7 @@ func (p homePlanner) startsWithoutData() bool {
 	})
 }
 
-// chooseFirst makes the only host that has run a service its home, if the service needs one.
+// chooseFirst picks the first home host of an environment that needs one. It does so only if exactly one host has run the service.
 func (p homePlanner) chooseFirst() {
 	last := p.Served
 	allowed := p.term.Feature >= fsm.Feature6 && !p.Deleted && !p.Settings.HomeIsOff()
@@ -67,7 +68,7 @@ func (p homePlanner) chooseFirst() {
 	}
 }
 
-// hasYielded reports whether a host that used to hold the data has stopped the service, after being told which host holds the data now.
+// hasYielded reports whether a former home host has learned of the new home, and has stopped the service.
 func (p homePlanner) hasYielded(host string) bool {
 	order, report := p.Orders[host], p.Reports[host]
 	return order.Wanted.Leave && order.Wanted.Home.Number == p.Home.Number && report.Left && report.Stamp.Compare(order.Stamp) >= 0

@@ -17,25 +17,27 @@ const (
 	silentAfter = 6 * time.Second
 	// watchPatience is how long the coordinator waits for an absent host after the watch period ends. The host may only be reconnecting to another daemon.
 	watchPatience = 10 * time.Second
-	// healthPatience is how long after the watch period the coordinator waits for a host that has finished its watch to be healthy too.
-	// After that, finishing the watch is enough to pass.
+	// healthPatience is how long after the watch period the coordinator waits for a host that completed
+	// the watch but is not healthy. After that, the host passes anyway.
 	healthPatience = 2 * time.Minute
 )
 
-// isSilent reports whether no daemon has seen a host recently. A machine without power counts as present for some seconds more.
+// isSilent reports whether a host has not been seen by any daemon for silentAfter. A host that loses
+// power is silent some seconds before it counts as absent.
 func (p *Planner) isSilent(host string) bool {
 	seen := p.hosts[host].LastSeen
 	return seen != nil && p.age(*seen) > silentAfter
 }
 
-// isSilentCanary reports whether the rollout's i-th host is a canary that has gone silent after it was told to start the candidate.
-// The candidate may have taken the host down, so the rollout waits until the host is back, and reverts once it is lost.
+// isSilentCanary reports whether the rollout's i-th host is a canary that stopped responding after it was told to start the candidate.
+// The candidate may have taken the host down. So the rollout waits for the host to return, and reverts if the host is declared lost.
 func (p *Planner) isSilentCanary(r *record.Rollout, i int) bool {
 	return r.Restore == nil && i < min(r.Progress.Applying, max(1, r.Policy.Canary)) && p.isSilent(r.Progress.Hosts[i])
 }
 
-// mayHarmNextCanary reports whether a rollout that lost a canary host must not be retried automatically, because the candidate might take
-// down the next host too. If all hosts are affected, the daemons or the database are the more likely cause.
+// mayHarmNextCanary reports whether it is unsafe to automatically retry a rollout that lost its canary
+// host. The candidate may have taken that host down, and could do the same to the next. The result is false
+// if all hosts are silent or failing, because the daemons or the database are then the more likely cause.
 func (p *Planner) mayHarmNextCanary(r *record.Rollout) bool {
 	intact := func(host string) bool { return !p.isSilent(host) && p.Reports[host].Failure == "" }
 	return r.Policy.Absent > 0 && slices.ContainsFunc(r.Progress.Hosts, intact)
@@ -50,14 +52,16 @@ func (p *Planner) stoppingBeforeStart(r *record.Rollout) string {
 	return r.Progress.Hosts[i]
 }
 
-// leaveOut moves the hosts that are silent or stopping to the rollout's list of absent hosts, if the policy allows that many, and reports whether it
-// has done so. It keeps a silent canary, and the host that is running `before`, because nobody knows how far that command has come.
+// leaveOut marks unresponsive or stopping hosts as absent from the rollout, if the policy allows that
+// many absent hosts. It reports whether it marked any. An unresponsive canary is never left out.
+// Neither is the host that is running the `before` command, because that command's progress is unknown.
 func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	if r.Restore != nil || p.age(p.term.Since) < reconnectTime {
 		return false
 	}
-	// The first `required` hosts must stay in the rollout. Before feature version 9 those are all hosts that were told to start the new revision. Otherwise a
-	// coordinator of 0.8.0 or older that took over would run `before` again on the next host.
+	// Count the hosts at the start of the list that cannot be left out of the rollout. Before feature
+	// version 9, no host that was told to start the new revision can be left out. Otherwise, after a
+	// failover, a coordinator of 0.8.0 or older would run the `before` command again on the next host.
 	required := r.Progress.Applying
 	if r.Progress.Phase == model.Before {
 		required = 1
@@ -95,8 +99,8 @@ func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	return true
 }
 
-// leaveOutOfWatch returns the live rollout without the absent hosts that its watch still waits for, or nil if nothing changes.
-// All other hosts must have passed, and the policy must allow that many to be absent.
+// leaveOutOfWatch stops the live rollout's watch from waiting for disconnected hosts. It does so only if all other hosts have
+// passed the watch, and the policy allows that many absent hosts. It returns the updated rollout, or nil if nothing changes.
 func (p *Planner) leaveOutOfWatch() *record.Rollout {
 	live := p.Live
 	if !p.Serves() || live.Wins() || live.FinishedAt == nil || len(live.Progress.Absent) >= live.Policy.Absent {

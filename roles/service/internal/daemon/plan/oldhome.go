@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// oldHome tracks the host that a rollout takes the data from. Its methods also accept a rollout without such a host.
+// oldHome tracks the host from which a rollout moves the environment's data. Its methods are safe to call even if the rollout has no such host.
 type oldHome struct {
 	p *Planner
 	r *record.Rollout
@@ -38,8 +38,9 @@ func (o oldHome) takesSnapshot() bool {
 	return o.r.Action == model.Move && o.r.Progress.Phase == model.Handover
 }
 
-// behind reports whether the rollout must still wait for the old home host to take its step. Once that host has stopped the service, it may disconnect,
-// because the stop survives a reboot. A host that the operator has declared off is awaited only while it is in fact connected.
+// behind reports whether the rollout must still wait for the old home host to finish its handover step. That
+// host may disconnect once it has stopped the service, because the service stays stopped after a reboot. If
+// the operator has declared the host powered off, the rollout waits for it only while it is connected.
 func (o oldHome) behind() bool {
 	progress, report := o.r.Progress, o.said()
 	switch present, _ := phasesOf(o.r); {
@@ -79,7 +80,8 @@ func (o oldHome) lackOfSpace() string {
 	return fmt.Sprintf("the volumes take %s, and on %s %s; free space there, and move again", units.Bytes(needed), o.r.Restore.To, disks[0])
 }
 
-// down reports whether the data's previous host was told to stop the service for a rollout that is now reverting, and has not confirmed that it serves again.
+// down reports whether the service may still be stopped on the old home host while the rollout
+// reverts. That is so if the host was told to stop it, and has not confirmed that it serves again.
 func (o oldHome) down() bool {
 	p, old := o.p, o.r.Progress.OldHome
 	if o.r.Progress.OldHomeStep != wire.Stopped || o.r.Restore.OldHomeIsOff && !p.hosts[old].Present {

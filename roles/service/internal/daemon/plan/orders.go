@@ -95,21 +95,21 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 			}
 		}
 	}
-	// A host stays in the environment after a failed first rollout, because leaving would delete the output that explains the
-	// failure.
+	// Keep the host in the environment after a failed first rollout. Removing it would delete the logs that explain the failure.
 	if old, ordered := p.Orders[h.Name]; ordered && !old.Wanted.Leave && !p.Deleted && h.Carries(p.Settings.Hosts) && p.Reports[h.Name].Number == 0 {
 		member = member || !p.mustYield(h.Name) && p.Reports[h.Name].SetAside == nil
 	}
 	w.Leave = !member
 	if member && !w.Runs {
-		// The host is new to the environment. If it were sent the live rollout's id and number without an instance, it would record that rollout as "stopped",
-		// and would not start the service when it gets the labels later.
+		// The host is new to the environment, so do not tell it about the live rollout. Given a rollout without an instance,
+		// it would record the service as stopped. It would then not start the service when it later gets the right labels.
 		w.Live, w.Number = "", 0
 	}
 	return w, member
 }
 
-// mustYield reports whether a host needs an order to stop, whether or not it has the environment's labels.
+// mustYield reports whether a host must be ordered to stop the service because another host is the
+// home. This applies even if the host's labels do not match the environment.
 func (p orderPlanner) mustYield(host string) bool {
 	return slices.Contains(p.Home.Former, host) || p.Waits(host) && p.Reports[host].Serving != ""
 }
@@ -119,8 +119,8 @@ func (p orderPlanner) mustNotStart(host string) bool {
 	return p.HasHome() && p.Reports[host].Number == 0 && (p.Home.Pending || p.Doubt(p.term.Generation) != "")
 }
 
-// keepsOrder reports whether a host that has left the environment keeps its order.
-// It then continues to report, so `env status` can list the data that it still has.
+// keepsOrder reports whether to keep the Order of a host that has left the environment. A host with an
+// Order continues to report, so `env status` can list the data that remains there.
 func (p orderPlanner) keepsOrder(host string) bool {
 	return !p.Deleted && len(p.Reports[host].SetAside) > 0 || slices.Contains(p.Home.Former, host)
 }
@@ -136,7 +136,7 @@ func (p orderPlanner) commandsOf(host string) string {
 	return strings.Join(ids, " ")
 }
 
-// labelsOf returns a host's labels if they decide which processes it runs.
+// labelsOf returns the host's labels if the service restricts some of its processes by label, and "" otherwise.
 func (p orderPlanner) labelsOf(h model.Host) string {
 	none := &record.Rollout{}
 	if cmp.Or(p.Live, none).Revision.Service.Narrowed() || cmp.Or(p.Running, none).Revision.Service.Narrowed() {

@@ -20,13 +20,15 @@ const (
 	stepTimeout  = time.Minute // added to the timeouts in the service's own settings
 )
 
-// phase is one row of a table of phases.
+// phase describes one phase of a rollout.
 type phase struct {
-	name    model.Phase
-	step    model.Step                  // the step that the hosts must reach
-	hosts   func(r *record.Rollout) int // returns how many hosts must reach step, while the others stay at Prepared; nil means all
-	oldHome wire.HandoverStep           // the step that the data's previous host must reach
-	slow    bool                        // true if restic or `load` runs in this phase, so that the backup's time limit is added to the timeout
+	name model.Phase
+	step model.Step // the step that the hosts must reach
+	// returns how many hosts must reach this phase's step; the others stay at Prepared. If nil, all hosts must reach it.
+	hosts   func(r *record.Rollout) int
+	oldHome wire.HandoverStep // the step that the data's previous host must reach
+	// slow is true if restic or `load` runs in this phase. The backup's time limit is then added to the phase's timeout.
+	slow bool
 
 	needed  func(r *record.Rollout) bool // reports whether the phase applies; nil means always
 	repeats bool                         // the phase is repeated for as long as it is needed
@@ -97,7 +99,7 @@ func startNewHome(p *Planner, r *record.Rollout) {
 	noteChosenSnapshot(p, r)
 }
 
-// phasesOf returns the rollout's present phase and those after it. A rollout that reverts has neither.
+// phasesOf returns the rollout's current phase and the phases that follow it. It returns zero values while the rollout is being reverted.
 func phasesOf(r *record.Rollout) (present phase, following []phase) {
 	table := deploymentPhases
 	switch r.Action {
@@ -126,7 +128,7 @@ func nextPhase(r *record.Rollout) (phase, bool) {
 	return phase{}, false
 }
 
-// stepOf is the step that the rollout's i-th host is to reach in the present phase.
+// stepOf returns the step that the rollout's i-th host must reach in the current phase.
 func stepOf(r *record.Rollout, i int) model.Step {
 	switch present, _ := phasesOf(r); {
 	// An image tag may move, so the other hosts wait and pull the digest that the first host resolved.
@@ -139,7 +141,7 @@ func stepOf(r *record.Rollout, i int) model.Step {
 	}
 }
 
-// restoreTime is how much longer a phase may take because restic or `load` runs in it.
+// restoreTime returns the extra timeout for r's current phase if restic or `load` runs in that phase, and otherwise 0.
 func restoreTime(r *record.Rollout) time.Duration {
 	if present, _ := phasesOf(r); !present.slow {
 		return 0
@@ -147,9 +149,9 @@ func restoreTime(r *record.Rollout) time.Duration {
 	return r.Restore.Backup.TimeLimit() + time.Duration(2*r.Revision.Service.Drain)
 }
 
-// orderedStep returns the step that the rollout's i-th host is told to reach. The only host of a rollout has no other to wait for, so it may go one step beyond
-// the current phase, which saves two round trips. That is safe because those steps only check. The host still starts the new revision, and commits to it, only
-// after that phase is stored.
+// orderedStep returns the step that the rollout's i-th host must reach. If the rollout has only one host, that host may
+// run one step ahead of the current phase, which saves two round trips. This is safe because the early steps are only
+// checks. The host still waits for the matching phase to be stored before it starts the new revision or commits to it.
 func orderedStep(r *record.Rollout, i int) model.Step {
 	switch phase := r.Progress.Phase; {
 	case !goesAhead(r):

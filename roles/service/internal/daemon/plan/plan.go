@@ -21,7 +21,7 @@ import (
 // reconnectTime is how long a host may be absent before a rollout is refused. The host may only be reconnecting to another daemon.
 const reconnectTime = 5 * time.Second
 
-// Term describes the coordinator that plans.
+// Term describes the coordinator's current period of holding its role. It is not a Raft term.
 type Term struct {
 	Generation, Epoch uint64
 	Since             time.Time // when this coordinator first read the database, or last saw its clock go back
@@ -37,7 +37,7 @@ type Planner struct {
 	hosts    map[string]model.Host
 }
 
-// Each returns a planner for each environment of a snapshot.
+// Each returns a Planner for each environment in s.
 func Each(s record.Snapshot, term Term) []*Planner {
 	hosts := hostsByName(s)
 	all := make([]*Planner, len(s.Environments))
@@ -57,7 +57,7 @@ func hostsByName(s record.Snapshot) map[string]model.Host {
 
 // Step is the result of one planning step for an environment. The coordinator must store it in one transaction.
 type Step struct {
-	After       *record.Environment // the environment after the step is stored, apart from its orders
+	After       *record.Environment // After is the environment's state once this Step is stored. It does not reflect the changes to the hosts' orders.
 	Rollouts    []record.Rollout    // the rows that change, in order
 	Receipt     *model.Receipt
 	HomeChanged bool
@@ -66,7 +66,7 @@ type Step struct {
 	Narrowed *record.Rollout
 	Orders   []Order  // the orders that must be stored with a new version stamp
 	Done     []string // the hosts whose order is no longer needed
-	// Backups lists the running rollout's backups whose runs must be requested now.
+	// Backups lists the pre-migration backups that must be requested now for the running rollout.
 	Backups []model.MigrationBackup
 }
 
@@ -81,7 +81,8 @@ func (s Step) MayContinue() bool {
 	return s.Rollouts != nil && !awaitsHosts
 }
 
-// Step plans the next step of the home and the rollouts. It works on a copy, because other workers read the snapshot.
+// Step plans the next step for the environment's home host and rollouts. It works on a copy of the
+// planner's state, because other goroutines read the original.
 func (p *Planner) Step() Step {
 	next := &rolloutPlanner{Planner: new(*p)}
 	next.Environment = new(*p.Environment)
@@ -105,7 +106,7 @@ func (p *Planner) Step() Step {
 	return step
 }
 
-// WantsToFollow reports whether the release of the followed channel must be requested now.
+// WantsToFollow reports whether to request a rollout of the followed channel's release now.
 func (p *Planner) WantsToFollow() bool {
 	due, _ := p.Course(p.now())
 	return due && !p.term.Gated
@@ -116,8 +117,8 @@ func (p *Planner) leases() bool { return p.term.Feature >= fsm.Feature4 }
 
 func (p *Planner) now() time.Time { return p.snapshot.Now }
 
-// notInFuture returns t, unless a clock that ran ahead has left t in the future.
-// Then it returns the time at which the clock was corrected, so that timeouts count from there.
+// notInFuture returns t if it is not in the future. Otherwise t came from a clock that ran ahead, and
+// notInFuture returns the time when the clock was corrected, so that timeouts start then.
 func (p *Planner) notInFuture(t time.Time) time.Time {
 	if t.After(p.now()) {
 		return p.term.Since
@@ -128,7 +129,8 @@ func (p *Planner) notInFuture(t time.Time) time.Time {
 // age returns how long ago a stored time was.
 func (p *Planner) age(t time.Time) time.Duration { return p.now().Sub(p.notInFuture(t)) }
 
-// report returns a host's last report, and whether that is about rollout r and was made under this coordinator's epoch. An older report may be outdated.
+// report returns a host's last report, and whether that report is current. A current report is about
+// rollout r and was made under this coordinator's epoch.
 func (p *Planner) report(r *record.Rollout, host string) (wire.Report, bool) {
 	report := p.Reports[host]
 	return report, report.Rollout == r.ID && report.Stamp.Generation == p.term.Generation && report.Stamp.Epoch == p.term.Epoch

@@ -31,8 +31,8 @@ type rolloutPlanner struct {
 
 func (p *rolloutPlanner) store(r *record.Rollout) { p.changed = append(p.changed, *r) }
 
-// advance takes at most one step, so each phase is stored, with its orders, before the next is considered. The exception is
-// a phase that the only host has already passed; see orderedStep.
+// advance moves the running rollout forward by at most one phase, so that each phase and its orders are stored before
+// the next begins. The exception is a single-host rollout whose host has already completed the phase; see orderedStep.
 func (p *rolloutPlanner) advance() {
 	switch r := p.Running; {
 	case r == nil:
@@ -64,7 +64,8 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 	for i, h := range r.Progress.Hosts {
 		if report, fresh := p.report(r, h); !fresh || !report.Step.Reaches(stepOf(r, i)) || p.isSilentCanary(r, i) {
 			behind = append(behind, h)
-			// The host reports that `before` is running, but a restored database may have lost the lease for it.
+			// Wait while the host reports that the `before` command is running. Its lease alone would not show
+			// that, because a database restore may have lost the lease.
 		} else if r.Progress.Phase == model.Prepare && runsBefore(r) && report.Before != "" {
 			behind = append(behind, h)
 		}
@@ -114,7 +115,8 @@ type failure struct {
 
 func (p *rolloutPlanner) revert(r *record.Rollout, f failure) {
 	if advice := r.Overlay.RemovedSecretsAdvice(r.Environment, r.Revision.Stored); advice != "" && r.Progress.Phase == model.Stage {
-		// Hosts check the secrets in this phase, but do not know that a secret was added with `env var`. So the advice about that is added here.
+		// Hosts check the secrets in the Stage phase, but cannot tell which ones were added with `env var`.
+		// The coordinator can, so it adds the advice.
 		f.reason += "; " + advice
 	}
 	r.Progress.Reason, r.Progress.Log, r.Progress.Blameless = f.reason, f.log, f.blameless || r.Restore != nil
@@ -162,14 +164,14 @@ func (p *rolloutPlanner) describeHold(host string) string {
 		host, cmp.Or(p.Reports[host].Version, "nothing"), p.Name)
 }
 
-// chosen reports whether a person has requested this version, and the request is not an old one that a database restore has brought back.
+// chosen reports whether a person requested the version of rollout r. An old request that reappeared after a database restore does not count.
 func (p *rolloutPlanner) chosen(r *record.Rollout) bool {
 	automatic := r.RequestedBy == record.ByFollow || r.RequestedBy == record.ByWatch
 	return !automatic && r.Action != model.Restart && !r.RequestedAt.Before(p.term.Since)
 }
 
-// downgrades reports whether the rollout would replace a newer revision on a host although nobody has asked for that. That can happen when a database restore
-// brings back an old request. The restored host reports are old too, so the newer revision shows only when the hosts answer in the first phase.
+// downgrades reports whether r would unintentionally replace a newer revision on host. That can happen when a database restore brings back an old
+// rollout request. The restored host reports are outdated too, so the newer revision is noticed only when the host reports during the Stage phase.
 func (p *rolloutPlanner) downgrades(r *record.Rollout, host string) bool {
 	report, fresh := p.report(r, host)
 	runsNewer := p.Holds(report) && report.Decision != p.LiveID && report.Revision != r.Revision.ID
@@ -180,7 +182,7 @@ func (p *rolloutPlanner) downgrades(r *record.Rollout, host string) bool {
 // next finishes the rollout's current phase, and moves on to what follows it.
 func (p *rolloutPlanner) next(r *record.Rollout) {
 	progress := &r.Progress
-	progress.BeforeUntil = time.Time{} // if `before` ran, its host has reported success, so the lease ends
+	progress.BeforeUntil = time.Time{} // Clear the lease for the `before` command. If that command ran, its host has reported success by now.
 	switch next, found := nextPhase(r); {
 	case progress.Phase == model.Stage && r.Revision.Unresolved():
 		progress.ImageDigest = p.Reports[progress.Hosts[0]].Image
@@ -199,15 +201,14 @@ func (p *rolloutPlanner) next(r *record.Rollout) {
 	}
 }
 
-// passedAhead reports whether the only host has already taken the step of the phase that has just begun.
+// passedAhead reports whether the host of a single-host rollout has already completed the phase that just began.
 func (p *rolloutPlanner) passedAhead(r *record.Rollout) bool {
 	phase := r.Progress.Phase
 	return goesAhead(r) && (phase == model.Prepare || phase == model.Verify) && p.Reports[r.Progress.Hosts[0]].Step.Reaches(stepOf(r, 0))
 }
 
-// decide makes the rollout live.
-// It gives the rollout a higher number than any that the hosts have seen. So every host adopts it, even one that runs a revision which a restored database has
-// lost.
+// decide makes the rollout live, and gives it a higher sequence number than any that the hosts have seen.
+// Every host therefore switches to it, even a host whose current revision is missing from a restored database.
 func (p *rolloutPlanner) decide(r *record.Rollout) {
 	if p.Live != nil {
 		r.Number = p.Live.Number

@@ -10,8 +10,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// variableUpdate returns what must be stored when r goes live, or nil. A rollback within one version undoes the change of variables.
-// A rollback to another version assumes that the version was at fault, so the variables stay stored for the next deployment.
+// variableUpdate returns the change to the environment's variables that must be stored when r goes live,
+// or nil. A rollback to the same version undoes the last change of variables. A rollback to a different
+// version assumes that the version was at fault, and keeps the variables for the next rollout.
 func (p *Planner) variableUpdate(r *record.Rollout) *record.VariableUpdate {
 	if change := r.VariableChange; change != nil {
 		return &record.VariableUpdate{Variables: change.After, Accept: change.Proposals, By: r.RequestedBy}
@@ -29,14 +30,15 @@ func (p *Planner) variableUpdate(r *record.Rollout) *record.VariableUpdate {
 	return &record.VariableUpdate{Variables: p.Variables.Patched(undone.Overlay.Variables, r.Overlay.Variables)}
 }
 
-// yieldsToDeployment reports whether r changes variables while a deployment waits.
-// That deployment was made with the previous variables, so it would silently undo the change.
+// yieldsToDeployment reports whether r changes variables while a Deploy rollout is waiting. That
+// rollout was created with the old variables, so it would silently undo the change.
 func (p *Planner) yieldsToDeployment(r *record.Rollout) bool {
 	deploys := func(w record.Rollout) bool { return w.Action == model.Deploy && w.State == model.Waiting }
 	return r.VariableChange != nil && slices.ContainsFunc(p.Waiting, deploys)
 }
 
-// hasStaleVariables reports whether r is a deployment that was requested just as a change of variables was stored.
+// hasStaleVariables reports whether r is a Deploy rollout with outdated variables. This happens if the
+// variables were changed just as r was requested.
 func (p *Planner) hasStaleVariables(r *record.Rollout) bool {
 	return r.Action == model.Deploy && !maps.Equal(r.Overlay.Variables, p.Variables)
 }

@@ -19,15 +19,16 @@ type LastBackup struct {
 
 	// The following are stored from feature version 7 on.
 	wire.Doubts
-	Generation uint64        `json:"generation,omitempty"` // the generation in which Taken was recorded
-	At         time.Time     `json:"at,omitzero"`          // when Taken was requested, by the database's clock; the host's may be wrong
-	Took       time.Duration `json:"took,omitempty"`
-	Older      int           `json:"older,omitempty"` // the number of older snapshots that are omitted from the list in the column `snapshots`
+	Generation uint64 `json:"generation,omitempty"` // the generation in which Taken was recorded
+	// At is when the backup in Taken was requested. It uses the database's clock, because the host's may be wrong.
+	At    time.Time     `json:"at,omitzero"`
+	Took  time.Duration `json:"took,omitempty"`
+	Older int           `json:"older,omitempty"` // the number of older snapshots that are omitted from the list in the column `snapshots`
 
 	// The following are stored from feature version 8 on.
-	Origin   restic.Origin `json:"origin,omitzero"` // the position of the snapshot Taken in the repository's history
+	Origin   restic.Origin `json:"origin,omitzero"` // Origin is the position in the backup history of the snapshot in the field Taken.
 	Fork     restic.Fork   `json:"fork,omitzero"`
-	Overrule bool          `json:"overrule,omitempty"` // an operator has accepted this backup history over its rivals; see wire.Repository
+	Overrule bool          `json:"overrule,omitempty"` // the backup history has forked, and an operator chose this branch; see wire.Repository
 }
 
 // In returns b if it describes the given backup repository, and otherwise an empty record for that repository.
@@ -55,7 +56,7 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 	case r.Shrunk != "":
 		b.Shrunk = r.Shrunk
 	case r.Oversized || !plausible:
-	case b.Shrunk == "" || b.Sound.ID != "": // without a good snapshot to compare with, the size cannot be known to have recovered
+	case b.Shrunk == "" || b.Sound.ID != "": // A warning that the backup has shrunk is cleared only if there is a good earlier backup to compare with.
 		b.Sound = r.Taken
 		b.Shrunk = ""
 	}
@@ -75,7 +76,7 @@ func (b LastBackup) Accepted() LastBackup {
 	return b
 }
 
-// overdueAfter is how long after a due time a backup may be missing.
+// overdueAfter is how late a scheduled backup may be before it counts as overdue.
 const overdueAfter = time.Hour
 
 // NewestBackup returns the newest complete snapshot in the environment's present repository, or nil.

@@ -14,7 +14,7 @@ import (
 // BackupSource is the state of one backup that a rollout waits for.
 type BackupSource struct {
 	Environment *Environment // the environment to back up; nil if it does not exist or cannot be read
-	Run         *Command     // nil until the run has been requested
+	Run         *Command     // the backup command; nil until it has been requested
 }
 
 // readBackupSources loads the state of the backups that rollouts wait for. It runs no query unless a rollout is in its backup phase.
@@ -26,7 +26,8 @@ func (s *Snapshot) readBackupSources(batch func(func(*pgx.Batch)) error) error {
 		}
 		for _, backup := range e.Running.Progress.Backups {
 			var source BackupSource
-			// Read the backup's run before the environment. If the run has succeeded, the environment's row is then sure to contain its snapshot.
+			// Read the backup task's state before the environment. If the task has succeeded, the environment's
+			// row is then sure to list the new snapshot.
 			err := batch(func(b *pgx.Batch) {
 				query.Row(b, &source.Run, `SELECT (SELECT `+CommandJSON+` FROM forge.commands c WHERE id = $1)`, backup.Command)
 			})

@@ -26,10 +26,10 @@ type Command struct {
 	HostNamed bool       `json:"host_named"` // HostNamed reports that the caller of an exec has chosen the host.
 }
 
-// CommandRequest is the column request of forge.commands.
+// CommandRequest is the value of the "request" column of forge.commands.
 type CommandRequest struct {
 	model.ExecRequest
-	Extra bool `json:"extra,omitempty"` // set for a backup whose caller may not delete snapshots
+	Extra bool `json:"extra,omitempty"` // Extra marks an additional backup, whose requester is not permitted to delete old snapshots.
 }
 
 // CommandJSON is the SQL expression that builds a Command from a row c of forge.commands.
@@ -43,8 +43,9 @@ type Schedule struct {
 	Environment, Task, Cron, Zone string
 	NextAt                        *time.Time
 	Generation                    uint64
-	UnsureUntil                   *time.Time     // until then, a run that the restored database has lost may still be in progress
-	Last                          *model.Command // the newest finished run
+	// UnsureUntil is set after a database restore. Until that time, the task may still be running without a record in the database.
+	UnsureUntil *time.Time
+	Last        *model.Command // the task's most recent finished execution
 }
 
 const schedulesSQL = `
@@ -78,8 +79,8 @@ func (r *commandRows) addTo(environments map[string]*Environment) {
 	}
 }
 
-// Tasks returns the tasks of the revision that is live or was live last, and the backup's tasks. In a stopped environment they
-// have no schedule, and with `background: false` only the backup's tasks have a schedule.
+// Tasks returns the backup tasks, and the tasks of the most recent live revision. In a stopped
+// environment, no task has a schedule. With `background: false`, only the backup tasks have one.
 func (e *Environment) Tasks() map[string]model.Task {
 	if e.Deleted || e.Served == nil {
 		return nil
@@ -113,7 +114,7 @@ func (e *Environment) CommandNeeds(task string) []wire.Capability {
 	return needs
 }
 
-// OpenStart returns the task's run that is waiting or in progress, or nil.
+// OpenStart returns the task's waiting or running execution, or nil.
 func (e *Environment) OpenStart(task string) *Command {
 	if i := slices.IndexFunc(e.Commands, func(c Command) bool { return c.Task == task && !c.State.Final() }); i >= 0 {
 		return &e.Commands[i]

@@ -52,8 +52,8 @@ INSERT INTO forge.console_daemons SELECT $1::text, $2::text, $3::jsonb
  WHERE NOT EXISTS (SELECT FROM forge.console_daemons WHERE (node, name, daemon) = ($1, $2, $3))
 ON CONFLICT (node) DO UPDATE SET name = excluded.name, daemon = excluded.daemon`
 
-// QueueConsoleName sets the console's public domain name, or removes it if name is "". It never takes a domain away from an environment. It also unregisters
-// the console's backend daemons that are not in the list members.
+// QueueConsoleName adds statements to b that set the console's public domain name, or remove it if name is "". A domain that belongs
+// to an environment is never taken over. Daemons that are not among the given members are removed from the console's backends.
 func QueueConsoleName(b *pgx.Batch, name string, members []string) {
 	b.Queue(`DELETE FROM forge.domains WHERE environment = $1 AND name <> $2`, wire.ConsoleSite, name)
 	b.Queue(`INSERT INTO forge.domains (name, environment, tls) SELECT $2::text, $1::text, 'auto' WHERE $2 <> '' ON CONFLICT DO NOTHING`,

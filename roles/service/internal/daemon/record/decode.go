@@ -12,15 +12,15 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// reader queues the queries of one snapshot.
+// reader adds the queries that load a Snapshot to a batch.
 type reader struct {
 	batch       *pgx.Batch
 	environment string           // "" for all
-	unreadable  map[string]error // by environment
+	unreadable  map[string]error // the errors of rows that could not be decoded, by environment
 }
 
-// queueRows queues a query that has a column named environment, and that selects the environment $1, or all. It leaves out
-// the rows that cannot be decoded, and records their errors. The parameter what describes such a row in the error.
+// queueRows queues a query for the rows of environment $1, or of all environments if $1 is empty. The query must return a column named environment.
+// Rows that cannot be decoded are skipped, and their errors go into r.unreadable. The argument "what" describes such a row in its error.
 func queueRows[T any](r reader, what string, list *[]T, scan pgx.RowToFunc[T], sql string) {
 	if r.environment != "" { // use a separate statement for one environment, so that its cached plan can use the index on the name
 		sql = strings.ReplaceAll(sql, "$1 IN ('', ", "$1 IN (")
@@ -28,8 +28,8 @@ func queueRows[T any](r reader, what string, list *[]T, scan pgx.RowToFunc[T], s
 	r.batch.Queue(sql, r.environment).Query(decodeRows(r.unreadable, what, list, scan))
 }
 
-// QueueReadable queues a query, and stores its rows in list as structs. The query must have a column named environment. It leaves out the rows that cannot be
-// decoded, and records their errors in unreadable, by environment. The parameter what describes such a row in the error.
+// QueueReadable queues a query whose rows are decoded into the slice `list`. The query must have a column named environment. Rows that cannot
+// be decoded are skipped, and their errors are stored by environment in `unreadable`. The text in `what` names such a row in the error.
 func QueueReadable[T any](b *pgx.Batch, unreadable map[string]error, what string, list *[]T, sql string, args ...any) {
 	b.Queue(sql, args...).Query(decodeRows(unreadable, what, list, pgx.RowToStructByPos[T]))
 }

@@ -16,7 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// CertificateScope returns the vault scope that stores a domain's certificate chain and key in PEM, as the secrets named by model.TLSAuto and model.TLSOwn.
+// CertificateScope returns the vault scope for a domain's certificates. Its secrets are named
+// model.TLSAuto and model.TLSOwn, and each holds a chain and its key in PEM.
 func CertificateScope(name string) vault.Scope { return vault.Scope{Kind: "certificate", Name: name} }
 
 // IssuerScope returns the vault scope that stores the private keys whose public keys are in forge.issuer_keys.
@@ -28,7 +29,7 @@ const (
 	LocalKey   = "localhost"
 )
 
-// Issuance is what the coordinator stores about getting one domain's certificate.
+// Issuance is the coordinator's stored state for obtaining one domain's certificate.
 type Issuance struct {
 	Certificate model.Certificate `json:"certificate,omitzero"`
 	IssuedBy    string            `json:"issued_by,omitempty"` // the ACME directory of the authority that issued the certificate
@@ -130,8 +131,8 @@ func Describe(name string, leaf *x509.Certificate, chain [][]byte) model.Certifi
 	}
 }
 
-// DomainHosts splits the present hosts that have an order for the environment into those that serve its domains as
-// they are now, and the others.
+// DomainHosts returns the hosts that serve the environment's current domain configuration, and those
+// that do not yet. It considers only hosts that are present and have an order for the environment.
 func (s Snapshot) DomainHosts(e *Environment) (serving, behind []string) {
 	digest := DigestOf(e.Domains)
 	for _, h := range s.Hosts {
@@ -140,8 +141,8 @@ func (s Snapshot) DomainHosts(e *Environment) (serving, behind []string) {
 		case e.Reports[h.Name].Domains == digest:
 			serving = append(serving, h.Name)
 		case e.IsConsole() && e.Reports[h.Name].DomainProblem != "" && s.servedByAny(e, digest):
-			// Every host is asked to serve the console, even if another program occupies its HTTP ports. A host with occupied ports is not listed in behind,
-			// because DNS does not point to it.
+			// Do not count this host as lagging. All hosts are asked to serve the console, even those whose HTTP
+			// ports another program occupies, but DNS does not point to those.
 		default:
 			behind = append(behind, h.Name)
 		}
@@ -153,7 +154,8 @@ func (s Snapshot) servedByAny(e *Environment, digest string) bool {
 	return slices.ContainsFunc(s.Hosts, func(h model.Host) bool { return h.Present && e.Reports[h.Name].Domains == digest })
 }
 
-// AbsentHosts lists the absent hosts that have an order for the environment. DNS may still direct the certificate authority's validation requests to them.
+// AbsentHosts lists the disconnected hosts that should run the environment. DNS may still direct the
+// certificate authority's validation requests to them.
 func (s Snapshot) AbsentHosts(e *Environment) (absent []string) {
 	for _, h := range s.Hosts {
 		if o, ordered := e.Orders[h.Name]; ordered && !o.Wanted.Leave && !h.Present {

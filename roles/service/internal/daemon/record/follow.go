@@ -18,12 +18,12 @@ type Publication struct {
 	Rollback bool      `json:"rollback"` // the channel was rolled back
 	// RolledBack says that the published release was rolled back here, or in a deleted environment of this name.
 	RolledBack bool `json:"rolled_back"`
-	// ByHand is the action of a manual deployment or rollback that was requested after the publication and has not failed.
+	// ByHand is set if a user requested a deploy or a rollback after this publication, and it has not failed. It holds that request's action.
 	ByHand model.Action `json:"by_hand"`
 	Last   Attempt      `json:"last"`
 }
 
-// Attempt is the latest rollout that the setting `follow` has requested for the release that the channel last published.
+// Attempt is the latest automatic rollout of the current release of the channel that an environment follows.
 type Attempt struct {
 	Number    int         `json:"number"` // the number of the attempt; 0 if there has been none
 	State     model.State `json:"state"`
@@ -32,8 +32,8 @@ type Attempt struct {
 	EndedAt   time.Time   `json:"ended_at"`
 }
 
-// publicationSQL builds the Publication of an environment e with its channel c. A retried promotion counts as the action of
-// the original promotion.
+// publicationSQL builds a Publication from the row e (an environment) and the row c (its channel). If
+// a promotion was retried, the action of the original promotion is used.
 const publicationSQL = `CASE WHEN c.version IS NULL THEN '{}' ELSE jsonb_build_object(
   'at', (SELECT finished_at FROM forge.promotions p WHERE (p.project, p.channel, p.seq, p.state) = (c.project, c.name, c.seq, 'Published')),
   'rollback', (SELECT p.action = 'rollback' FROM forge.promotions p
@@ -49,9 +49,10 @@ const publicationSQL = `CASE WHEN c.version IS NULL THEN '{}' ELSE jsonb_build_o
             ORDER BY r.ordinal DESC LIMIT 1)) END`
 
 const (
-	// The pause before a failed automatic deployment (`follow`) is retried doubles from firstRetry to lastRetry.
+	// An environment that follows a channel retries a failed rollout. The delay starts at firstRetry, and doubles up to lastRetry.
 	firstRetry, lastRetry = 5 * time.Second, 30 * time.Minute
-	// quietAttempts is how many rollouts may fail through a fault of the fleet before the environment is reported as behind.
+	// quietAttempts is how many automatic rollouts may fail before the environment is reported as lagging
+	// behind its channel. It applies to failures that the fleet caused.
 	quietAttempts = 2
 	// requestTime is how long the coordinator may take to request the rollout of a newly published release.
 	requestTime = 30 * time.Second
@@ -64,8 +65,8 @@ func (e *Environment) Stopped() bool {
 	return e.Live != nil && stop(*e.Live) || slices.ContainsFunc(e.Waiting, stop)
 }
 
-// Course reports whether `follow` must request a rollout now. The result behind is the reason why the environment does not run its
-// channel's release and is not deploying it either.
+// Course reports whether an environment that follows a channel needs a rollout now. If the environment
+// neither runs the channel's release nor is rolling it out, the second result explains why.
 func (e *Environment) Course(now time.Time) (due bool, behind string) {
 	switch {
 	case e.Deleted || e.Settings.Follow == "":

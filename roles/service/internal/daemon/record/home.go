@@ -17,16 +17,16 @@ import (
 type HomeRequest struct {
 	ID         string `json:"id"`
 	Host       string `json:"host"`
-	Replaces   uint64 `json:"replaces"` // the sequence number of the home choice that was current at the time of the request
+	Replaces   uint64 `json:"replaces"` // the sequence number of the environment's home.Choice when the request was made
 	Generation uint64 `json:"generation"`
 }
 
-// Restore is the column restore of forge.rollouts. The rollout is stored as a restart, and gates and `follow` treat it
-// as one.
+// Restore holds the value of the column `restore` in forge.rollouts. A rollout that restores or moves
+// data is stored as a restart, and gates and `follow` treat it as one.
 type Restore struct {
 	Action   model.Action `json:"action"` // model.Restore or model.Move
 	To       string       `json:"to"`
-	Of       string       `json:"of"` // the environment whose snapshots are used
+	Of       string       `json:"of"` // the environment whose backups are restored
 	Backup   model.Backup `json:"backup"`
 	Snapshot string       `json:"snapshot,omitempty"`
 	// OldHomeIsOff is true if the operator has declared the old home host powered off, so the rollout does not wait for it while it is disconnected.
@@ -48,7 +48,7 @@ func (e *Environment) Member(h model.Host) bool {
 	return e.Live != nil && h.Carries(e.Live.Selector) && !e.Waits(h.Name)
 }
 
-// Fleet returns the facts about the hosts that package home needs to choose the home host.
+// Fleet returns the host information that package home needs in order to choose an environment's home host.
 func (e *Environment) Fleet(generation uint64) home.Fleet {
 	return home.Fleet{Generation: generation, Reports: e.Reports, Selects: e.Selects}
 }
@@ -70,13 +70,14 @@ func (s Snapshot) Host(name string) model.Host {
 	return model.Host{Name: name}
 }
 
-// Place splits the hosts that are to run an environment with these labels into those that are present and those that are not.
+// Place returns the hosts that should run e, given the labels that it selects. Present and absent hosts are returned separately.
 func (s Snapshot) Place(e *Environment, labels []string) (present, absent []string) {
 	present, absent = s.Select(labels)
 	return slices.DeleteFunc(present, e.Waits), slices.DeleteFunc(absent, e.Waits)
 }
 
-// TakesWork reports whether a host may be given a rollout, a task or a command. A stopping host would have to kill it.
+// TakesWork reports whether a host may be given a rollout, a task or a command. A host that is
+// shutting down may not, because it would have to abort the work.
 func TakesWork(h model.Host) bool { return h.Present && !h.Stopping }
 
 // PlaceRollout is like Place, but counts stopping hosts as absent.
@@ -88,7 +89,7 @@ func (s Snapshot) PlaceRollout(e *Environment, labels []string) (present, absent
 	return s.Place(e, labels)
 }
 
-// MarkStopping returns the names of hosts for a message, with a remark after those that are stopping.
+// MarkStopping returns host names for use in a message, and marks the hosts that are stopping.
 func (s Snapshot) MarkStopping(hosts []string) []string {
 	marked := slices.Clone(hosts)
 	for i, host := range hosts {
@@ -109,7 +110,8 @@ func (e *Environment) ChangeHome(host string) string {
 		e.Name, host, empty)
 }
 
-// HomeObstacle returns why the state of the home host prevents a rollout to hosts with these labels, or "" if it does not.
+// HomeObstacle checks whether the state of the home host allows a rollout to the hosts with the given
+// labels. It returns the reason if not, and otherwise "".
 func (s Snapshot) HomeObstacle(e *Environment, labels []string) string {
 	present, absent := s.Select(labels)
 	target := "HOST" // the host that the advice names, which is never an absent one

@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ImageVolumes returns the VOLUME entries of a revision's image. It returns none for a registry's image or one that
-// cannot be read, which only a host can judge.
+// ImageVolumes returns the VOLUME entries of a revision's image. It returns nil if the image is pulled
+// from a registry or cannot be read. Only a host can inspect such an image.
 func (r Releases) ImageVolumes(ctx context.Context, revision model.Revision) map[string]struct{} {
 	if revision.Service.Image == "" || revision.Pull {
 		return nil

@@ -41,7 +41,7 @@ func splitAddresses(text string) map[string]string {
 	return addresses
 }
 
-// Wire returns the order in the form that is sent to its host. The map rollouts holds the rollouts that the order refers to, by id.
+// Wire returns the order in the form that is sent to its host. The map must hold the rollouts that the order refers to, keyed by id.
 func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	w := o.Wanted
 	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}

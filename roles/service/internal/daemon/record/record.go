@@ -20,7 +20,7 @@ import (
 // TokenTTL is how long a host continues a rollout without receiving a newer order, before it reverts. It is longer than a failover of the coordinator.
 const TokenTTL = 30 * time.Second
 
-// Rollout is a row of forge.rollouts. Its revision has no files.
+// Rollout is a row of forge.rollouts. Its Revision omits the list of files.
 type Rollout struct {
 	ID           string
 	Ordinal      int64
@@ -40,7 +40,7 @@ type Rollout struct {
 	FinishedAt   *time.Time
 	Undoes       string   // for a rollback, the rollout that was serving when the rollback was requested
 	Undone       bool     // a rollback of this rollout is live or in progress
-	Irreversible bool     // its automatic rollback was refused or aborted, and is not requested again
+	Irreversible bool     // the automatic rollback of this rollout was refused or aborted, and will not be requested again
 	Skipped      []string // the skipped secrets; see model.Rollout.SkippedSecrets
 	Restore      *Restore // set for a restore or a move
 	Commit       string
@@ -58,7 +58,7 @@ const (
 // Wins reports whether the rollout is a rollback or a stop. Those go live at once, regardless of other rollouts and of the hosts' reports.
 func (r Rollout) Wins() bool { return r.Action == model.Rollback || r.Action == model.Stop }
 
-// Needs lists what the keepers of its hosts must be able to do.
+// Needs lists the capabilities that a host's keeper must have to run the rollout.
 func (r Rollout) Needs() []wire.Capability { return wire.Needs(r.Revision) }
 
 // Progress is the state that the coordinator stores while a rollout runs.
@@ -74,17 +74,20 @@ type Progress struct {
 	Applying   int                `json:"applying,omitempty"` // how many of Hosts should start the candidate
 	Reason     string             `json:"reason,omitempty"`
 	Log        []string           `json:"log,omitempty"`
-	// Blameless is true if the rollout reverts for a reason other than the new revision, so `follow` tries it again.
+	// Blameless is true if the rollout is reverted for a reason unrelated to the new revision. An
+	// environment that follows a channel then retries the rollout.
 	Blameless bool `json:"blameless,omitempty"`
 	// BeforeUntil is when the lease of the `before` command on the first host expires. It is zero unless that command may be running.
 	BeforeUntil time.Time `json:"before_until,omitzero"`
-	// Replaces is what was live when the rollout began. A rollback may replace that before this rollout ends.
+	// Replaces describes the revision that was live when this rollout began. A rollback may change the live revision before this rollout finishes.
 	Replaces *Replaced `json:"replaces,omitempty"`
 	// ImageDigest is the digest to which the first host resolved the image's name in its registry. RevisionSQL adds it to the revision.
 	ImageDigest string `json:"image_digest,omitempty"`
-	// Addresses holds the addresses of the environments under `uses`, as they were when the rollout began. RevisionSQL adds them to the revision.
+	// Addresses holds the addresses of the environments that the setting `uses` lists, as of the start of
+	// the rollout. RevisionSQL adds them to the revision.
 	Addresses map[string]string `json:"addresses,omitempty"`
-	// OtherPorts lists the ports of other environments, which the variables and secrets must not contain. It is set from feature version 7 on.
+	// OtherPorts lists the ports of other environments. This environment's variables and secrets must not
+	// mention them. It is set from feature version 7 on.
 	OtherPorts []wire.OtherPort `json:"other_ports,omitempty"`
 	// Backups lists the backups that are taken before the migration. It is set from feature version 10 on.
 	Backups []model.MigrationBackup `json:"backups,omitempty"`
@@ -95,7 +98,7 @@ type Progress struct {
 	Snapshot    string            `json:"snapshot,omitempty"`
 }
 
-// BackupsTaken returns the backups that precede the migration once all of them have succeeded, and otherwise nil.
+// BackupsTaken returns the backups that the rollout took before its migration. It returns nil until all of them have succeeded.
 func (p Progress) BackupsTaken() []model.MigrationBackup {
 	if len(p.Backups) == 0 || p.Backups[0].At.IsZero() {
 		return nil
@@ -149,34 +152,35 @@ func (r Rollout) Document() model.Rollout {
 	return doc
 }
 
-// Wanted is the desired state of an environment on one host (an order), as it is stored: it has the ids of rollouts in place of their revisions.
+// Wanted is the stored form of an order, which is the desired state of an environment on one host. It holds rollout IDs instead of whole revisions.
 type Wanted struct {
 	Live    string     `json:"live,omitempty"` // the id of the rollout that went live last
 	Number  uint64     `json:"number,omitempty"`
-	Runs    bool       `json:"runs,omitempty"` // whether the host should run the instance of the rollout Live
+	Runs    bool       `json:"runs,omitempty"` // whether the host should run the live rollout's instance
 	Leave   bool       `json:"leave,omitempty"`
 	Rollout string     `json:"rollout,omitempty"` // the rollout in progress
 	Step    model.Step `json:"step,omitempty"`
 	Before  bool       `json:"before,omitempty"`
 	Traffic bool       `json:"traffic,omitempty"`
 	Lease   string     `json:"lease,omitempty"`   // the rollout whose `before` command is allowed to keep running until it finishes
-	Domains string     `json:"domains,omitempty"` // the digest of the domains
+	Domains string     `json:"domains,omitempty"` // a hash of the domains that the host should serve
 	// These lists are strings with spaces between the entries, so that two orders can be compared with ==.
 	Commands string `json:"commands,omitempty"`
 	Labels   string `json:"labels,omitempty"` // the host's labels, if they decide which processes it runs
 
-	Dormant  string        `json:"dormant,omitempty"` // in a stopped environment, the rollout whose instance is used to run commands
+	// Dormant is set for a stopped environment. It names the rollout whose instance is used to run commands.
+	Dormant  string        `json:"dormant,omitempty"`
 	Home     wire.Home     `json:"home,omitzero"`
 	Handover wire.Handover `json:"handover,omitzero"`
-	Snapshot string        `json:"snapshot,omitempty"` // the snapshot that the old home took for a move
+	Snapshot string        `json:"snapshot,omitempty"` // the backup that the old home host took for a move
 
 	// The following are set from feature version 7 on.
 	TrackVolumes bool   `json:"track_volumes,omitempty"`
-	Addresses    string `json:"addresses,omitempty"` // pairs NAME=ADDRESS, which replace those of the live instance
+	Addresses    string `json:"addresses,omitempty"` // NAME=ADDRESS pairs that override the addresses stored in the live instance
 
 	// LeftOut is true if the host is excluded from the live rollout's watch period. It is set from feature version 9 on.
 	LeftOut bool `json:"left_out,omitempty"`
-	// Rules is the digest of the access rule and the maintenance. They need feature version 9.
+	// Rules is the digest of the environment's access and maintenance rules. Those rules need feature version 9.
 	Rules string `json:"rules,omitempty"`
 	// HasEditions and Editions are set from feature version 10 on.
 	HasEditions bool          `json:"has_editions,omitempty"`
@@ -215,8 +219,10 @@ type Environment struct {
 	StoredEditions     wire.Editions // the stored version numbers of the access rule and the maintenance; use RuleEditions
 	Variables          Variables     // the variables set by `env var`; never nil in a row that was read
 
-	Live      *Rollout               `db:"-"`
-	Served    *Rollout               `db:"-"` // the live rollout or, if that is a stop, the one before it; never one of a deleted environment of this name
+	Live *Rollout `db:"-"`
+	// Served is the live rollout. If that rollout is a stop, Served is the one before it. It never belongs
+	// to a deleted environment that had the same name.
+	Served    *Rollout               `db:"-"`
 	Running   *Rollout               `db:"-"`
 	Waiting   []Rollout              `db:"-"` // oldest first
 	Newest    *Rollout               `db:"-"`
@@ -225,7 +231,8 @@ type Environment struct {
 	Commands  []Command              `db:"-"` // the unfinished commands, oldest first
 	Schedules []Schedule             `db:"-"`
 	Domains   []Domain               `db:"-"`
-	// selected holds the home host, and the hosts whose labels match the settings, the live rollout or the running rollout.
+	// selected is the set of hosts that the environment may use: its home, and every host that matches the
+	// labels in its settings, its live rollout or its running rollout.
 	selected map[string]bool
 }
 
@@ -267,7 +274,8 @@ func (e *Environment) Holds(r wire.Report) bool {
 	return r.Holds || !r.Left && (e.Live == nil && r.Number > 0 || e.Live != nil && r.Number > e.Live.Number)
 }
 
-// Holder returns a selected host that runs a rollout which the database does not know, or "" if there is none.
+// Holder returns one of the environment's hosts whose current rollout is missing from the database, as
+// after a database restore. It returns "" if there is none.
 func (e *Environment) Holder() string {
 	for _, host := range slices.Sorted(maps.Keys(e.Reports)) {
 		if e.Selects(host) && e.Holds(e.Reports[host]) {
@@ -283,25 +291,26 @@ type Report struct {
 	Report wire.Report
 }
 
-// Snapshot is the state of services at one moment.
+// Snapshot is the state of the hosts and environments, as read from the database at one moment.
 type Snapshot struct {
 	Now          time.Time // by the database's clock
 	Hosts        []model.Host
 	Environments []*Environment // sorted by name; includes deleted environments that some host still has
 	Strays       []Report       // reports about environments that the database does not have
-	// Console stands for the console's public name, and has only Domains, Orders and Reports. It is nil if the console has no such rows.
+	// Console is a pseudo-environment for the console's public domain name. Only its Domains, Orders and
+	// Reports are set. It is nil if the database has no such rows for the console.
 	Console *Environment
-	// Unreadable has the errors of the environments with a row that cannot be decoded. Environments lacks those.
+	// Unreadable maps each environment whose rows cannot be decoded to the error. Such environments are missing from Environments.
 	Unreadable map[string]error
 	// Generation is the current generation. Read does not set it, so the caller must.
 	Generation uint64
 
 	Used          []UsedEnvironment       // the environments named under `uses`, and those that could be confused with them
 	UsedStates    map[string]*Environment // the environments that a failing rollout depends on, by name
-	BackupSources map[string]BackupSource // by the id of the backup's run
+	BackupSources map[string]BackupSource // keyed by the id of the command that takes the backup
 }
 
-// CertificateExpired is the prefix of the KeeperError of an absent host that cannot reconnect because its certificate has expired.
+// CertificateExpired is a prefix of KeeperError. It marks an absent host that cannot reconnect because its certificate has expired.
 const CertificateExpired = "its certificate expired on "
 
 const hostsSQL = `
@@ -340,8 +349,9 @@ const currentRolloutsSQL = RolloutsSQL + `WHERE r.id = ANY (ARRAY(
     FROM forge.environments e WHERE $1 IN ('', e.name)))
  ORDER BY r.ordinal + 0`
 
-// Read reads one environment, or all if name is "", in the transaction that the function batch runs. Each statement has its own database snapshot, so
-// the rows may be inconsistent. Only the rollout loop sees consistent rollouts and orders, because it is their writer.
+// Read reads one environment, or all if name is "". The batch callback runs the queries in a transaction.
+// Each statement sees its own PostgreSQL snapshot, so the rows may be inconsistent with each other. Only
+// the rollout loop sees consistent rollouts and host orders, because it is their writer.
 func Read(batch func(func(*pgx.Batch)) error, name string) (Snapshot, error) {
 	s, err := readEnvironments(batch, name)
 	if err == nil {
@@ -367,7 +377,8 @@ func readEnvironments(batch func(func(*pgx.Batch)) error, name string) (s Snapsh
 		s.Unreadable = map[string]error{}
 		r := reader{b, name, s.Unreadable}
 		query.PlanOnce(b)
-		// Read the reports first. A report that is newer than its environment's row would look like a live rollout that the database has lost.
+		// Read the hosts' reports before the environments. Otherwise a report could be newer than its
+		// environment's row, and the database would appear to have lost a live rollout.
 		queueRows(r, "a host's report", &reports, func(row pgx.CollectableRow) (report Report, err error) {
 			err = row.Scan(&report.Host, &report.Report)
 			return report, err
@@ -451,7 +462,8 @@ func (e *Environment) add(r Rollout) {
 	case model.Live:
 		e.Live = &r // rollouts go live in the order of their requests, so the last one is the live one
 		if r.Ordinal <= e.Since {
-			// Use the labels from the settings, because the hosts of the deleted environment may belong to other environments now.
+			// This rollout belongs to an earlier, deleted environment of the same name, whose hosts may now serve
+			// other environments. Use the host labels from the current settings instead.
 			r.Selector = e.Settings.Hosts
 		} else if r.Action != model.Stop {
 			e.Served = &r
@@ -463,7 +475,7 @@ func (e *Environment) add(r Rollout) {
 	}
 }
 
-// Select splits the hosts that carry the labels into those that are present and those that are not.
+// Select returns the names of the hosts that have the given labels, split by their field Present.
 func (s Snapshot) Select(labels []string) (present, absent []string) {
 	for _, h := range s.Hosts {
 		switch {

@@ -26,7 +26,7 @@ import (
 // ReadService reads a service.yaml and validates it with the function check. Its errors name the line.
 type ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 
-// Releases builds revisions from releases.
+// Releases creates a service's revisions from stored releases.
 type Releases struct {
 	Store *store.Store
 	Files artifact.Kept // nil without an artifact store
@@ -72,7 +72,7 @@ func NoRelease(project, version string) error {
 	return access.ErrNotFound.Because("no release %s %.140s", project, version).Hinted("list them with: forgeyard release list %s", project)
 }
 
-// ReleaseDeleted is the SQLSTATE of a request whose release has been deleted.
+// ReleaseDeleted is the SQLSTATE with which a rollout request fails if its release has been deleted.
 const ReleaseDeleted = "FY303"
 
 func (r Releases) read(ctx context.Context, f model.File) ([]byte, error) {
@@ -102,11 +102,11 @@ type Request struct {
 	Undoes           string
 	Restore          *Restore
 	By, Key, Summary string
-	Refusal          string // why it is stored as refused; only the coordinator may set it
+	Refusal          string // if set, the request is stored as refused for this reason; only the coordinator may set it
 	Version          string // set for a refused request that has no revision
 	// The coordinator sets these for the requests that it makes itself.
 	Channel string // the channel publication that the request is for; if empty, the latest one
-	Unless  *int64 // drop the request if the environment has a rollout above this ordinal, which the coordinator has not seen
+	Unless  *int64 // the ordinal of the newest rollout that the coordinator has seen; the request is dropped if a newer one exists
 }
 
 // storedRevision is a revision together with a digest of its files, so that the coordinator need not read the list of files.
@@ -149,8 +149,9 @@ func (e *Environment) Complete(revision model.Revision) (model.Revision, Overlay
 	return e.Variables.Over(revision)
 }
 
-// dropsHealthCheck reports whether a generated service.yaml, such as the CLI of 0.9.0 writes, would drop the live revision's health check, so that any response
-// would count as healthy. The live check's command may not exist in the new image, so only a check of the front page can replace it.
+// dropsHealthCheck reports whether next has a generated service.yaml that lacks the live revision's health check.
+// The CLI of 0.9.0 generates such files. Without a check, any response would count as healthy. Only a check of
+// the front page can be added in its place, because the live check's command may not exist in the new image.
 func (e *Environment) dropsHealthCheck(next model.Revision) bool {
 	generated := slices.ContainsFunc(next.Files, func(f model.File) bool { return f.Name == model.GeneratedMarker })
 	health := next.Service.Health
@@ -161,19 +162,20 @@ func (e *Environment) dropsHealthCheck(next model.Revision) bool {
 	return live.ChecksFrontPage() || live.Command != nil && len(e.Settings.Domains) > 0
 }
 
-// DeployRequest returns the request that deploys a revision with the environment's settings and variables.
-// If that revision is already live, its processes keep running. If it was live until a stop, it keeps its image digest, even if the image's tag may have moved.
+// DeployRequest returns the request that deploys a revision with the environment's settings and variables. If that revision is already live, its
+// processes keep running. If it was live when the environment was stopped, it keeps its image digest, even if the image's tag has since moved.
 func (e *Environment) DeployRequest(revision model.Revision) Request {
 	revision, overlay := e.Complete(revision)
 	r := Request{Environment: e.Name, Action: model.Deploy, Revision: &revision, Overlay: overlay, Selector: e.Settings.Hosts, Policy: e.Settings.Rollout}
 	if e.Served != nil && e.Served.Revision.ID == revision.ID {
-		r.Instance, revision.ImageDigest = e.Live.Instance, e.Served.Revision.ImageDigest // a stop has no instance
+		// e.Live.Instance is empty if the live rollout stopped the environment.
+		r.Instance, revision.ImageDigest = e.Live.Instance, e.Served.Revision.ImageDigest
 	}
 	return r
 }
 
-// RollbackRequest returns the request that goes back to an earlier rollout: all at once, on the hosts that serve now,
-// and without a watch that could undo it again.
+// RollbackRequest returns a request to roll back to an earlier rollout. The rollback changes all
+// currently serving hosts at once. It has no watch period, so it cannot be undone automatically.
 func (e *Environment) RollbackRequest(to Rollout) Request {
 	r := Request{
 		Environment: e.Name, Action: model.Rollback, From: to.ID, Instance: to.Instance, Selector: e.Live.Selector,
@@ -185,7 +187,7 @@ func (e *Environment) RollbackRequest(to Rollout) Request {
 	return r
 }
 
-// Obstacle says why a rollout with these hosts cannot begin; "" if it can.
+// Obstacle returns the reason why a rollout cannot begin on these hosts, or "" if it can begin.
 func Obstacle(selector, present, absent []string, allowed int) string {
 	switch {
 	case len(present)+len(absent) == 0:

@@ -12,12 +12,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// PasswordVersionSQL is the version of the secret that holds the password of an environment's access rule (in a row e of forge.environments), or 0 if it is not
-// stored.
+// PasswordVersionSQL is an SQL expression for the version of the secret that holds an environment's
+// access password, or 0 if none is stored. It expects forge.environments under the alias e.
 const PasswordVersionSQL = `CASE WHEN e.settings ? 'access' THEN coalesce((SELECT s.version FROM forge.secrets s
   WHERE s.kind = 'environment' AND s.scope = e.name AND s.name = e.settings->'access'->>'password_secret' AND NOT s.removed), 0) ELSE 0 END`
 
-// DigestOfRules returns a digest that changes with everything that a host must enforce, or "" if there is nothing.
+// DigestOfRules returns a digest of all access and maintenance rules that a host must enforce, or "" if there are none.
 func DigestOfRules(access *model.Access, passwordVersion int64, maintenance *model.Maintenance) string {
 	if access == nil && maintenance == nil {
 		return ""
@@ -33,7 +33,7 @@ func (e *Environment) RulesDigest() string {
 	return DigestOfRules(e.Settings.Access, e.PasswordVersion, e.Maintenance)
 }
 
-// NeedsWith returns needs plus the keeper capabilities that the environment's access rule and maintenance require.
+// NeedsWith returns the given keeper capabilities, plus those that the environment's access rule and maintenance mode require.
 func (e *Environment) NeedsWith(needs []wire.Capability) []wire.Capability {
 	if e.Settings.Access == nil && e.Maintenance == nil {
 		return needs
@@ -46,8 +46,8 @@ func (e *Environment) RuleEditions() wire.Editions {
 	return e.StoredEditions.Including(e.Settings.Access != nil, e.Maintenance != nil)
 }
 
-// AwaitsRules reports whether a host that may serve the environment has not confirmed the present rules, or their removal.
-// A report from before the given generation has come out of a backup, and so confirms nothing.
+// AwaitsRules reports whether host h has yet to confirm the environment's current access and maintenance rules, or their removal. It is false
+// for a host that cannot be serving the environment. A report from an earlier generation does not count, because it was restored from a backup.
 func (e *Environment) AwaitsRules(h model.Host, generation uint64) bool {
 	order, ordered := e.Orders[h.Name]
 	r, editions := e.Reports[h.Name], e.RuleEditions()

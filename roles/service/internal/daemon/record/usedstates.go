@@ -45,8 +45,8 @@ func (s *Snapshot) readUsedStates(batch func(func(*pgx.Batch)) error) error {
 	return nil
 }
 
-// UsedOutages returns a clause for each environment that a failed rollout uses and that is down. Each clause begins with
-// a semicolon, so the result can be appended to the rollout's reason.
+// UsedOutages describes the dependencies of a failed rollout that are down, with one clause per environment.
+// Each clause begins with a semicolon, so the result can be appended to the rollout's failure reason.
 func (s Snapshot) UsedOutages(r *Rollout) (clauses string) {
 	for _, name := range slices.Compact(slices.Sorted(maps.Values(r.Revision.Uses))) {
 		if used := s.UsedStates[name]; used != nil && name != r.Environment {
@@ -58,8 +58,8 @@ func (s Snapshot) UsedOutages(r *Rollout) (clauses string) {
 	return clauses
 }
 
-// outageOf says why an environment does not serve its clients on the given hosts, or returns "". It quotes no report, because the
-// reader may not be allowed to see that environment's output.
+// outageOf explains why an environment named in `uses` is unavailable to clients on the given hosts, or returns
+// "". It never quotes a host's report, because the user may not be allowed to see that environment's output.
 func (s Snapshot) outageOf(used *Environment, clients []string) string {
 	switch {
 	case used.Deleted:

@@ -18,10 +18,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ByAddress is the requester that is recorded when an environment restarts because one that it uses has a new address.
+// ByAddress is recorded as the requester of a restart that happens because an environment under `uses` has changed its address.
 const ByAddress = "address"
 
-// SetPrivateAddress says how a host gets a private address.
+// SetPrivateAddress is the hint that tells an operator how to give a host a private address.
 const SetPrivateAddress = "add it to private_addresses in fleet.yaml, or start its keeper with --private-address"
 
 // UsedEnvironment holds the facts that determine the address of an environment.
@@ -32,9 +32,9 @@ type UsedEnvironment struct {
 	Restore            int64 // Restore is the ordinal of the environment's unfinished restore, or 0.
 }
 
-// usedSQL selects the facts that determine the addresses of used environments. For an environment that runs nothing it takes them from the
-// settings, so that its clients can be deployed first. A rollback goes live at once, but the home host may be unable to open its `listen` port. So
-// until the home has adopted the rollback, the rollout that it adopted last determines the address.
+// usedSQL selects what is needed to compute the address of an environment that others name in `uses`. If the environment runs nothing, the
+// values come from its settings, so that its clients can be deployed first. A rollback goes live at once, but the home host may be unable to
+// open the rollback's `listen` port. So the address comes from the last rollout that the home has applied, until it applies the rollback.
 const usedSQL = `
 SELECT e.name, coalesce(e.home->>'host', ''),
        coalesce(CASE WHEN r.id IS NULL THEN e.settings WHEN r.action = 'rollback' THEN coalesce((
@@ -46,8 +46,8 @@ SELECT e.name, coalesce(e.home->>'host', ''),
   FROM forge.environments e LEFT JOIN forge.rollouts r ON r.id = e.live AND r.action <> 'stop'
  WHERE NOT e.deleted AND (e.home ? 'host' OR split_part(e.name, '/', 1) IN (SELECT split_part(unnest($1::text[]), '/', 1))) ORDER BY e.name`
 
-// readUsed loads the environments that `uses` names, and those with which they could be mixed up: the others of their projects,
-// and all that have a home. It costs nothing in a fleet without `uses`.
+// readUsed loads the environments named in `uses`. It also loads those that a user could confuse with them: the other
+// environments of the same projects, and every environment with a home host. It costs nothing if no environment has `uses`.
 func (s *Snapshot) readUsed(batch func(func(*pgx.Batch)) error) error {
 	var names []string
 	for _, e := range s.Environments {
@@ -65,8 +65,8 @@ func (s *Snapshot) readUsed(batch func(func(*pgx.Batch)) error) error {
 	return batch(func(b *pgx.Batch) { query.Structs(b, &s.Used, usedSQL, names) })
 }
 
-// AwaitsUsedRestore reports whether an environment that a rollout uses has an unfinished restore that was requested earlier.
-// Later restores do not count, so two environments that use each other cannot block each other.
+// AwaitsUsedRestore reports whether r must wait for the restore of an environment listed in its `uses`. Only
+// restores that were requested before r count, so two environments that use each other cannot deadlock.
 func (s Snapshot) AwaitsUsedRestore(r *Rollout) bool {
 	for _, name := range r.Revision.Uses {
 		if used, _ := s.used(name); used.Restore != 0 && used.Restore < r.Ordinal {
@@ -76,7 +76,8 @@ func (s Snapshot) AwaitsUsedRestore(r *Rollout) bool {
 	return false
 }
 
-// Addresses returns the address of each used environment by its name under `uses`. The result problem says why one of them is missing.
+// Addresses returns the addresses of the environments listed under `uses`, with the same keys. If an
+// address is unavailable, the second result says why.
 func (s Snapshot) Addresses(uses map[string]string) (addresses map[string]string, problem string) {
 	for _, name := range slices.Sorted(maps.Keys(uses)) {
 		address, err := s.addressOf(uses[name])
@@ -92,8 +93,8 @@ func (s Snapshot) Addresses(uses map[string]string) (addresses map[string]string
 	return addresses, problem
 }
 
-// AddressesOn is like Addresses, for the processes on the given hosts.
-// If a used environment runs on several hosts, each given host must be able to reach it locally, or its address counts as missing.
+// AddressesOn is like Addresses, for the processes on the given hosts. If a dependency runs on several hosts,
+// each given host must be able to reach it locally. Otherwise the dependency's address counts as missing.
 func (s Snapshot) AddressesOn(uses map[string]string, hosts []string, feature fsm.FeatureVersion) (addresses map[string]string, problem string) {
 	addresses, problem = s.Addresses(uses)
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {
@@ -108,7 +109,8 @@ func (s Snapshot) AddressesOn(uses map[string]string, hosts []string, feature fs
 	return addresses, problem
 }
 
-// ownCopyObstacle says why one of the hosts could not reach its own copy of an environment, or returns "".
+// ownCopyObstacle checks that each of the hosts can reach the copy of the environment that runs on
+// that same host. It returns the reason if one cannot, and otherwise "".
 func (s Snapshot) ownCopyObstacle(environment string, hosts []string, feature fsm.FeatureVersion) string {
 	if needed := wire.CanOwnCopy.Feature(); feature < needed {
 		return fmt.Sprintf("%s runs on several hosts, and using it needs feature version %d; upgrade the fleet, and run: forgeyard cluster activate",
@@ -117,7 +119,8 @@ func (s Snapshot) ownCopyObstacle(environment string, hosts []string, feature fs
 	if missing := s.missingCopy(environment, hosts); missing != "" {
 		return missing
 	}
-	// Check only the present hosts. An absent one may return with another keeper or address, which the gateway and the keeper check then.
+	// Check only the hosts that are present. An absent host may come back with a different keeper or
+	// address, so the gateway and the keeper check it when it does.
 	present := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !s.Host(host).Present })
 	for _, host := range present {
 		if wire.PrivateAddressOf(s.Host(host)) == "" {
@@ -139,8 +142,8 @@ func (s Snapshot) missingCopy(environment string, hosts []string) string {
 		"add one with: forgeyard host label %s %s", environment, Names(lacking), lacking[0], strings.Join(used.Selector, " "))
 }
 
-// MissingCopies describes each environment that the processes of a rollout expect on their own host, and that one of the hosts
-// does not run.
+// MissingCopies checks the `uses` dependencies that must run on the same host as the service. It
+// describes each one that is missing from any of the given hosts.
 func (s Snapshot) MissingCopies(r *Rollout, hosts []string) (problems []string) {
 	for _, name := range slices.Sorted(maps.Keys(r.Progress.Addresses)) {
 		if _, exists := s.used(r.Revision.Uses[name]); !exists || !wire.IsOwnCopy(r.Progress.Addresses[name]) {
@@ -188,11 +191,11 @@ func (s Snapshot) shareAnAddress(a, b UsedEnvironment) bool {
 	})
 }
 
-// OtherPorts lists the ports of other environments that can also be reached through the host names under an environment's `uses`. The result likely has the
-// ports that are easily confused: those of the used environment's project, and those of tcp services. likely omits environments that are copies of another, so
-// that adding a copy causes no warning in production.
+// OtherPorts lists the ports of other environments that are unintentionally reachable through the host names in an environment's
+// `uses`. The second result holds only those that are likely to be used by mistake: ports in the same project as the used
+// environment, and ports of tcp services. It omits copies of environments, so that adding a copy causes no warning in production.
 func (s Snapshot) OtherPorts(environment string, uses map[string]string) (all, likely []wire.OtherPort) {
-	addresses, _ := s.Addresses(uses) // The problem is ignored, because no port can be reached through a host name that has no address.
+	addresses, _ := s.Addresses(uses) // Ignore the reported problem. If a host name has no address, no port can be reached through it anyway.
 	intended := append(slices.Collect(maps.Values(uses)), environment)
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {
 		used, _ := s.used(uses[name])
@@ -246,7 +249,8 @@ func (s Snapshot) hostsOf(used UsedEnvironment) []string {
 	return slices.Concat(s.Select(used.Selector))
 }
 
-// Unreachable returns a message if one of the hosts cannot reach a used environment, because its address is local to another host. Otherwise it returns "".
+// Unreachable returns a message if one of the hosts cannot reach an environment listed under `uses`,
+// because that environment has only a local address on another host. Otherwise it returns "".
 func (s Snapshot) Unreachable(uses map[string]string, hosts []string) string {
 	names := slices.Collect(maps.Values(uses))
 	for _, used := range s.Used {

@@ -23,7 +23,7 @@ type Variable struct {
 // Variables holds variables by name. Its methods return copies.
 type Variables map[string]Variable
 
-// With returns the variables after a request. The result is never nil.
+// With returns a copy of v with the request's changes applied. The result is never nil.
 func (v Variables) With(in model.VariableRequest) Variables {
 	next := Variables{}
 	maps.Copy(next, v)
@@ -39,7 +39,7 @@ func (v Variables) With(in model.VariableRequest) Variables {
 	return next
 }
 
-// Patched returns the variables with the differences between from and to applied. The result is never nil.
+// Patched returns the variables after applying the changes that turn the first argument into the second. The result is never nil.
 func (v Variables) Patched(from, to Variables) Variables {
 	next := Variables{}
 	maps.Copy(next, v)
@@ -56,8 +56,8 @@ func (v Variables) Patched(from, to Variables) Variables {
 	return next
 }
 
-// Overlay records which variables of a revision come from `env var`, and what the files had defined. It is stored inside the
-// revision's JSON, so restarts, rollbacks and restores copy it. Hosts never get it.
+// Overlay records which of a revision's variables were set with `env var`, and what the configuration files defined before
+// that. It is stored inside the revision's JSON, so restarts, rollbacks and restores copy it. It is never sent to hosts.
 type Overlay struct {
 	Variables   Variables         `json:"variables,omitempty"`
 	FileEnv     map[string]string `json:"file_env,omitempty"`
@@ -87,7 +87,7 @@ func (v Variables) Over(r model.Revision) (model.Revision, Overlay) {
 	return r.Seal(), overlay
 }
 
-// Remove undoes Variables.Over.
+// Remove returns r without the overlay: with the variables and secrets that it had before Variables.Over was applied.
 func (o Overlay) Remove(r model.Revision) model.Revision {
 	if len(o.Variables) == 0 {
 		return r
@@ -96,8 +96,8 @@ func (o Overlay) Remove(r model.Revision) model.Revision {
 	return r.Seal()
 }
 
-// RemovedSecretsAdvice says what to do about the secrets that only `env var` names and that have no stored version, or returns
-// "" if there are none. A rollback can bring such a variable back after its secret was removed.
+// RemovedSecretsAdvice returns advice about secret variables that have no stored value, or "" if there are none. It covers
+// only variables that come solely from `env var`. A rollback can bring back such a variable after its secret was removed.
 func (o Overlay) RemovedSecretsAdvice(environment string, stored model.StoredSecrets) string {
 	var removed []string
 	for _, name := range slices.Sorted(maps.Keys(o.Variables)) {
@@ -112,17 +112,17 @@ func (o Overlay) RemovedSecretsAdvice(environment string, stored model.StoredSec
 		strings.Join(removed, ", "), environment, strings.Join(removed, " "))
 }
 
-// VariablesPending reports whether a deployment would have other variables than the live rollout, which must exist.
+// VariablesPending reports whether the next rollout would change the environment's variables. e.Live must not be nil.
 func (e *Environment) VariablesPending() bool {
 	next, _ := e.Variables.Over(model.Revision{Env: e.Settings.Env})
 	return !maps.Equal(next.Env, e.Live.Revision.Env) || !maps.Equal(e.Variables, e.Live.Overlay.Variables)
 }
 
-// VariableChange describes the change of variables that a restart carries out.
+// VariableChange describes a change to an environment's variables, which is applied by a restart.
 type VariableChange struct {
 	Names     []string         `json:"names"`
-	Base      string           `json:"base"`   // the rollout that was live at the request
-	Before    Variables        `json:"before"` // the environment's variables at the request
+	Base      string           `json:"base"`   // the rollout that was live when the change was requested
+	Before    Variables        `json:"before"` // the environment's variables when the change was requested
 	After     Variables        `json:"after"`
 	Versions  map[string]int64 `json:"versions,omitempty"` // the versions of all stored secrets that the new instance gets
 	Proposals []vault.Proposal `json:"proposals,omitempty"`

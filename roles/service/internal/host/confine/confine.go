@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-// Spec describes one run. The program gets the caller's variables and standard streams.
+// Spec describes how to run a program in confinement. The program inherits the caller's environment variables and standard streams.
 type Spec struct {
 	Program  string   `json:"program"` // the path of the program on the host
 	Args     []string `json:"args"`
@@ -31,7 +31,7 @@ type Mount struct {
 	Writable bool   `json:"writable,omitempty"`
 }
 
-// Range maps Size ids that begin at Inside to those that begin at Outside.
+// Range maps a range of Size user or group ids. It starts at Inside in the user namespace, and at Outside on the host.
 type Range struct {
 	Inside  int `json:"inside"`
 	Outside int `json:"outside"`

@@ -24,7 +24,7 @@ func TestSymlinksCannotReachFilesOfTheHost(t *testing.T) {
 	volume, outside := t.TempDir(), filepath.Join(t.TempDir(), "secret")
 	require.NoError(t, os.WriteFile(outside, []byte("of the host"), 0o644))
 	require.NoError(t, os.WriteFile(filepath.Join(volume, "own"), []byte("of the service"), 0o600))
-	hostIDs := []Range{{Size: 1 << 16}} // as with Docker, the program is the host's root
+	hostIDs := []Range{{Size: 1 << 16}} // As with Docker, the program runs as the host's root user.
 	read := func(name string) (string, error) {
 		argv := Spec{
 			Program: cat, Args: []string{"/volumes/v/" + name}, Hostname: "test", Scratch: t.TempDir(),

@@ -33,7 +33,8 @@ func (s Spec) run() (status int, err error) {
 	}
 	cmd := exec.Command(insideProgram, s.Args...)
 	cmd.Args[0], cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = filepath.Base(s.Program), "/", os.Stdin, os.Stdout, os.Stderr
-	// The namespace belongs to the host's root, so a process of the same user outside of it cannot read the program's variables.
+	// The host's root owns the new user namespace. So processes outside it cannot read the program's
+	// environment variables, even if they run as the same user.
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWPID, Credential: &syscall.Credential{},
 		UidMappings: mappings(s.Users), GidMappings: mappings(s.Groups), GidMappingsEnableSetgroups: true,
@@ -83,8 +84,7 @@ func (s Spec) enter() error {
 		if err := s.bind(m); err != nil {
 			return err
 		}
-		// A snapshot records the owner of a folder above a volume too, so that must be a user that is mapped in the
-		// namespace.
+		// A backup also records the owner of a volume's parent folder, so that owner must be mapped in the user namespace.
 		if err := os.Chown(filepath.Dir(filepath.Join(s.Scratch, m.Target)), s.Users[0].Outside, s.Groups[0].Outside); err != nil {
 			return err
 		}

@@ -22,10 +22,10 @@ import (
 )
 
 const (
-	// rereadEvery is how often a backup reads every file, because a write through mmap need not change a file's times. It is
-	// less than a day, so that a daily backup always does.
+	// rereadEvery is how often a backup rereads all files, even those that look unchanged. This is needed because a write
+	// through mmap may not update a file's timestamps. The interval is less than a day, so a daily backup always rereads them.
 	rereadEvery = 23 * time.Hour
-	// maxStops limits how often one backup retries after it has stopped the service and found the repository locked by another restic.
+	// maxStops limits the retries of a backup that stops the service and then finds the backup repository locked by another restic process.
 	maxStops = 3
 )
 
@@ -38,7 +38,9 @@ type Backups struct {
 	rereadAt  time.Time
 	damage    string // the damage that the last check found
 	checkedAt time.Time
-	shrunk    string // a warning that a snapshot has shrunk, which the fleet cannot store before feature version 7 (0.7.0)
+	// shrunk is a warning that a backup has become much smaller. It is kept here because the daemons
+	// cannot store it before feature version 7 (0.7.0).
+	shrunk string
 }
 
 // Run runs one of the tasks of model.Backup. It is safe for concurrent use.
@@ -49,7 +51,7 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 		return nil, err
 	}
 	defer unlock()
-	// Use the local result of the check, because the daemon has not stored it yet, or cannot store it.
+	// Use this host's own result of the last repository check, because the daemon has not stored that result yet, or cannot store it.
 	if b.checkedAt.After(began) || job.Repository.Origin.Fleet == "" {
 		job.Repository.Damage = b.damage
 	}

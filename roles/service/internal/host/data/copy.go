@@ -24,12 +24,14 @@ func volumePaths(names []string) (paths []string) {
 	return paths
 }
 
-// allPaths returns the data folder and all volumes on the disk, because a rollback may need one that the live revision lacks.
+// allPaths returns the paths of the data folder and of every volume on disk. That includes volumes
+// that the live revision does not use, because a rollback may need them.
 func allPaths(f folder.Folder) []string {
 	return append(volumePaths(volumes.Names(f)), folder.DataName)
 }
 
-// finalCopy returns the contents of the second pass. The parameter first is the snapshot of the first pass, or zero if a reboot has lost it.
+// finalCopy returns what to back up in the second pass of a two-pass backup. The parameter "first" is
+// the first pass's snapshot, or zero if it was forgotten in a reboot.
 func finalCopy(f folder.Folder, c restic.Contents, first restic.Snapshot) restic.Contents {
 	c.Partial, c.Urgent, c.Parent, c.Reread = false, true, first.ID, first.ID == ""
 	for _, path := range c.Paths {

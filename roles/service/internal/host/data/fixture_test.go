@@ -44,7 +44,7 @@ type fixture struct {
 	killed   string
 	onDump   func() error
 	onBackup func(restic.Contents) error
-	copies   []string // what each run of restic's backup was asked for, and what ran meanwhile
+	copies   []string // for each restic backup, what it was asked to copy and what was running at the time
 }
 
 // withHome runs a test on a home host that is serving. Its volume, named "rows", has one file.
@@ -83,7 +83,7 @@ func (f *fixture) table() string {
 	return string(text)
 }
 
-// pass runs one pass of the guard, applies the resulting permit at once, and returns the report.
+// pass advances the Guard until it settles, and returns its report. It simulates a service that stops or starts as soon as the Guard says so.
 func (f *fixture) pass() (r wire.Report) {
 	f.loop.Settle(func() {
 		permit, effects := f.Advance(f.facts)

@@ -28,7 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Config is what the parts of this package use.
+// Config holds the dependencies that this package's types share.
 type Config struct {
 	Folder  folder.Folder
 	Loop    *eventloop.Loop
@@ -43,15 +43,15 @@ type Config struct {
 
 // Machine gives access to repositories. Package machine runs restic, and hosttest simulates a repository.
 type Machine interface {
-	// Repository reads and writes the files of an environment's folder with the rights of its service. image may be nil.
-	// Restored folders are synced, and belong to the environment's user.
+	// Repository returns a restic repository that accesses the files in f with the permissions of the environment's
+	// service. The image may be nil. Restored folders are synced to disk, and belong to the environment's user.
 	Repository(a restic.Access, f folder.Folder, image *process.Image) (restic.Repository, error)
-	// RemoveRestored deletes a folder that a restore has written, whichever users of a container own its files.
+	// RemoveRestored deletes a folder that a restore has written, even if its files belong to a container's users.
 	RemoveRestored(ctx context.Context, dir string) error
 	DiskFree(dir string) (int64, error)
 }
 
-// Daemon supplies the repository of a restore or a move.
+// Daemon supplies the backup repository's settings for a restore or a move.
 type Daemon interface {
 	Repository(ctx context.Context, environment, rollout string) (wire.Repository, error)
 }
@@ -72,7 +72,7 @@ type Facts struct {
 	Writing  bool           // a task, a command or `before` may be writing to the volumes
 }
 
-// Effects are what the keeper must do besides obeying the permit.
+// Effects lists the actions that the keeper must take in addition to enforcing the home.Permit.
 type Effects struct {
 	FailRestore string // why the running restore has failed
 	DropBase    bool   // forget the live instance, because its volumes have been replaced
@@ -106,15 +106,14 @@ func New(cfg Config) *Guard {
 	}
 }
 
-// Stored is the guard's part of state.json.
+// Stored is the part of the keeper's state.json that this package uses.
 type Stored struct {
 	Stop       home.Stop
 	Generation uint64
 	Base       *wire.Instance
 }
 
-// Load reads home.json and swap.json at the keeper's start. The parameter running is true if the service's processes are still running from the previous
-// keeper.
+// Load reads home.json and swap.json when the keeper starts. `running` is true if the service's processes have survived from the previous keeper.
 func (g *Guard) Load(s Stored, running bool) {
 	g.mark.load()
 	h := &g.host
@@ -130,7 +129,7 @@ func (g *Guard) Load(s Stored, running bool) {
 	}
 }
 
-// Host returns what the host knows about the data.
+// Host returns this host's record of the state of the environment's data.
 func (g *Guard) Host() home.Host { return g.host }
 
 // Permit returns what the host may do with its volumes, as the last call of Advance decided.
@@ -143,13 +142,13 @@ func (g *Guard) Follow(o *wire.Order, cluster string) (barred bool) {
 	return g.host.Follow(o, cluster)
 }
 
-// LeaveFleet cancels a transfer of the data to another host, if the host's previous fleet ordered one.
+// LeaveFleet is called when the host changes fleets. It cancels any handover of the data to another host that the previous fleet ordered.
 func (g *Guard) LeaveFleet() {
 	g.host.Stop = home.Stop{}
 	g.handover.follow(nil)
 }
 
-// Dismiss notes whether the fleet refuses this host's certificate as revoked.
+// Dismiss records whether the fleet has revoked this host's certificate.
 func (g *Guard) Dismiss(dismissed bool) {
 	if dismissed && !g.host.Dismissed && g.host.Record.Here {
 		g.cfg.Logger.Warn("the fleet has revoked this host's certificate, so another host may hold the data now; the service stops, and its volumes stay")
@@ -157,7 +156,7 @@ func (g *Guard) Dismiss(dismissed bool) {
 	g.host.Dismissed = dismissed
 }
 
-// Advance takes the next steps of any replacement of the volumes by a restore, any hand-over of the data to another host, and any backup.
+// Advance moves forward any restore, any move of the data to another host, and any backup that is in progress.
 func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
 	g.surveyVolumes(f)
 	activity := f.Activity
@@ -172,7 +171,7 @@ func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
 	return g.permit, effects
 }
 
-// swap replaces the volumes with the restored ones, keeps the replacement or undoes it, as the permit says.
+// swap does what the home.Permit requires: it swaps in the restored volumes, makes that swap permanent, or undoes it.
 func (g *Guard) swap(a home.Activity) (effects Effects) {
 	var err error
 	switch g.host.Permit(a).Swap {
@@ -217,9 +216,9 @@ func (g *Guard) look(volume string) home.Folder {
 	return f
 }
 
-// surveyVolumes notes which volumes have files, and notices the loss of one.
+// surveyVolumes records which volumes contain files, and detects a volume that has been lost.
 func (g *Guard) surveyVolumes(f Facts) {
-	if g.host.Swap != "" || g.host.SwapUnknown { // Skip the survey during a restore, because the volumes in place may not be the recorded ones.
+	if g.host.Swap != "" || g.host.SwapUnknown { // Skip this check during a restore, because the volumes on disk may not be the recorded ones.
 		return
 	}
 	s := home.Survey{Look: g.look, Needed: volumesOf(cmp.Or(f.Base, f.Next)), Used: g.used || !f.Idle, UsedUntil: g.mark.crash}
@@ -248,7 +247,7 @@ func (g *Guard) Save() error {
 	return g.file.save(*r)
 }
 
-// Close records the volumes as the service has left them. All processes must have ended.
+// Close records the final state of the volumes. All of the service's processes must have exited.
 func (g *Guard) Close(base *wire.Instance) {
 	g.surveyVolumes(Facts{Base: base, Activity: home.Activity{Idle: true}})
 	if err := g.file.save(g.host.Record); err != nil {
@@ -256,8 +255,8 @@ func (g *Guard) Close(base *wire.Instance) {
 	}
 }
 
-// Sweep deletes the files that failed restores have fetched. The parameter last is the id of the last rollout, and active is true if that rollout is still in
-// progress and not reverting. No job may be running.
+// Sweep deletes the files that failed restores have downloaded. It takes the last rollout's id, and whether that
+// rollout is active (in progress and not reverting). It must not be called while one of the Guard's jobs is running.
 func (g *Guard) Sweep(last string, active bool) {
 	spared := g.host.Swap
 	if active {

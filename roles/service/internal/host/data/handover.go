@@ -29,7 +29,7 @@ type handover struct {
 	stopping time.Time       // when the order to stop came
 }
 
-// copied is the result of one copy pass of a hand-over.
+// copied is the result of one pass of copying the volumes for a move to another host.
 type copied struct {
 	step     wire.HandoverStep
 	snapshot restic.Snapshot
@@ -51,7 +51,8 @@ func (h *handover) follow(ordered *wire.Handover) {
 	}
 }
 
-// advance takes the step of the hand-over that the order asks for. The parameter refusal is Permit.Refusal, which may be empty.
+// advance performs the data hand-over step that the coordinator has requested. The parameter refusal
+// is the value of Permit.Refusal, and may be empty.
 func (h *handover) advance(f Facts, refusal string) {
 	o := h.ordered
 	switch {
@@ -68,7 +69,8 @@ func (h *handover) advance(f Facts, refusal string) {
 	}
 }
 
-// obstacle returns the reason why the step cannot be taken, or nil. For the step Stopped, it first saves the stop.
+// obstacle returns the reason why the handover step o.Step cannot be taken, or nil. For the step
+// Stopped, it first records on disk that the service is stopped.
 func (h *handover) obstacle(o wire.Handover, base *wire.Instance, refusal string) error {
 	if o.Step == wire.Stopped {
 		if err := h.Save(); err != nil {
@@ -97,8 +99,8 @@ func (h *handover) finish(c copied) {
 	h.Loop.Again()
 }
 
-// copy returns the work of one pass. The first pass reads every file, because a write through mmap need not have changed the
-// file's times since the last backup.
+// copy returns a function that runs one pass of copying the volumes for a move. The first pass rereads
+// every file, because a write through mmap may not have updated the file's timestamps.
 func (h *handover) copy(o wire.Handover, rev model.Revision, first restic.Snapshot) func(context.Context) copied {
 	r := h.repositories
 	return func(ctx context.Context) copied {

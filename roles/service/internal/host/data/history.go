@@ -27,8 +27,8 @@ type history struct {
 // historyFile serializes changes to history.json. It is safe for concurrent use.
 type historyFile struct{ mu sync.Mutex }
 
-// update changes the file. Without the file the host knows fewer ancestors of its volumes, and at worst reports a false
-// fork.
+// update applies a change to the file that holds the volumes' backup history. A missing or damaged
+// file counts as empty. At worst, the host then wrongly reports that the history has forked.
 func (f *historyFile) update(dir folder.Folder, change func(*history)) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -41,7 +41,7 @@ func (f *historyFile) update(dir folder.Folder, change func(*history)) error {
 	return atomicfile.WriteOwned(dir.History(), text)
 }
 
-// continueHistory returns the origin of the snapshots that the host is about to take.
+// continueHistory returns the restic.Origin to record in the host's next backup snapshots. The Origin says which backup history they belong to.
 func (r *repositories) continueHistory(ctx context.Context, settings wire.Repository, rev model.Revision) (origin restic.Origin, err error) {
 	if !settings.Histories {
 		return settings.Origin, nil
@@ -79,7 +79,7 @@ func (r *repositories) continueHistory(ctx context.Context, settings wire.Reposi
 	return origin, nil
 }
 
-// recordRestore notes the snapshot that a rollout fetches, if the next backup will begin a new history from that snapshot.
+// recordRestore records which backup a rollout restores. It does so only if the next backup will branch off from that one as a new backup history.
 func (r *repositories) recordRestore(ctx context.Context, repository restic.Repository, settings wire.Repository, rollout, snapshot string) error {
 	if !settings.Histories || settings.Of != r.Folder.Environment() || !settings.Origin.Begins(settings.Recorded) {
 		return nil

@@ -77,7 +77,7 @@ func (b *Backups) advance(f Facts) (paused bool) {
 
 func (b *Backups) paused() bool { return b.pause != nil && !b.pause.began.IsZero() }
 
-// report keeps a service that is briefly stopped for a backup from looking like one that has failed.
+// report adjusts r while the service is stopped for a backup, so that a brief stop does not look like a failure.
 func (b *Backups) report(r *wire.Report, base *wire.Instance) {
 	if !b.paused() || base == nil {
 		return

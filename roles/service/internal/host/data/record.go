@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// surveyEvery is how soon the host notices that a volume has files, or that an operator has deleted volumes.
+// surveyEvery is how often the host checks whether a volume has files, and whether an operator has deleted volumes.
 const surveyEvery = time.Minute
 
 // recordFile reads and writes home.json.
@@ -55,7 +55,7 @@ func (f *recordFile) save(r home.Record) error {
 	return nil
 }
 
-// setAside measures the old volume folders that restores have replaced, whenever their list changes.
+// setAside measures the size of the old volume folders that were set aside by restores. It measures again whenever the list of folders changes.
 type setAside struct {
 	paths []string
 	job   *eventloop.Job[[]model.SetAside]
@@ -83,8 +83,8 @@ func (a *setAside) sizes() []model.SetAside {
 	return a.job.Result
 }
 
-// useMark is a file whose modification time tells the next keeper when processes last used the volumes. If writing it fails, a volume that was emptied just
-// before a crash counts as lost, which is the safe assumption.
+// useMark is a file whose modification time tells a restarted keeper when the volumes were last in use. A
+// failure to write it errs on the safe side: a volume emptied just before a crash is then treated as lost.
 type useMark struct {
 	path    string
 	written time.Time
@@ -93,7 +93,7 @@ type useMark struct {
 
 func (m *useMark) load() {
 	if info, err := os.Stat(m.path); err == nil {
-		m.crash = info.ModTime().Add(2 * surveyEvery) // Add a margin, because the last write of the mark may not have reached the disk.
+		m.crash = info.ModTime().Add(2 * surveyEvery) // Add a margin, because the marker file's last update before the crash may not have reached the disk.
 	}
 }
 

@@ -26,12 +26,14 @@ type repositories struct {
 	history historyFile
 }
 
-// lock takes the lock that every writer to a repository must hold. restic.Client relies on that when it removes the environment's stale restic locks.
+// lock takes the lock that every writer to a backup repository must hold. restic.Client relies on this
+// lock to remove the environment's stale restic locks safely.
 func (r *repositories) lock(ctx context.Context) (unlock func(), err error) {
 	return r.locks.Lock(ctx, "")
 }
 
-// use opens a repository and calls f with it. restic's output is written, with secrets masked, to log and to the environment's log under the given name.
+// use opens a restic repository and calls f with it. It masks the secrets in restic's output, and copies that
+// output to the given writer and to the environment's log. The name labels the lines in the environment's log.
 func (r *repositories) use(settings wire.Repository, rev model.Revision, name string, log io.Writer, f func(restic.Repository) error) error {
 	variables := map[string]string{}
 	for _, secret := range settings.Secrets {
@@ -66,15 +68,16 @@ type maskedError struct {
 func (e maskedError) Error() string { return e.text }
 func (e maskedError) Unwrap() error { return e.cause }
 
-// ofRollout calls f with the repository of a restore or a move, and with a context that has the backup's time limit.
+// ofRollout calls f with the backup repository that the given rollout uses to restore or move data.
+// The context passed to f has the backup's time limit.
 func (r *repositories) ofRollout(ctx context.Context, id string, rev model.Revision, f func(context.Context, restic.Repository, wire.Repository) error) error {
 	return r.withSettings(ctx, id, func(ctx context.Context, settings wire.Repository) error {
 		return r.use(settings, rev, model.BackupTask, io.Discard, func(repository restic.Repository) error { return f(ctx, repository, settings) })
 	})
 }
 
-// withSettings fetches the backup repository's settings for the restore or move with the given id, and retries temporary failures. It then calls f with them,
-// and with a context that has the backup's time limit.
+// withSettings fetches the backup repository's settings for the given restore or move, retrying temporary
+// failures. It then calls f with the settings, and with a context that expires after backup.timeout.
 func (r *repositories) withSettings(ctx context.Context, id string, f func(context.Context, wire.Repository) error) error {
 	for pause := (backoff.Pause{First: 25 * time.Millisecond, Limit: 2 * time.Second}); ; {
 		settings, err := r.Daemon.Repository(ctx, r.Folder.Environment(), id)

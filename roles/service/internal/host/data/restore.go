@@ -29,7 +29,8 @@ const (
 // Restores prepares and downloads the snapshots of restores and moves. It is safe for concurrent use.
 type Restores struct{ *repositories }
 
-// Prepare checks all that can be checked while the old volumes still serve. For a restore it returns the chosen snapshot. A move has no snapshot yet.
+// Prepare makes all checks that are possible while the service still runs on its old volumes. For a
+// restore, it returns the chosen backup. For a move, there is no backup yet.
 func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, error) {
 	if err := volumes.CheckSwap(r.Folder); err != nil {
 		return model.Snapshot{}, err
@@ -84,8 +85,8 @@ func howToList(settings wire.Repository) string {
 	return fmt.Sprintf("list them with: forgeyard env backup %s --list", settings.Of)
 }
 
-// checkNotShrunk fails if the newest snapshot is suspiciously small.
-// A restored database has no size warnings for snapshots taken after its own backup, so such a snapshot is measured here.
+// checkNotShrunk fails if the newest backup is suspiciously small. Normally settings.Shrunk says so. If
+// Forgeyard's own database was restored, it may know nothing of that backup, so the sizes are compared here.
 func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *restic.Snapshot, settings wire.Repository) (err error) {
 	shrunk := settings.Shrunk
 	if forgotten := settings.Restored && !newest.Is(settings.Last.ID); forgotten && settings.Sound.ID != "" && newest.Dump == settings.Sound.Dump {
@@ -101,7 +102,7 @@ func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *r
 		shrunk, cmp.Or(settings.Sound.ID, "one"), newest.ShortID(), howToList(settings))
 }
 
-// checkFits fails if a revision may be unable to use a snapshot. The parameter named is true if an operator has chosen the snapshot explicitly.
+// checkFits returns an error if rev may be unable to read the backup snapshot s. `named` is true if the operator chose the snapshot explicitly.
 func checkFits(s model.Snapshot, rev model.Revision, named bool) error {
 	switch loads, otherFiles := len(rev.Service.Backup.Load) > 0, !s.Dump && s.Version != rev.Version; {
 	case s.Dump && !loads:
@@ -113,7 +114,7 @@ func checkFits(s model.Snapshot, rev model.Revision, named bool) error {
 	return nil
 }
 
-// checkSpace fails if the snapshot cannot fit beside the present volumes.
+// checkSpace returns an error if the disk lacks the space to restore s while the current volumes still exist.
 func (r Restores) checkSpace(ctx context.Context, repository restic.Repository, s restic.Snapshot) error {
 	free, err := r.Machine.DiskFree(string(r.Folder))
 	if s.Bytes = cmp.Or(s.Bytes, s.Move); err == nil && s.Bytes == 0 {
@@ -129,7 +130,7 @@ func (r Restores) checkSpace(ctx context.Context, repository restic.Repository, 
 		s.ShortID(), units.Bytes(s.Bytes), r.Folder, units.Bytes(free))
 }
 
-// Fetch downloads the snapshot's files into a folder beside the volumes in use, and returns the snapshot. The parameter chosen is the result of Prepare.
+// Fetch downloads a backup snapshot into a folder beside the current volumes, and returns the snapshot. Pass it the snapshot that Prepare returned.
 func (r Restores) Fetch(ctx context.Context, o wire.Rollout, chosen model.Snapshot) (model.Snapshot, error) {
 	rev, dir := o.Candidate.Revision, r.Folder.Restoring(o.ID)
 	needed := rev.Service.Backup.Volumes

@@ -55,8 +55,8 @@ type fetchState struct {
 
 // Order is the part of the coordinator's latest desired state that concerns the domains.
 type Order struct {
-	Digest  string // "": the environment has no domains
-	Holds   bool   // a restored database has lost the revision that the host runs
+	Digest  string // the digest of the environment's domains, or "" if it has none
+	Holds   bool   // whether the host runs a revision that was lost in a database restore
 	Leaving bool
 }
 
@@ -117,7 +117,8 @@ func (s *Set) Sync(o *Order, service Service) {
 	}
 }
 
-// announce tells the listeners how the environment uses their ports. It returns nil if there are no domains.
+// announce registers the environment as a user of the shared ports in s.Listeners, and returns the
+// registration. If there are no domains, it unregisters the environment and returns nil.
 func (s *Set) announce(domains wire.Domains) (user *portUser) {
 	if domains.Digest != "" {
 		user = &portUser{service: s.service, secure: slices.ContainsFunc(domains.List, func(d wire.Domain) bool { return d.TLS != model.TLSNone })}
@@ -126,7 +127,7 @@ func (s *Set) announce(domains wire.Domains) (user *portUser) {
 	return user
 }
 
-// Has reports whether the host has domains of the environment.
+// Has reports whether this host serves any of the environment's domains.
 func (s *Set) Has() bool { return s.served.Digest != "" }
 
 // Reachable reports whether the host has domains of the environment, and their ports are open.
@@ -134,7 +135,7 @@ func (s *Set) Reachable() bool { return s.Has() && s.portError == "" && !s.delay
 
 // Report returns the digest of the served domains, or else the problem that prevents the host from serving them.
 func (s *Set) Report() (digest, problem string) {
-	// Report no digest while a port is closed, because a certificate authority could not reach it.
+	// Report no digest while a public port is closed, because a certificate authority could not reach the host.
 	if problem = cmp.Or(s.portError, s.fetch.problem); problem != "" || s.delayed {
 		return "", problem
 	}

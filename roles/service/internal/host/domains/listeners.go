@@ -17,7 +17,7 @@ import (
 // Service is the state of the service behind an environment's domains.
 type Service int
 
-// The states of a service.
+// These are the states of a service.
 const (
 	ServiceDown    Service = iota // it is stopped or broken, or it has taken too long to start
 	ServiceAwaited                // The service is starting.
@@ -45,12 +45,12 @@ type portUser struct {
 
 func (u portUser) needs(port routes.PortName) bool { return port == routes.HTTPPort || u.secure }
 
-// Expect counts an environment as starting until its Set has read the stored domains, or is closed.
+// Expect marks an environment as starting. The mark lasts until the environment's Set has read its stored domains or is closed.
 func (l *Listeners) Expect(environment string) {
 	l.setUser(environment, &portUser{service: ServiceAwaited, secure: true})
 }
 
-// setUser records an environment's state. The parameter user is nil for an environment without domains.
+// setUser records how an environment uses the shared ports for domains. Pass nil if the environment has no domains.
 func (l *Listeners) setUser(environment string, user *portUser) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,7 +87,7 @@ func (l *Listeners) Close() {
 	_, _ = l.sync() // The error is ignored, because only opening a port can fail.
 }
 
-// sync keeps exactly those ports open that the proxy's domains need. It returns the ports whose opening it has delayed.
+// sync opens the ports that the proxy's domains need, and closes all others. It returns the needed ports that it has left closed for now.
 func (l *Listeners) sync() (delayed []routes.PortName, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

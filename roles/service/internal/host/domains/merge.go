@@ -12,8 +12,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// merge returns the domains of next. A domain keeps its currently served certificate if next has none for it, or only an older one from a restored database.
-// A certificate is missing after a change of `tls`, or after the loss of the fleet's key. An expired certificate is never kept.
+// merge returns the domains in the parameter next, but may keep their current certificates. A current
+// certificate is kept if next has none, which happens after a change of `tls` or the loss of the fleet's key.
+// It is also kept if next has an older one from a restored database. An expired certificate is never kept.
 func merge(served, next wire.Domains, now time.Time) wire.Domains {
 	next.List = slices.Clone(next.List)
 	for i, n := range next.List {
@@ -33,8 +34,8 @@ func merge(served, next wire.Domains, now time.Time) wire.Domains {
 	return next
 }
 
-// isNewer reports whether the served certificate was stored after the offered one. It compares when they were stored,
-// and not when they expire, because an operator may go back to an older certificate on purpose.
+// isNewer reports whether the certificate in use was stored after the offered one. It does not compare
+// expiry dates, because an operator may go back to an older certificate on purpose.
 func isNewer(served, offered wire.Domain, now time.Time) bool {
 	own, other := leafOf(served.PEM), leafOf(offered.PEM)
 	switch {

@@ -68,7 +68,7 @@ func (l *Loop) Post(change func()) bool {
 	}
 }
 
-// Ask runs the function question on the loop's goroutine, and returns its result. It returns true if the loop has ended.
+// Ask calls question() on the loop's goroutine, and returns its result. It returns true if the loop has stopped.
 func (l *Loop) Ask(question func() bool) bool {
 	answer := make(chan bool, 1)
 	return !l.Post(func() { answer <- question() }) || <-answer
@@ -88,7 +88,7 @@ func (l *Loop) Go(f func()) { l.work.Go(f) }
 // Wait returns when all goroutines and jobs of the loop have ended.
 func (l *Loop) Wait() { l.work.Wait() }
 
-// Settle calls the function pass repeatedly, until pass returns without having called Again.
+// Settle calls the given function, and calls it once more each time that it has called [Loop.Again].
 func (l *Loop) Settle(pass func()) {
 	for l.again = true; l.again; {
 		l.again = false
@@ -96,7 +96,7 @@ func (l *Loop) Settle(pass func()) {
 	}
 }
 
-// Again makes Settle repeat the current pass. Call it after changing state that an earlier part of the pass has already read.
+// Again makes Settle run another iteration. Call it after changing state that the current iteration has already read.
 func (l *Loop) Again() { l.again = true }
 
 // Due reports whether t has passed. If not, it schedules a wake-up at t, which no other event cancels.
@@ -110,7 +110,7 @@ func (l *Loop) Due(t time.Time) bool {
 	return false
 }
 
-// WakeAt makes Next return at t, or earlier. It is for a caller that polls, and so passes a new time after each wake-up.
+// WakeAt makes Next return no later than t. It is meant for polling, so the caller must call it again after each wake-up.
 func (l *Loop) WakeAt(t time.Time) {
 	if l.poll.IsZero() || t.Before(l.poll) {
 		l.poll = t
@@ -124,7 +124,7 @@ type Job[T any] struct {
 	cancel func()
 }
 
-// Start starts a job, which Jobs counts until the loop has received its result.
+// Start starts a background job. It counts towards [Loop.Jobs] until the event loop has received its result.
 func Start[T any](l *Loop, work func(context.Context) T) *Job[T] {
 	ctx, cancel := context.WithCancel(l.ctx)
 	j := &Job[T]{cancel: cancel}
@@ -144,5 +144,5 @@ func (j *Job[T]) Cancel() {
 	}
 }
 
-// Jobs returns the number of jobs that have not ended, cancelled ones included.
+// Jobs returns the number of background jobs that have not returned yet, including cancelled ones.
 func (l *Loop) Jobs() int { return l.jobs }

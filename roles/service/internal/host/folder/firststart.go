@@ -18,8 +18,8 @@ func (f Folder) firstStart(volume ...string) string {
 	return f.path("first-start", filepath.Join(volume...))
 }
 
-// MarkNewVolumes records those of a service's volumes that do not exist yet, or all of them if none has any files. One
-// empty volume among others proves nothing, because a volume for dumps or sockets may stay empty.
+// MarkNewVolumes marks a service's volumes as new if they do not exist yet. If all volumes are empty, it
+// marks them all. A single empty volume is not marked, because a volume for dumps or sockets may stay empty.
 func (f Folder) MarkNewVolumes(volumes map[string]string) (err error) {
 	allEmpty := !slices.ContainsFunc(slices.Collect(maps.Keys(volumes)), f.HasFiles)
 	for name := range volumes {
@@ -49,10 +49,10 @@ func (f Folder) FinishFirstStart(volumes map[string]string) {
 	_ = os.Remove(f.firstStart()) // The error is ignored, because the removal is meant to fail while the folder still has markers of other volumes.
 }
 
-// ForgetFirstStarts deletes all records, because the volumes that they refer to have been replaced.
+// ForgetFirstStarts deletes all records of unfinished first starts. Call it when the volumes have been replaced.
 func (f Folder) ForgetFirstStarts() error { return os.RemoveAll(f.firstStart()) }
 
-// UnfinishedVolumes returns the sorted paths of the volumes that have files, and whose first start has begun but not finished.
+// UnfinishedVolumes returns the sorted paths of the non-empty volumes on which the service's first start has begun but not finished.
 func (f Folder) UnfinishedVolumes(volumes map[string]string) (paths []string) {
 	for _, name := range slices.Sorted(maps.Keys(volumes)) {
 		if info, err := os.Stat(f.firstStart(name)); err == nil && info.Size() > 0 && f.HasFiles(name) {
@@ -62,8 +62,7 @@ func (f Folder) UnfinishedVolumes(volumes map[string]string) (paths []string) {
 	return paths
 }
 
-// HasFiles reports whether a volume contains any file or folder. It counts a volume that cannot be read as one with files, and ignores
-// the lost+found of a new disk.
+// HasFiles reports whether a volume contains any file or folder, ignoring a new disk's lost+found. It returns true if the volume cannot be read.
 func (f Folder) HasFiles(volume string) bool {
 	dir, err := os.Open(f.Volumes(volume))
 	if err != nil {

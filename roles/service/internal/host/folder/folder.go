@@ -66,8 +66,8 @@ func (f Folder) Images(revision ...string) string {
 	return f.path("images", filepath.Join(revision...))
 }
 
-// Secrets returns the folder of the stored secrets, or the file of the given instance.
-// That file is not named after the secrets' versions, because after a restore of the database a version's number may come to mean another value.
+// Secrets returns the folder of the stored secrets or, given an instance, that instance's file. Files are
+// named by instance and not by secret version, because version numbers can be reused after a database restore.
 func (f Folder) Secrets(instance ...string) string {
 	return f.path("secrets", filepath.Join(instance...))
 }

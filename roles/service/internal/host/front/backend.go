@@ -38,7 +38,7 @@ func (b *Backend) add(o routes.Outcomes) {
 // Tally counts a backend's requests, and those of them that got a 5xx, a server error of gRPC, or no answer.
 type Tally struct {
 	backend  *Backend
-	failure  string // how Exceeded describes the response to a failed request
+	failure  string // the words for a failed response in the message of Exceeded
 	least    int64
 	share    float64
 	notify   func()
@@ -47,8 +47,8 @@ type Tally struct {
 	verdict  atomic.Pointer[string]
 }
 
-// Count starts a new tally of the backend's requests. It calls notify once, when the number of requests has reached the parameter least and the failed fraction
-// exceeds the parameter share (0 to 1). notify must not block.
+// Count starts counting the backend's requests and failures from zero. It calls notify once, when there
+// have been `least` requests or more and the failure rate exceeds `share` (0 to 1). notify must not block.
 func (b *Backend) Count(share float64, least int, notify func()) *Tally {
 	t := &Tally{backend: b, failure: "no answer or a 5xx answer", least: int64(least), share: share, notify: notify}
 	if b.protocol == model.ProtocolH2C {
@@ -73,8 +73,8 @@ func (t *Tally) tooMany(requests, errs int64) bool {
 	return requests >= t.least && float64(errs) > t.share*float64(requests)
 }
 
-// Undecided reports whether the result depends on open requests that may be either long polls or hung. That is so if counting them as failures would exceed the
-// error limit.
+// Undecided reports whether the error limit would be exceeded if the long-running open requests counted
+// as failures. Those requests may be either long polls or hung, so the result is not known yet.
 func (t *Tally) Undecided() bool {
 	suspects := t.backend.suspects.Load()
 	return t.tooMany(t.requests.Load()+suspects, t.errors.Load()+suspects)

@@ -14,11 +14,12 @@ const ackSeconds = 10
 
 // Process is a running proxy.
 type Process interface {
-	// Send writes one line with an order to the proxy, and then passes it the listening sockets of the order's new ports. If that fails, Receive fails too.
+	// Send writes one message to the proxy, and then passes it the listening sockets of any new ports in
+	// that message. If Send fails, Receive fails too.
 	Send(order []byte, listeners []int)
 	// Receive reads one event.
 	Receive(event []byte) (int, error)
-	// CloseOrders closes the pipe that carries the orders, which asks the proxy to exit.
+	// CloseOrders closes the pipe on which the keeper sends instructions to the proxy. That tells the proxy to exit.
 	CloseOrders()
 	// Kill stops the proxy at once.
 	Kill()
@@ -71,7 +72,7 @@ func (p *child) ask(o routes.Order, listeners []int) routes.Ack {
 		text, _ := json.Marshal(o) // Marshal cannot fail for values that were decoded from JSON
 		p.Send(append(text, '\n'), listeners)
 	}()
-	// Count the seconds one by one, so that the proxy is not killed after the machine was suspended.
+	// Wait in one-second steps. A single long timeout could expire while the machine is suspended, and the proxy would be killed.
 	for range ackSeconds {
 		select {
 		case e := <-p.acks:

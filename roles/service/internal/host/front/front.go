@@ -23,7 +23,7 @@ import (
 type System interface {
 	// Listen returns the descriptor of a new listening socket.
 	Listen(address string) (fd int, err error)
-	// StopListening closes such a descriptor, and frees its address at once.
+	// StopListening closes a descriptor that Listen has returned, and frees its address at once.
 	StopListening(fd int)
 	// StartProxy starts a proxy.
 	StartProxy() (Process, error)
@@ -44,7 +44,7 @@ type Front struct {
 	ports     []*Port
 	current   *child
 	former    []*child       // proxies that the keeper started before an upgrade, and that are still draining
-	inherited map[string]int // the listeners by address; it is set from Inherit until Resume
+	inherited map[string]int // inherited holds the listeners' file descriptors, by address. It is set only between the calls to Inherit and Resume.
 }
 
 // New returns a Front that has no open ports yet.
@@ -120,7 +120,7 @@ func (f *Front) closePort(p *Port) {
 // Drain returns at once: the proxy drains a closed port by itself, and the keeper waits for its backends.
 func (*Port) Drain(context.Context) {}
 
-// update applies a change to the state, and publishes it to the proxies if the function change returns true.
+// update runs the callback on the state. If the callback returns true, it sends the new state to the proxies.
 func (f *Front) update(change func(*state) bool) {
 	f.state.mu.Lock()
 	changed := change(&f.state)

@@ -23,8 +23,8 @@ type Proxy struct {
 	KnowsRules bool `json:"knows_rules,omitempty"`
 }
 
-// Bequeath prepares a keeper upgrade. It adds the descriptors of the listeners and proxies to the parameter will, and passes their
-// numbers to the function leave. The front stays locked until leave returns, so the numbers stay valid.
+// Bequeath hands the listeners and proxies over during a keeper upgrade. It adds their file descriptors to the given
+// Will, and calls the callback with their numbers. The Front stays locked during the callback, so the numbers stay valid.
 func (f *Front) Bequeath(will *inherit.Will, leave func(Estate) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -8,13 +8,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
-// refusalsShown is how long refusals are remembered after the last one.
+// refusalsShown is how long a series of refused connections is still reported after the last refusal.
 const refusalsShown = 10 * time.Minute
 
 // Refusals describes a series of refused connections with no long pause between them.
 type Refusals struct {
 	routes.Refusals
-	// Until is the time at which the series is forgotten.
+	// Until is the time at which this record of refused connections expires.
 	Until time.Time
 }
 
@@ -33,7 +33,7 @@ func (r *Refusals) add(later routes.Refusals, changed chan<- struct{}) {
 	}
 }
 
-// Refusals returns the refused clients of an environment's private port, and the refused PROXY headers of the whole host.
+// Refusals returns two records: the clients rejected at the environment's private port, and the PROXY headers rejected anywhere on the host.
 func (f *Front) Refusals(environment string) (clients, headers Refusals) {
 	f.state.mu.Lock()
 	defer f.state.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// state holds the desired routing table and the proxies' counts. It has its own mutex, because counts arrive while an order to the proxy waits for its
-// acknowledgement.
+// state holds the desired routing table and the counters that the proxies report. It has its own
+// mutex, because counters arrive while the Front is waiting for a proxy to acknowledge a message.
 type state struct {
 	mu           sync.Mutex
 	environments map[string]*environment
@@ -35,7 +35,7 @@ type environment struct {
 	refusedClients Refusals
 }
 
-// environment returns the environment with a name, and creates it if it is new. The caller holds the mutex.
+// environment returns the named environment, and creates it if necessary. The caller holds the mutex.
 func (s *state) environment(name string) *environment {
 	if s.environments[name] == nil {
 		s.environments[name] = &environment{recorded: make(chan struct{}, 1)}

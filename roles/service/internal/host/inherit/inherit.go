@@ -17,7 +17,7 @@ import (
 // variable is the environment variable that holds the document's file descriptor.
 const variable = "FORGEYARD_INHERITANCE"
 
-// Copy returns a new descriptor of a file or a socket. Unlike Fd, it leaves the file's mode alone.
+// Copy duplicates the descriptor of a file or socket. Unlike os.File.Fd, it does not switch the file to blocking mode.
 func Copy(c syscall.Conn) (fd int, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
@@ -27,7 +27,8 @@ func Copy(c syscall.Conn) (fd int, err error) {
 	return fd, errors.Join(closed, err)
 }
 
-// Will collects the file descriptors that the next binary inherits. Execute returns the first error that occurred while they were added.
+// Will collects the file descriptors to pass on to the keeper's new binary in an upgrade. An error in
+// adding one is saved, and Execute returns the first such error.
 type Will struct {
 	fds []int
 	err error
@@ -61,8 +62,8 @@ type document[T any] struct {
 	Estate T     `json:"estate"`
 }
 
-// Execute replaces this process's program, with the same arguments. The document passes through a nameless
-// file in dir. Execute returns only if it has failed.
+// Execute replaces this process with the given program, keeping the arguments. It passes estate and w's file
+// descriptor numbers to that program as JSON, in an unlinked file in dir. Execute returns only on failure.
 func Execute[T any](w *Will, program, dir string, estate T) error {
 	text, err := json.Marshal(document[T]{w.fds, estate})
 	if err != nil {

@@ -20,8 +20,9 @@ import (
 
 // addresses keeps the private addresses that the host has had since the keeper's process started.
 type addresses struct {
-	ports   *ports.Host
-	file    string        // file stores the addresses across an upgrade, because the new binary is executed with the original flags.
+	ports *ports.Host
+	// file is the path at which the addresses are saved across an upgrade. It is needed because the new binary is started with the original flags.
+	file    string
 	changed chan struct{} // wakes the session that reports the capabilities
 
 	mu sync.Mutex // held while the address is being changed
@@ -49,7 +50,7 @@ func (a *addresses) current() string {
 	return ""
 }
 
-// change makes an address the current one, and returns when the environments have opened their ports there.
+// change sets the host's private address, and waits until the environments have opened their ports on it.
 func (a *addresses) change(address string, all []*environment) error {
 	if ip, err := netip.ParseAddr(address); err != nil || ip.IsUnspecified() {
 		return fmt.Errorf("%.60q is not an IP address of one interface", address)

@@ -17,8 +17,8 @@ var (
 	contended = regexp.MustCompile(`(?i)\block|flock|already in use|EADDRINUSE|resource temporarily unavailable|already running`)
 )
 
-// withAdvice appends advice to a failed command's last output lines if they suggest a cause on the
-// host. The parameter beside is true if the command ran beside an older process.
+// withAdvice appends advice to a failed command's last output lines if they suggest a problem on the
+// host. The flag `beside` is true if an older process was still running alongside the command.
 func withAdvice(lines []string, beside bool) []string {
 	has := func(pattern *regexp.Regexp) bool { return slices.ContainsFunc(lines, pattern.MatchString) }
 	switch {

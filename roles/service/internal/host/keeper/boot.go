@@ -14,9 +14,11 @@ import (
 )
 
 const (
-	// awaitOrdersAtBoot is how long a keeper waits for orders before it starts the revisions that were last live on this host.
+	// awaitOrdersAtBoot is how long a starting keeper waits for the desired state from the coordinator.
+	// After that, it starts the revisions that were last live on this host.
 	awaitOrdersAtBoot = 5 * time.Second
-	// startupLimit is how long a service that is starting may keep its ports closed, and its host out of the load balancer.
+	// startupLimit is how long the keeper waits for a starting service. Meanwhile the service's ports stay
+	// closed, and the host stays out of the load balancer.
 	startupLimit = time.Minute
 )
 
@@ -32,8 +34,8 @@ type startState int
 
 const (
 	startPending    startState = iota // there has been nothing to start yet
-	startAwaitsUsed                   // an environment that this one uses is still starting on this host
-	startAllowed                      // this state lasts until the keeper exits
+	startAwaitsUsed                   // a dependency listed in `uses` is still starting on this host
+	startAllowed                      // the environment may start; this state lasts until the keeper exits
 )
 
 type portsState int
@@ -44,14 +46,14 @@ const (
 	portsOpen
 )
 
-// boot tracks what an environment still waits for after the keeper's start. Only the environment's loop uses it. Its zero states describe an environment that
-// is new to the host.
+// boot tracks what an environment is still waiting for after the keeper starts. The zero values of its
+// state fields suit an environment that is new to the host. Only the environment's event loop uses it.
 type boot struct {
 	// due reports whether the given time has passed. If it has not, due schedules a wake-up of the loop for that time.
 	due func(time.Time) bool
 
 	base        baseState
-	ordersUntil time.Time // zero once the daemon has sent its orders
+	ordersUntil time.Time // when to stop waiting for the daemon's first orders; zero once they have arrived
 	start       startState
 	usedUntil   time.Time
 	ports       portsState
@@ -59,7 +61,7 @@ type boot struct {
 	withHost    bool // true if the ports have been held closed since the keeper started, which affects the host's readiness
 }
 
-// afterReboot begins the boot of a stored environment whose processes are not running.
+// afterReboot starts the boot sequence for an environment that has saved state but no running processes.
 func (b *boot) afterReboot() {
 	b.base, b.ordersUntil, b.withHost = baseAwaitsOrders, time.Now().Add(awaitOrdersAtBoot), true
 }
@@ -80,7 +82,7 @@ func (b *boot) awaitsUsed() bool  { return b.start == startAwaitsUsed }
 func (b *boot) delaysPorts() bool { return b.ports == portsDelayed }
 func (b *boot) delaysHost() bool  { return b.delaysPorts() && b.withHost }
 
-// advanceBase decides whether the base (the last live instance) must still wait before its first start after a boot.
+// advanceBase decides whether the last live instance may start yet after a boot.
 func (b *boot) advanceBase(hasBase, catchingUp bool) {
 	switch notStarted := b.holdsBase() || hasBase && b.start != startAllowed; {
 	case !notStarted:
@@ -91,8 +93,8 @@ func (b *boot) advanceBase(hasBase, catchingUp bool) {
 	}
 }
 
-// advanceStart begins or finishes the wait for the environments that this one depends on, which the parameter awaited lists. A rollout never waits.
-// It returns a line for the environment's log if the wait begins or expires.
+// advanceStart updates whether this environment must wait for its dependencies before it starts. The awaited slice lists those environments.
+// A start during a rollout never waits. When the wait begins or times out, the result includes a line for the environment's log.
 func (b *boot) advanceStart(hasNext, inRollout bool, awaited []string) (note string, changed bool) {
 	switch {
 	case b.start == startAllowed:

@@ -28,8 +28,8 @@ func (h *host) capabilities() []wire.Capability {
 	return all
 }
 
-// sendNewCapabilities reports each change of the capabilities until ctx is cancelled. The parameter sent lists those that were reported at the start of the
-// session.
+// sendNewCapabilities reports each change in the keeper's capabilities until ctx is cancelled. The
+// "sent" argument holds the capabilities that were reported when the session began.
 func (h *host) sendNewCapabilities(ctx context.Context, session *uplink.Session, sent []wire.Capability) {
 	for {
 		select {

@@ -39,8 +39,7 @@ type Config struct {
 	Stop <-chan struct{}
 }
 
-// Machine is what the keeper needs of its machine, apart from files. Package machine is the real one, and hosttest
-// simulates one.
+// Machine is the keeper's interface to the operating system, except for files. Package machine implements it, and package hosttest simulates it.
 type Machine interface {
 	process.Machine
 	ports.Network
@@ -54,7 +53,7 @@ type Machine interface {
 // ErrBusy means that the keeper cannot replace its binary now, because a command is running or a process is starting or stopping.
 var ErrBusy = errors.New("a command is running")
 
-// Succession lets a keeper execute another binary in its own process, which keeps its children and its ports.
+// Succession lets a keeper replace its binary through exec, while keeping its child processes and open ports.
 type Succession interface {
 	// CheckSuccessor fails unless the binary on disk can take over.
 	CheckSuccessor(ctx context.Context) error

@@ -33,11 +33,12 @@ func (e *environment) dataFacts() data.Facts {
 	return f
 }
 
-// advanceData decides which processes may use the volumes. Each pass of the loop must call it before it computes the intent (the instances that should run).
+// advanceData decides which processes may use the volumes. Each iteration of the environment's loop
+// must call it before deciding which instances should run.
 func (e *environment) advanceData() {
 	facts, before := e.dataFacts(), e.data.Permit()
 	permit, effects := e.data.Advance(facts)
-	if permit != before { // Repeat the pass of the loop, because the rollout has already acted on the old permit.
+	if permit != before { // Run the event loop again, because this iteration has already advanced the rollout under the old permit.
 		e.loop.Again()
 	}
 	if facts.Restore != "" {
@@ -56,7 +57,7 @@ func (e *environment) advanceData() {
 	}
 }
 
-// within returns a copy of in without the instances that p forbids to run on the current volumes.
+// within returns a copy of the desired state that keeps only the instances that p allows to run on the current volumes.
 func (in intent) within(p home.Permit) intent {
 	switch p.Runs {
 	case home.Candidate:

@@ -22,12 +22,12 @@ import (
 // keepRevisions is how many revisions that have been live stay on disk.
 const keepRevisions = 3
 
-// catchUpLimit is how long the first attempt to switch to a newer live revision may take before the host reports a problem.
-// A host that has just booted then starts its previous revision. The value equals the timeout of a rollout's stage phase.
+// catchUpLimit is the timeout for a host's first attempt to switch to a newer live revision. When it expires, the host reports a
+// problem. If the host has just booted, it also starts its previous revision. The value equals the timeout of a rollout's stage phase.
 const catchUpLimit = 15 * time.Minute
 
-// decision tracks which instance the coordinator has made live. It starts and stops no process. It only determines which instance the host runs as live (the
-// base), and which newer one should replace it.
+// decision tracks which instance the coordinator has made live. It determines the host's current live
+// instance (Base), and which newer one should replace it. It does not start or stop processes itself.
 type decision struct {
 	loop      *eventloop.Loop
 	log       *slog.Logger
@@ -38,7 +38,7 @@ type decision struct {
 	environment string
 
 	adopted
-	convergence *convergence // the progress of the switch to a newer live instance that the host has not adopted yet
+	convergence *convergence // tracks the host's switch to a newer live instance, until the switch is complete
 	watch       *watch
 }
 
@@ -65,13 +65,12 @@ type watch struct {
 	until time.Time
 }
 
-// outdates reports whether the host has adopted a rollout that a restored database has lost. The parameter live is the rollout that the database considers
-// live.
+// outdates reports whether the host runs a rollout that was lost in a database restore. The argument is the rollout that the database considers live.
 func (a adopted) outdates(live wire.Decision) bool {
 	return live.Number < a.Number || live.Number == a.Number && live.ID != a.Decision
 }
 
-// reset forgets the live instance that the host has adopted, so that nothing runs.
+// reset forgets the host's live instance and its watch period, so that nothing runs.
 func (d *decision) reset() { d.adopted, d.watch = adopted{}, nil }
 
 // resume restores the state after a keeper start. An unfinished watch period starts again, but can no longer roll back.
@@ -85,8 +84,8 @@ func (d *decision) resume(stored adopted) {
 
 func (d *decision) endWatch() { d.watch, d.Watch = nil, watchPolicy{} }
 
-// follow starts or cancels the switch to the instance that a new order names as live. The parameter finalize is true if the host has committed to that instance
-// in a rollout.
+// follow starts or cancels the switch to the live instance when a new order arrives from the coordinator.
+// The parameter finalize is true if the host has already committed to that instance during its rollout.
 func (d *decision) follow(live wire.Decision, finalize bool) {
 	c := d.convergence
 	rejoins := live.LeftOut && live.ID == d.Decision && d.leaveWatch(live)
@@ -107,23 +106,24 @@ func (d *decision) follow(live wire.Decision, finalize bool) {
 	}
 }
 
-// leaveWatch ends the watch period of the live instance, because the coordinator has excluded this host from it. It reports whether the host had already
-// switched back to the prior instance, and so must switch to the live one again.
+// leaveWatch stops the live instance's watch period, because the coordinator has excluded this host from the watch. It returns
+// true if the host has already rolled back to the prior instance. The host must then switch to the live instance again.
 func (d *decision) leaveWatch(live wire.Decision) (switchedBack bool) {
 	d.endWatch()
 	d.WatchFailure = ""
 	if d.Rejected == "" || live.Instance == nil {
 		return false
 	}
-	// Drop the revision from the recently live ones, so that triesOnce allows retries of a failed start. The revision works on the other hosts.
+	// The revision works on the other hosts, so a failed start here should be retried. Remove it from
+	// d.Recent, because triesOnce may forbid retries for the revisions listed there.
 	if id := live.Instance.Revision.ID; d.Base == nil || d.Base.Revision.ID != id {
 		d.Recent = slices.DeleteFunc(d.Recent, func(recent string) bool { return recent == id })
 	}
 	return true
 }
 
-// followPlacement updates the adopted instance after a change of the host's labels, which select its processes, or of the addresses of its dependencies.
-// It reports whether anything changed.
+// followPlacement updates d.Base if the live instance's processes or the addresses of its dependencies have
+// changed. The processes can change because the host's labels select them. It reports whether it updated d.Base.
 func (d *decision) followPlacement(live *wire.Instance) bool {
 	if live == nil || d.Base == nil || live.ID != d.Base.ID {
 		return false
@@ -135,7 +135,7 @@ func (d *decision) followPlacement(live *wire.Instance) bool {
 	return true
 }
 
-// intend adds to in the instance that the host runs as live, and the newer live instance that should replace it.
+// intend records which live instances the host should run: the one that it runs now, and any newer one that should replace it.
 func (d *decision) intend(in *intent) {
 	in.base, in.recent = d.Base, d.Recent
 	if d.watch != nil {
@@ -167,8 +167,8 @@ func (d *decision) converging() bool {
 	return d.convergence != nil && d.convergence.failures == 0 && !d.loop.Due(d.convergence.overdue)
 }
 
-// idle reports whether the stored state is all that the keeper's next binary needs to take over. A switch that is waiting to retry after a failure counts as
-// idle, because the next binary may be what fixes it.
+// idle reports whether a new keeper binary could take over now, using only the stored state. This is also
+// true while a failed switch of instances waits for a retry, because the new binary may fix the failure.
 func (d *decision) idle() bool {
 	c := d.convergence
 	return (d.watch == nil || d.watch.prior == nil) && (c == nil || c.failures > 0 && !c.staged)
@@ -190,7 +190,8 @@ func (d *decision) converge(p plan) {
 		steady := u.Status().Steady || p.serving == &u.Instance && u.Status().WasSteady
 		// Workers are switched after the web process has been adopted, so that draining them never delays the switch of the traffic.
 		if steady && (p.overlaps(want) || d.processes.WorkersAre(want, process.WasSteady)) {
-			// Check the port again. During a boot it is still closed, so another program may have taken it since the attempt began.
+			// Check again that the port is free. During a boot the keeper has not opened it yet, so another
+			// program may have taken it since the attempt began.
 			if !p.booting || d.portIsFree() {
 				d.adopt(u)
 			}
@@ -203,7 +204,8 @@ func (d *decision) converge(p plan) {
 		if c.trial == nil || c.trial.unit != u {
 			c.trial, c.staged = newTrial(u), true
 			baseIsDown := c.once || p.booting && d.Base != nil
-			// If the old instance is down, failed probes count as failures too. Otherwise it would stay down for as long as the new process hangs.
+			// If the old instance is down, a failed probe fails the candidate, as an exit does. Otherwise a
+			// hanging candidate would keep the old instance down.
 			c.trial.exitsOnly = c.trial.exitsOnly && !baseIsDown
 		}
 		if why := c.trial.failure(); why != "" && c.once {
@@ -233,7 +235,7 @@ func (d *decision) retryLater(why string) {
 	d.loop.Again()
 }
 
-// adopt completes the switch to the newer live instance, and makes it the host's current one. u is the new instance's unit if it replaces another instance.
+// adopt completes the host's switch to the newer live instance. If that instance replaces another, u is its process.
 func (d *decision) adopt(u *process.Unit) {
 	c := d.convergence
 	live := c.decision
@@ -259,8 +261,9 @@ func (d *decision) setBase(i *wire.Instance) {
 	}
 }
 
-// followMaintenance repeats the watch period after a maintenance, because the maintenance page kept visitors from testing the new instance. If the first watch
-// period is over by then, the second one only reports a failure and does not roll back, because the prior instance may no longer fit the data.
+// followMaintenance restarts the watch period when maintenance ends, because the new instance got no
+// traffic behind the maintenance page. If the original watch period has already expired, a failure is only
+// reported. It causes no rollback, because the previous instance may no longer be compatible with the data.
 func (d *decision) followMaintenance(inMaintenance bool) {
 	switch {
 	case d.Base == nil, d.convergence != nil, d.Rejected != "", d.WatchFailure != "":
@@ -274,8 +277,8 @@ func (d *decision) followMaintenance(inMaintenance bool) {
 	}
 }
 
-// judgeWatch switches back to the prior instance, if possible, when the live one fails during its watch period.
-// It also finishes the watch when the time is over.
+// judgeWatch checks the live instance during its watch period. If the instance fails, the host
+// switches back to the prior one, if possible. When the period is over, judgeWatch finishes the watch.
 func (d *decision) judgeWatch() {
 	w := d.watch
 	if w == nil {
@@ -294,7 +297,8 @@ func (d *decision) judgeWatch() {
 	w.trial.countErrors(d.Watch.MaxErrors, d.loop.Wake)
 	why, status := w.trial.failure(), u.Status()
 	lostHealth := status.WasSteady && !status.Healthy && status.Unresponsive == ""
-	// Also catch a failure from before the watch period: the instance already served traffic, and died between the host's commit and going live.
+	// Also catch an instance that died just before the watch period, after this host committed to it and
+	// before the rollout went live. It was already serving traffic then.
 	if lostHealth && (!w.trial.exitsOnly || status.Backend == nil) {
 		why = cmp.Or(why, status.Problem, "it is not healthy")
 	}
@@ -319,7 +323,7 @@ func (d *decision) judgeWatch() {
 	}
 }
 
-// report adds the live rollout that the host has adopted to a report. It does not overwrite a problem that the report already has.
+// report fills r with the state of the live rollout on this host. It keeps r.Problem if that is already set.
 func (d *decision) report(r *wire.Report) {
 	r.Decision, r.Number, r.Watching, r.Rejected, r.Log = d.Decision, d.Number, d.watch != nil, d.Rejected, d.RejectedLog
 	r.WatchFailure = d.WatchFailure

@@ -15,14 +15,14 @@ import (
 // the environment may be useful without them.
 const awaitUsedLimit = time.Minute
 
-// dependencies records which environments of the host use which, and which of them are still starting. It is safe for
-// concurrent use, and its zero value is empty.
+// dependencies records the dependencies between the host's environments, and which environments are
+// still starting. It is safe for concurrent use, and its zero value is empty.
 type dependencies struct {
 	mu     sync.Mutex
 	byName map[string]dependency
 }
 
-// dependency is the published state of one environment.
+// dependency is the part of an environment's state that the host's other environments can see, so that they start and stop in dependency order.
 type dependency struct {
 	uses []string
 	// starting is set while the environment has an instance to run that is not healthy yet.
@@ -56,14 +56,15 @@ func (d *dependencies) remove(name string) {
 	delete(d.byName, name)
 }
 
-// awaited returns the environments in uses that the named environment must wait for before it starts. Environments that use each other start together.
+// awaited returns the dependencies that the named environment must wait for before it starts. Environments that depend on each other start together.
 func (d *dependencies) awaited(name string, uses []string) []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(uses), func(used string) bool { return !d.byName[used].starting || d.reaches(used, name) })
 }
 
-// clients returns the environments that should stop before the named one. Environments that use each other stop together.
+// clients returns the environments that depend on the named one, and so should stop before it.
+// Environments in a dependency cycle with it are omitted, because they stop together.
 func (d *dependencies) clients(name string) []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -106,7 +107,7 @@ func (d *dependencies) reaches(from, to string) bool {
 	return visit(from)
 }
 
-// usedBy returns the sorted environments that any of the instances uses. An instance may be nil.
+// usedBy returns the sorted names of the environments that the given instances depend on. An instance may be nil.
 func usedBy(instances ...*wire.Instance) (names []string) {
 	for _, i := range instances {
 		if i != nil {

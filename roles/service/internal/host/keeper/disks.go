@@ -21,8 +21,8 @@ import (
 
 const (
 	measureDisksEvery = 10 * time.Second
-	// surveyLimit is the timeout for scanning what takes up a disk's space.
-	// It is shorter than the minute after which the fleet announces a low disk, so the notification can include the result.
+	// surveyLimit is the timeout for scanning what uses a disk's space. The fleet sends a low-disk
+	// notification after one minute. The timeout is shorter, so that the notification can include the result.
 	surveyLimit = 30 * time.Second
 	surveyEvery = 15 * time.Minute
 	// surveyAfterChange is the fraction of a disk by which its free space must change to trigger an early scan of its contents.
@@ -31,7 +31,7 @@ const (
 
 // Disks measures a machine's file systems.
 type Disks interface {
-	// Disk measures the file system that holds dir. The result device is the same for all folders of one file system.
+	// Disk measures the file system that holds dir. The returned device number is the same for all folders of one file system.
 	Disk(dir string) (d model.Disk, device uint64, err error)
 	// ImageStore returns the folder of the container runtime's images; "" if it is unknown.
 	ImageStore() string
@@ -97,7 +97,8 @@ func (s server) survey(ctx context.Context, d model.Disk) survey {
 	return survey{disk: d, contents: contents, ended: time.Now(), took: time.Since(began)}
 }
 
-// measureDisks lists each file system once, under the first folder that was found on it. Any volume may be a disk of its own.
+// measureDisks measures each file system once, and names it after the first folder found on it. Every
+// volume is checked, because it may be mounted from a separate disk.
 func (s server) measureDisks() (disks []model.Disk) {
 	places := map[uint64]int{} // maps each device to its index in disks
 	add := func(dir, environment string) {

@@ -30,8 +30,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// environment is the state of one environment on this host. Its loop owns the fields. Other goroutines use only loop,
-// released, the two logs, and the Answer of tasks.
+// environment is the state of one environment on this host. Its event loop owns the fields. Other
+// goroutines may use only e.loop, e.released, e.output, e.requests and e.tasks.Answer.
 type environment struct {
 	name             string
 	folder           folder.Folder
@@ -61,7 +61,7 @@ type environment struct {
 	order  *wire.Order // nil until this keeper has received its first order
 	boot   boot
 	health healthHistory
-	resend bool // an order was refused, so the report must be sent again
+	resend bool // true if the keeper has refused a wire.Order, and must therefore send its report again
 }
 
 func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder) *environment {
@@ -168,7 +168,9 @@ func (e *environment) accept(o wire.Order, cluster string) {
 		return
 	}
 	o.Leave = o.Leaves()
-	e.rollout.checkToken() // Check first whether the rollout has timed out, because a keeper that was paused may see the order before the timer fires.
+	// Check for a rollout timeout before applying the new desired state. A keeper that was paused may
+	// receive that state before the timeout's timer fires.
+	e.rollout.checkToken()
 	if barred := e.data.Follow(&o, cmp.Or(cluster, e.Cluster)); barred {
 		e.decision.reset()
 	}
@@ -191,13 +193,13 @@ func (e *environment) accept(o wire.Order, cluster string) {
 			return u.ID == live.ID && (otherWeb || !maps.Equal(u.Revision.Addresses, live.Revision.Addresses))
 		})
 	}
-	// Update the live instance first. The call of committed reads the rollout's state, and rollout.follow may finish that rollout.
+	// Keep this order. rollout.committed reads the rollout's state, and rollout.follow may finish the rollout.
 	e.decision.follow(o.Live, e.rollout.committed(o.Live.Instance))
 	e.rollout.follow(o, age > 0, e.decision.Number)
 }
 
-// acceptRules applies an order's access and maintenance rules. Neither removing the host from the environment nor
-// restoring the database leaves the service unprotected.
+// acceptRules applies the access and maintenance rules in o. The service keeps its protection if the
+// host is told to leave the environment, or if the database was restored.
 func (e *environment) acceptRules(o wire.Order, holds bool) {
 	if o.Leave || holds && o.Rules == "" && o.Editions == nil {
 		return
@@ -270,7 +272,8 @@ func (e *environment) reconcile() {
 	e.resend = false
 }
 
-// reportStop reports which processes still run after a stop. The host adopts the stop at once, but a process may write data until it has exited.
+// reportStop records in r which processes are still running after the environment was stopped. The
+// host accepts a stop at once, but a process may write data until it has exited.
 func (e *environment) reportStop(r *wire.Report) {
 	switch facts := e.dataFacts(); {
 	case e.decision.Number == 0 || facts.Base != nil:
@@ -329,7 +332,7 @@ func (e *environment) busy() bool {
 	return e.loop.Jobs() > 0 || e.processes.Stopping() || e.tasks.Len() > 0
 }
 
-// prune deletes the revisions and secrets that the host neither uses nor could start by itself.
+// prune deletes unused revisions and secrets, except those that the host may need to start an instance without a daemon.
 func (e *environment) prune() {
 	if e.loop.Jobs() > 0 || e.processes.Stopping() {
 		return
@@ -361,7 +364,7 @@ func (e *environment) prune() {
 	}
 }
 
-// erase deletes everything except the data of an environment that the host has left, and reports whether it has done so.
+// erase deletes an environment's files, except its data, after the host has left the environment. It reports whether it deleted them.
 func (e *environment) erase() bool {
 	if !e.Leaving || e.serving.activated != nil || e.processes.Len() > 0 || e.busy() || e.data.Host().Swap != "" {
 		return false
@@ -383,16 +386,16 @@ func (e *environment) erase() bool {
 	return true
 }
 
-// quiet reports whether the keeper can replace its binary now: no work is in progress, and at most the live instance is running.
-// If so it saves the state for the new binary, and returns false if that fails.
+// quiet reports whether the keeper can replace its binary now. That requires that no work is in progress, and that nothing
+// but the live instance is running. It also saves the state for the new binary, and returns false if saving fails.
 func (e *environment) quiet() bool {
 	u, base := e.serving.unit, e.decision.Base
 	return e.rollout.idle() && e.decision.idle() && !e.boot.holdsBase() && !e.boot.awaitsUsed() && !e.busy() &&
 		e.processes.Len() <= 1 && (u == nil || base != nil && u.ID == base.ID) && (e.Stamp == (wire.Stamp{}) || e.save() == nil)
 }
 
-// routed reports whether requests are routed as they were before the keeper's upgrade. The parameter healthy lists the units that were healthy under the
-// previous binary.
+// routed reports whether requests are routed as they were before the keeper's upgrade. `healthy` lists
+// the keys of the service processes that were healthy under the previous binary.
 func (e *environment) routed(healthy []string) bool {
 	u := e.serving.unit
 	return u == nil || u.Status().Backend != nil || !isHTTP(&u.Instance) || u.Status().Faults > 0 || !slices.Contains(healthy, u.Key())

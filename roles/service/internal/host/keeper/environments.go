@@ -80,14 +80,14 @@ func (es *environments) give(o wire.Order, cluster string) {
 	}
 }
 
-// join switches all environments to a cluster, and returns once no report refers to another cluster.
+// join makes all environments on this host belong to the given cluster. When it returns, none of their reports refers to the previous cluster.
 func (es *environments) join(cluster string) {
 	for _, e := range es.all() {
 		e.loop.Ask(func() bool { e.join(cluster); return true })
 	}
 }
 
-// ordersComplete tells each environment that the daemon has sent all its orders.
+// ordersComplete tells each environment that the daemon has finished sending the desired state of all environments.
 func (es *environments) ordersComplete() {
 	for _, e := range es.all() {
 		e.loop.Post(e.boot.ordersArrived)
@@ -111,7 +111,8 @@ func (es *environments) forget(name string) {
 	})
 }
 
-// whileOnly calls f while no new environment can start. It returns ErrBusy instead if the host has an environment that is not in the list known.
+// whileOnly calls f, and keeps new environments from starting meanwhile. If the host has an
+// environment that is not in the given list, it returns ErrBusy without calling f.
 func (es *environments) whileOnly(known []*environment, f func() error) error {
 	es.mu.Lock()
 	defer es.mu.Unlock()

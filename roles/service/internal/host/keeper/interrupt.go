@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// abandoned records a live rollout whose instance failed after the host had stopped the working instance for it.
-// It is stored, so that neither a reboot nor an upgrade repeats the attempt.
+// abandoned records that the host stopped a working instance to switch to the live rollout, and that the new
+// instance then failed. It is saved to disk, so that the host does not try again after a reboot or an upgrade.
 type abandoned struct {
 	Decision string `json:"decision"`
 	Number   uint64 `json:"number"`
@@ -22,8 +22,8 @@ type abandoned struct {
 
 func (a abandoned) is(d wire.Decision) bool { return a.Decision == d.ID && a.Number == d.Number }
 
-// checkPort says why an instance's public port cannot be opened; "" if it can. Staging has checked the files, the image and
-// the secrets.
+// checkPort returns the reason why an instance's public port cannot be opened, or "" if it can. The
+// files, the image and the secrets were already checked when the revision was staged.
 func checkPort(set *ports.Set, i *wire.Instance) string {
 	if !listens(i) {
 		return ""
@@ -50,7 +50,7 @@ func (p plan) triesOnce(want *wire.Instance, base process.Status) bool {
 	return stopsFirst(want) || stopsFirst(p.base) || len(want.Revision.Service.Volumes) > 0 || slices.Contains(p.recent, want.Revision.ID)
 }
 
-// portIsFree reports whether the newer live instance can open its public port. If it cannot, portIsFree fails the attempt to switch to it.
+// portIsFree reports whether the instance that the host is switching to can open its public port. If not, it schedules a retry of the switch.
 func (d *decision) portIsFree() bool {
 	c := d.convergence
 	why := checkPort(d.ports, c.decision.Instance)
@@ -74,7 +74,8 @@ func (d *decision) beginAttempt(p plan) {
 	}
 }
 
-// abandon stops trying to switch to the newer live instance. The current instance serves until a user makes another rollout live.
+// abandon stops this host's attempts to switch to the environment's live instance. The host keeps
+// serving its older instance until a user makes another rollout live.
 func (d *decision) abandon(why string) {
 	c := d.convergence
 	d.retryLater(why)

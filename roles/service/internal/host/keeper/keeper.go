@@ -22,8 +22,9 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Keep runs a keeper, which the link reaches through listener. When ctx ends, or after cfg.Stop, it drains and stops the
-// services, and closes listener. No other keeper may use the folder, and no process of an earlier one may be left.
+// Keep runs a keeper, which accepts connections from the host's link process on listener. When ctx is done
+// or cfg.Stop is closed, it drains and stops the services, and closes listener. The caller must ensure
+// that no other keeper uses the same folder, and that no earlier keeper has left a process running.
 func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	cfg.Ports = cmp.Or(cfg.Ports, wire.UsualPorts())
 	h := &host{

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// intent lists the instances that the current rollout and the live rollout want to run. Each instance may be nil.
+// intent is an environment's desired state on this host: the instances that the active rollout and the live rollout need. Each instance may be nil.
 type intent struct {
 	candidate *wire.Instance // the new instance of the active rollout
 	staged    bool           // the candidate's files are on the host
@@ -24,12 +24,14 @@ type intent struct {
 	base       *wire.Instance
 	recent     []string       // the revisions that were most recently live here, oldest first
 	converging *wire.Instance // a newer live instance that the host is switching to, once its files are staged
-	finalizing *wire.Instance // a newer live instance in whose rollout this host has taken part
+	finalizing *wire.Instance // a newer instance that has gone live, and that this host helped to roll out
 	move       *ports.Move    // the switch to the port of a newer live instance
 	prior      *wire.Instance // the instance to which the watch would switch back
 
-	closed  bool // no request may reach the instance that runs
-	booting bool // the live instance must not start yet: it waits for the first orders, a newer live revision or its dependencies
+	closed bool // whether to keep all requests away from the running instance
+	// booting is true while the live instance must wait before it starts: for the coordinator's first
+	// desired state, for a newer live revision, or for its dependencies.
+	booting bool
 }
 
 // plan combines the instances that should run (the intent) with those that are running now.
@@ -41,8 +43,8 @@ type plan struct {
 	running   map[string]bool // whether each running instance is healthy, by id
 }
 
-// overlaps reports whether an instance can run beside another one. That is forbidden if either the old or the new revision has `switch: stop-first`, since a
-// rollback would contend for the same lock.
+// overlaps reports whether instance i may run at the same time as another instance. It may not if either revision
+// has `switch: stop-first`. Both count, because they would contend for the same lock during a rollback too.
 func (p plan) overlaps(i *wire.Instance) bool {
 	return isHTTP(i) && !p.exclusive && !slices.ContainsFunc([]*wire.Instance{i, p.base, p.applying, p.converging, p.serving}, stopsFirst)
 }

@@ -52,8 +52,8 @@ func (h *healthHistory) observe(instance string, healthy bool, now time.Time) (r
 	return h.healthySince
 }
 
-// expect marks the stored environments as starting, until their loops have read their states. Otherwise the first loop could
-// open the shared ports, and declare the host ready, before the others are known.
+// expect marks every stored environment as starting, until its event loop has loaded its state. Otherwise the
+// first environment to load could open the shared ports and declare the host ready before the others are known.
 func (h *host) expect(environments []string) {
 	if h.inherited != nil {
 		return
@@ -155,8 +155,8 @@ func (e *environment) copyState() wire.CopyState {
 	return wire.CopyServing
 }
 
-// isOutdated reports whether an instance is neither the live one nor the candidate of a rollout. A host that runs a rollout which a restored database has lost
-// is ahead of the database, and not behind it.
+// isOutdated reports whether an instance is neither live nor the candidate of a rollout. It returns false if a
+// database restore has lost the host's live rollout, because then the database is outdated and the host is not.
 func (e *environment) isOutdated(instance string) bool {
 	o := e.order
 	if o == nil || e.Holds || o.Live.Instance == nil {

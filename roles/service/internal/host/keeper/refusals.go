@@ -12,10 +12,11 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// reportRefusalsEvery limits how often refusals cause new reports, because any visitor can cause a refusal.
+// reportRefusalsEvery is the minimum interval between the reports that the keeper sends because the
+// proxy has refused a client. Any visitor can trigger such a report.
 const reportRefusalsEvery = 30 * time.Second
 
-// followRefusals makes all environments report after new refusals, until ctx is done.
+// followRefusals wakes every environment's loop to send a report when the proxy signals new refusals. It runs until ctx is done.
 func (es *environments) followRefusals(ctx context.Context) {
 	for err := ctx.Err(); err == nil; err = backoff.Sleep(ctx, reportRefusalsEvery) {
 		select {

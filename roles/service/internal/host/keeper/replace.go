@@ -47,7 +47,8 @@ func (r replacer) run(ctx context.Context, requests <-chan os.Signal) {
 	}
 }
 
-// resume hands the ports to the new binary's proxy after an upgrade, once the routes are the same as before.
+// resume hands the listening ports to the new proxy after a keeper upgrade. It first waits, for at
+// most resumeLimit, until the previous routes are restored.
 func (r replacer) resume(ctx context.Context, healthy []string) {
 	unrouted := func(e *environment) bool { return !e.loop.Ask(func() bool { return e.routed(healthy) }) }
 	for began := time.Now(); time.Since(began) < resumeLimit && backoff.Sleep(ctx, 5*time.Millisecond) == nil; {
@@ -56,7 +57,7 @@ func (r replacer) resume(ctx context.Context, healthy []string) {
 		}
 	}
 	for _, e := range r.environments.all() {
-		e.loop.Ask(func() bool { return true }) // wait for one more pass, so that the loop has updated its routes
+		e.loop.Ask(func() bool { return true }) // Wait for one more iteration of the event loop, so that it has updated the routes.
 	}
 	if err := r.succession.Resume(); err != nil {
 		r.log.Error("the hand-over from the keeper's previous binary is incomplete", "err", err)
@@ -65,7 +66,7 @@ func (r replacer) resume(ctx context.Context, healthy []string) {
 	r.log.Info("took over from the last binary")
 }
 
-// tryToReplace pauses every environment's loop while it has no work in progress, and executes the next binary. It returns only if it has failed.
+// tryToReplace upgrades the keeper if all environments are idle. It pauses their event loops, and execs the new binary. It returns only on failure.
 func (r replacer) tryToReplace(ctx context.Context) error {
 	all := r.environments.all()
 	if slices.ContainsFunc(all, func(e *environment) bool { return !e.loop.Ask(e.quiet) }) {
@@ -87,7 +88,8 @@ func (r replacer) tryToReplace(ctx context.Context) error {
 			return ErrBusy
 		}
 	}
-	if err := ctx.Err(); err != nil { // Do not upgrade if a planned stop has begun. The loops still answer during such a stop.
+	// Do not upgrade a keeper that is shutting down. The check is needed because its event loops still respond during shutdown.
+	if err := ctx.Err(); err != nil {
 		return err
 	}
 	return r.environments.whileOnly(all, func() error { return r.succession.Replace(healthy) })

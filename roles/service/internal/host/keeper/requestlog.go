@@ -21,7 +21,7 @@ type recorder struct {
 	proxy            *front.Front
 	recorded         <-chan struct{}
 	output, requests *output.Log
-	masks            *process.Runner // used to mask secrets, because it knows those of the environment
+	masks            *process.Runner // knows the environment's secrets, and is used to mask them
 }
 
 func (r recorder) hide(text string) string { return r.masks.Hide(text) }
@@ -54,7 +54,8 @@ func (r recorder) run(stopping <-chan struct{}) {
 	}
 }
 
-// mask hides secrets in the fields that a client writes. Masking whole lines could spoil their JSON.
+// mask hides secrets in JSON request log lines. It masks the fields that come from the HTTP client one
+// by one, because masking a whole line could break its JSON.
 func (r recorder) mask(lines []byte) []byte {
 	if !r.mayHaveSecret(lines) {
 		return lines
@@ -80,7 +81,7 @@ func (r recorder) mayHaveSecret(lines []byte) bool {
 	return strings.ContainsAny(text, `%\`) || r.hide(text) != text
 }
 
-// hideInPath also masks a secret that the client has percent-encoded, as it must for a base64 token with a slash.
+// hideInPath masks secrets in a URL path. It also finds percent-encoded ones, such as a base64 token that contains a slash.
 func (r recorder) hideInPath(path string) string {
 	path = r.hide(path)
 	decoded, err := url.PathUnescape(path)

@@ -23,7 +23,7 @@ type rollout struct {
 	processes *process.Set
 	ports     *ports.Set
 	steps     *steps
-	save      func() error // syncs the environment's state
+	save      func() error // writes the environment's state durably to disk
 
 	progress progress
 	ordered  *wire.Rollout // the rollout in the last order, or nil
@@ -34,10 +34,11 @@ type rollout struct {
 
 // attempt is the part of a rollout's state that is not stored, and so is lost at a reboot.
 type attempt struct {
-	job       *job // the work of the next step
-	trial     *trial
-	expires   time.Time // when the host reverts, unless a newer order renews the rollout's token
-	suspended bool      // the host rebooted after it committed, so the candidate starts again only if it goes live
+	job     *job // the work of the next step
+	trial   *trial
+	expires time.Time // when the host reverts the rollout by itself, unless a newer order extends this deadline
+	// suspended is set if the host rebooted after committing to the rollout. The candidate is then restarted only if the rollout goes live.
+	suspended bool
 }
 
 // beforeRun is one run of the `before` command.
@@ -46,7 +47,7 @@ type beforeRun struct {
 	job     *job
 }
 
-// resume takes over the stored progress after a boot.
+// resume restores the rollout's saved progress when the keeper starts.
 func (r *rollout) resume(p progress) {
 	r.progress = p
 	switch {
@@ -64,8 +65,8 @@ func (r *rollout) reset() {
 	r.progress, r.ordered, r.lease = progress{}, nil, ""
 }
 
-// follow starts, continues or finishes the host's rollout according to the desired state o. The parameter renewed is true if o has a higher version stamp than
-// the previous one. The parameter adopted is the number of the live rollout that the host has switched to.
+// follow starts, continues or finishes the host's rollout to match the desired state o. The parameter "renewed" is true if o has a higher
+// version stamp than the previous desired state. The parameter "adopted" is the number of the live rollout that the host has switched to.
 func (r *rollout) follow(o wire.Order, renewed bool, adopted uint64) {
 	p, next := &r.progress, o.Rollout
 	r.ordered, r.lease = next, o.Lease
@@ -100,14 +101,14 @@ func (r *rollout) applying() bool {
 	return a != nil && (reached.Reaches(model.Applied) || reached == model.Ready && a.Step.Reaches(model.Applied))
 }
 
-// needsVolumes reports whether the candidate or its `before` is to use the volumes, or has done so.
+// needsVolumes reports whether the candidate or its `before` command is about to use the volumes, or has already used them.
 func (r *rollout) needsVolumes() bool {
 	a := r.active()
 	migrates := a != nil && a.Before && a.Step.Reaches(model.Ready)
 	return migrates || r.applying()
 }
 
-// intend records the rollout's candidate in the intent, which lists the instances that should run.
+// intend adds the rollout's candidate to *in, which describes the instances that should run on this host.
 func (r *rollout) intend(in *intent) {
 	a, reached := r.active(), r.progress.Step
 	if a == nil {
@@ -152,7 +153,7 @@ func (r *rollout) failBlamelessly(why string) {
 }
 
 func (r *rollout) dropAttempt() {
-	if r.before == nil || r.before.job != r.attempt.job { // Do not cancel the job of the `before` command here, because judgeBefore decides that.
+	if r.before == nil || r.before.job != r.attempt.job { // Do not cancel a running `before` command here. judgeBefore decides whether to cancel it.
 		r.attempt.job.Cancel()
 	}
 	r.attempt = attempt{}
@@ -170,8 +171,8 @@ func (r *rollout) judgeBefore() {
 	}
 }
 
-// nextStep returns the step that the host should work on after the step it has reached, or NoStep if it must wait. The parameter candidate is the status of the
-// candidate's unit, and workersSteady is true if all its workers are steady.
+// nextStep returns the rollout step that the host should work on next, or NoStep if it must wait. The parameter candidate is the
+// status of the candidate's main process. workersSteady is true if all of the candidate's workers have stayed up long enough.
 func nextStep(reached, ordered model.Step, candidate process.Status, workersSteady bool) model.Step {
 	switch {
 	case reached.Reaches(ordered):
@@ -276,7 +277,8 @@ func (r *rollout) reachDurably(step model.Step) {
 	}
 }
 
-// reachBy starts the work w of a step in the background. Once w has finished, it records the step as reached or fails the rollout.
+// reachBy runs w in the background to reach a rollout step, and is called repeatedly. Once w has
+// finished, reachBy records the step as reached, or fails the rollout.
 func (r *rollout) reachBy(step model.Step, w work) {
 	switch j := r.attempt.job; {
 	case j == nil:
@@ -291,8 +293,8 @@ func (r *rollout) reachBy(step model.Step, w work) {
 	}
 }
 
-// confirmRevert sets the reported step to NoStep once a failed or aborted rollout no longer affects what is
-// served. The parameter restored is true if the instance that should serve does so again.
+// confirmRevert sets the reported step to NoStep once a failed or aborted rollout no longer affects
+// what is served. The parameter restored is true if the correct instance is serving again.
 func (r *rollout) confirmRevert(restored bool) {
 	p := &r.progress
 	if !p.Won && (p.Ended || p.Failure != "") && r.before == nil && (restored || !p.Switched) {
@@ -300,7 +302,7 @@ func (r *rollout) confirmRevert(restored bool) {
 	}
 }
 
-// report adds the rollout to a report. The log of a failure replaces one that the report already has.
+// report adds the rollout's progress to a report. If the rollout has failed, its log replaces any log that the report already has.
 func (r *rollout) report(to *wire.Report) {
 	p := r.progress
 	to.Rollout, to.Step, to.Failure, to.Files, to.Image, to.Blameless = p.ID, p.Step, p.Failure, p.Files, p.Image, p.Blameless

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// serving is the only part of the keeper that starts or stops process units.
+// serving manages the running processes of one environment. No other part of the keeper starts or stops a process.Unit.
 type serving struct {
 	environment string
 	folder      folder.Folder
@@ -30,10 +30,10 @@ type serving struct {
 	processes   *process.Set
 	ports       *ports.Set
 
-	unit        *process.Unit   // the unit that serves requests or is about to; it may be nil
-	activated   *model.Revision // the file-only revision whose `deactivate` command must run when it stops serving
-	undoError   error           // the failure of the last `deactivate`
-	delaysPorts bool            // no further port is opened, because the service does not answer yet
+	unit        *process.Unit   // the process that serves requests or is about to; may be nil
+	activated   *model.Revision // the active file-only revision; its `deactivate` command must run when it stops serving
+	undoError   error           // the error of the last `deactivate` command
+	delaysPorts bool            // while set, no new port is opened, because the service does not answer yet
 	unlinked    bool            // the symlink `current` is known not to exist
 }
 
@@ -49,19 +49,19 @@ func (s *serving) plan(in intent) plan {
 	return p
 }
 
-// arrange starts and stops processes so that the instances listed in the parameter in are running. It reports whether it has begun to replace the prior
-// instance by the rollout's candidate.
+// arrange starts and stops processes so that the desired instances are running. It reports whether it
+// has begun to replace the previous instance with the rollout's candidate.
 func (s *serving) arrange(in intent) (switched bool) {
 	p, before := s.plan(in), s.unit
 	target, wanted := p.target(), p.wanted()
 	s.stop(in, func(u *process.Unit) bool { return wanted[u.ID] == nil })
 
-	p = s.plan(in) // Plan again, because a unit that has just begun to stop may forbid another from running beside it.
+	p = s.plan(in) // Plan again, because a process that has just begun to stop may have to exit before another can start.
 	workers := p.workersTarget()
 	switched = s.processes.ArrangeWorkers(workers, p.overlaps(workers)) && workers != nil && workers == in.applying
 	s.deactivate(in, target)
 	for id, i := range wanted {
-		// A worker, or a command that activates files, starts only after the processes that it replaces have exited.
+		// A worker or an `activate` command starts only after the processes that it replaces have exited.
 		if s.processes.Unit(id) == nil && (p.overlaps(i) || !s.processes.Stopping()) {
 			s.processes.Start(*i)
 		}
@@ -93,7 +93,7 @@ func (s *serving) arrange(in intent) (switched bool) {
 	return switched
 }
 
-// stop routes requests away from the units that the function unwanted selects, and then drains and stops those units.
+// stop drains and stops each process.Unit for which unwanted returns true, after routing requests away from it.
 func (s *serving) stop(in intent, unwanted func(*process.Unit) bool) {
 	if s.unit != nil && unwanted(s.unit) {
 		s.unit = nil
@@ -117,7 +117,7 @@ func (s *serving) route(in intent) {
 	switch u, target := s.unit, s.plan(in).target(); {
 	case in.closed:
 		s.proxy.SetRoute(s.environment, nil, routes.Route{})
-	case u == nil && answers(target): // The target has no unit yet, because its predecessor is still stopping.
+	case u == nil && answers(target): // The target instance has not started yet, because the previous instance is still stopping.
 		s.proxy.SetRoute(s.environment, nil, in.route(s.environment, target, true))
 	case u == nil:
 		s.proxy.SetRoute(s.environment, nil, routes.Route{})
@@ -129,8 +129,8 @@ func (s *serving) route(in intent) {
 	}
 }
 
-// openPorts opens the public ports of the running units, and closes all others.
-// It also keeps the port of a target instance that waits for its predecessor to exit.
+// openPorts opens the public ports that the running processes need, and closes the others. The port of
+// target stays open too, because that instance may be waiting for its predecessor to exit.
 func (s *serving) openPorts(target *wire.Instance, move *ports.Move) {
 	needed := map[string]bool{}
 	for u := range s.processes.Units() {
@@ -174,7 +174,7 @@ func (s *serving) deactivate(in intent, target *wire.Instance) {
 	}
 }
 
-// unlink removes `current` when the environment no longer serves files.
+// unlink removes the `current` symlink when the environment no longer serves files.
 func (s *serving) unlink(in intent, target *wire.Instance) {
 	switch {
 	case isFiles(target) || s.servesFiles():

@@ -29,7 +29,8 @@ type server struct {
 	environments *environments
 }
 
-// serve handles one connection from the link. It returns when it has handed a download over, or when a session or a transfer has finished.
+// serve handles one connection from the link process. For a session or a transfer, it returns when
+// that has finished. For a download, it returns once it has handed the connection to its reader.
 func (s server) serve(ctx context.Context, raw net.Conn) {
 	conn := local.NewConn(raw)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
@@ -69,7 +70,7 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	searching := make(chan struct{}, maxSearches)
 	for heard := time.Now(); ; heard = time.Now() {
 		m, err := local.Receive[wire.ToHost](conn)
-		// After a long silence the buffered orders may be stale, so drop the session. The next one sends the current orders.
+		// After a long silence, the buffered messages may be stale, so drop the session. The next session sends the current desired state.
 		if err == nil && opening.Pings && local.Stale(heard) {
 			err = errors.New("the keeper or the link was stopped for a while, so queued messages may be outdated")
 		}
@@ -98,7 +99,8 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	}
 }
 
-// answer answers a daemon's request. Streams and searches run in goroutines of the wait group work, so that they delay neither orders nor the link's pings.
+// answer handles a request from a daemon. Streams and searches run in their own goroutines, tracked by
+// the given WaitGroup. That way they delay neither updates of the desired state nor the link's pings.
 func (s server) answer(ctx context.Context, session *uplink.Session, q wire.Question, work *sync.WaitGroup, searching chan struct{}) {
 	send := func(a wire.Answer) {
 		a.ID = q.ID

@@ -3,7 +3,8 @@
 
 package keeper
 
-// orderFirstStart begins or finishes the wait for the environments that this one depends on.
+// orderFirstStart delays the environment's first start while it waits for the environments that it
+// uses. It writes a note to the service's log when the wait changes.
 func (e *environment) orderFirstStart() {
 	in := e.unrestrictedIntent()
 	next := in.converging
@@ -16,7 +17,8 @@ func (e *environment) orderFirstStart() {
 	}
 }
 
-// publishDependencies tells the other environments what this one uses, and whether they should wait for it.
+// publishDependencies tells the host's other environments which environments this one uses. It also
+// tells them whether this one is still starting, so that its dependents can wait.
 func (e *environment) publishDependencies() {
 	in := e.intent()
 	newer := e.decision.wanted()

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// state is the content of state.json, which is a stored format. Each of its parts has one owner.
+// state is the content of state.json, so its format must stay compatible. Each field is written by only one component of the keeper.
 type state struct {
 	authority
 	adopted
@@ -35,9 +35,9 @@ type state struct {
 type authority struct {
 	Stamp   wire.Stamp `json:"stamp"`
 	Cluster string     `json:"cluster,omitempty"` // the cluster that issued Stamp
-	Holds   bool       `json:"holds,omitempty"`   // true if a restored database has lost the live rollout that the host runs
+	Holds   bool       `json:"holds,omitempty"`   // true if the host runs a rollout that was lost when the database was restored
 	Leaving bool       `json:"leaving,omitempty"`
-	Rules   string     `json:"rules,omitempty"` // the digest of the rules without which the host must not serve
+	Rules   string     `json:"rules,omitempty"` // the digest of the access and maintenance rules that the host must have before it serves
 
 	NewestRules rules.Newest `json:"newest_rules,omitzero"`
 }
@@ -46,17 +46,20 @@ type authority struct {
 type adopted struct {
 	Decision string `json:"decision,omitempty"`
 	Number   uint64 `json:"number,omitempty"`
-	// Base is the instance that the host runs as live. It is the instance of Decision, or the previous one if Decision failed its watch period.
+	// Base is the instance that the host runs as live. Normally that is the instance of the rollout in the
+	// field Decision. If that rollout failed its watch period, it is the previous instance.
 	Base        *wire.Instance `json:"base,omitempty"`
 	Rejected    string         `json:"rejected,omitempty"`
 	RejectedLog []string       `json:"rejected_log,omitempty"`
-	Recent      []string       `json:"recent,omitempty"` // the revisions that were most recently Base, oldest first
-	// Watch is set during the watch period of Base.
-	// A keeper that starts meanwhile repeats the watch, so that an unwatched release cannot pass a promotion gate.
+	Recent      []string       `json:"recent,omitempty"` // the revisions that the Base field has held most recently, oldest first
+	// Watch is set while the instance Base is in its watch period. If the keeper restarts during that
+	// period, it repeats the watch, so that an unwatched release cannot pass a promotion gate.
 	Watch watchPolicy `json:"watch,omitzero"`
-	// Rewatch is set if the environment was in maintenance during the watch period of Base. The watch is repeated when visitors are let in again.
+	// Rewatch is set if the environment was in maintenance during the watch period of the live instance
+	// (Base). The watch is repeated when the maintenance ends.
 	Rewatch watchPolicy `json:"rewatch,omitzero"`
-	// WatchFailure says why Base failed its watch period, if the host had no earlier instance to switch back to.
+	// WatchFailure says why the instance in Base failed during its watch period. It is set only if the
+	// host had no earlier instance to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
 	// Abandoned is a newer live rollout that the host has given up switching to.
 	Abandoned abandoned `json:"abandoned,omitzero"`
@@ -109,8 +112,8 @@ func (f *stateFile) load() (s state, found bool, err error) {
 	return s, true, nil
 }
 
-// save writes the state to disk if it has changed. A state with rules is wrapped in an array, which a keeper of 0.8.0 or older
-// cannot read. That keeper then waits for an order, and does not start the service unprotected.
+// save writes the state to disk if it has changed. If the state has access rules, save wraps the JSON in an array to make it unreadable
+// to keepers of 0.8.0 or older. Such a keeper then waits for the coordinator instead of starting the service without its access rules.
 func (f *stateFile) save(s state) error {
 	text, err := json.Marshal(s)
 	if s.Rules != "" {

@@ -25,7 +25,7 @@ type result struct {
 	image     string // the image's digest in its registry
 	warning   string
 	snapshot  model.Snapshot
-	blameless bool // err is the host's fault, and not the candidate's
+	blameless bool // true if err was caused by the host, and not by the candidate
 }
 
 type (
@@ -41,8 +41,8 @@ type steps struct {
 	locks     eventloop.Locks
 }
 
-// stage returns the work that puts a revision's files on the host.
-// It reuses the files of base, which may be nil. The parameter wasLive is true if the revision is or has been live.
+// stage returns a function that puts a revision's files on the host. It reuses files from the instance
+// "base", which may be nil. The parameter wasLive is true if the revision is or has been live.
 func (s *steps) stage(rev model.Revision, base *wire.Instance, wasLive bool) work {
 	job := staging.Job{Revision: rev, WasLive: wasLive}
 	if base != nil {
@@ -54,7 +54,7 @@ func (s *steps) stage(rev model.Revision, base *wire.Instance, wasLive bool) wor
 	}
 }
 
-// stageCandidate stages a rollout's candidate, and checks all else that can be checked while the live instance still serves.
+// stageCandidate puts a rollout's candidate on the host. It also runs every check that is possible while the live instance is still serving.
 func (s *steps) stageCandidate(o wire.Rollout, base *wire.Instance, wasLive bool) work {
 	rev := o.Candidate.Revision
 	stage := s.stage(rev, base, wasLive)
@@ -83,7 +83,7 @@ func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot) work {
 	}
 }
 
-// load returns the work that loads a backup's dump into the candidate, whose port is still closed. The coordinator enforces the timeout.
+// load returns a function that imports a backup's database dump into the candidate, whose port is still closed. The coordinator enforces the timeout.
 func (s *steps) load(rev model.Revision) work {
 	return func(ctx context.Context) result {
 		var last output.Tail

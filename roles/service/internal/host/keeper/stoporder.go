@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// stopTime returns how long the environment may take to stop. A process gets `drain` for its open requests, and again
-// after SIGTERM.
+// stopTime returns how long the environment may take to stop. A process gets the `drain` time twice:
+// once to finish its open requests, and once more after SIGTERM.
 func (e *environment) stopTime() time.Duration {
 	const cleanUp = 10 * time.Second // the time for killing what is left, and for removing containers
 	drain := model.DefaultDrain      // The default drain time covers a process that is already stopping.
@@ -31,15 +31,15 @@ func (e *environment) servesTCP() bool {
 	return false
 }
 
-// awaitClients waits until no other environment of this host needs the environment that is passed as server.
-// Its timeout lets all of them use their whole `drain` in sequence, so it expires only if one of them hangs.
+// awaitClients waits until no other environment on this host needs the given one. The timeout is long
+// enough for all the others to drain in sequence, so it expires only if one hangs.
 func (es *environments) awaitClients(server *environment) {
 	users, tcp := server.dependencies.clients(server.name), server.servesTCP()
 	limit := time.NewTimer(server.dependencies.stopTimeOfOthers(server.name))
 	defer limit.Stop()
 	for _, e := range es.all() {
-		// A client that is itself a tcp service is normally not waited for. Only the tcp services that it lists under `uses` wait for it to stop, so no two
-		// services wait for each other.
+		// Normally, do not wait for a client that is itself a TCP service. The exception is if server is a TCP
+		// service too, and the client names it in `uses`. This keeps two services from waiting for each other.
 		done := e.released
 		switch uses := slices.Contains(users, e.name); {
 		case uses && tcp:

@@ -13,7 +13,8 @@ import (
 type trial struct {
 	unit  *process.Unit
 	began process.Status
-	// exitsOnly makes the trial ignore failed probes. A live tcp service is never stopped for failed probes, because it may be a database that is recovering.
+	// exitsOnly is set if failed probes are ignored, so that only process exits count. A live TCP service
+	// is never stopped for failed probes, because it may be a database that is recovering.
 	exitsOnly bool
 	tally     *front.Tally
 }
@@ -44,12 +45,13 @@ func (t *trial) failure() string {
 	return ""
 }
 
-// countErrors makes failed requests count against the unit, once it can serve them. The function wake is called when too many fail.
+// countErrors starts counting the process's failed requests, if it can serve requests by now. It
+// arranges for wake to be called when the failure rate exceeds maxErrors.
 func (t *trial) countErrors(maxErrors float64, wake func()) {
 	if backend := t.unit.Status().Backend; t.tally == nil && backend != nil {
 		t.tally = backend.Count(maxErrors, wire.MinRequests, wake)
 	}
 }
 
-// awaitsRequests reports whether the result depends on open requests that may be long polls, or may hang.
+// awaitsRequests reports whether the verdict on the new process must wait for unfinished requests, which could be either long polls or hangs.
 func (t *trial) awaitsRequests() bool { return t.tally != nil && t.tally.Undecided() }

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Config is what a link needs. Only Resolve may be left out.
+// Config holds a link's settings and dependencies. Only Resolve is optional.
 type Config struct {
 	Endpoint   *transport.Endpoint // the QUIC endpoint, which uses the host's certificate
 	Daemons    []string            // the addresses at which the daemons accept agents
@@ -161,8 +161,8 @@ func refusedAsRevoked(err error) bool {
 	return ok && refusal.Remote && refusal.Code == transport.CodeRevoked
 }
 
-// tellRevoked tells the keeper that this host is revoked.
-// The keeper then stops the services whose data has a home host, because it could no longer learn that the data has moved.
+// tellRevoked tells the keeper that this host is revoked. The keeper then stops every environment that
+// has a home, because a revoked host would not be told if the data moved to another host.
 func (s *session) tellRevoked(ctx context.Context) {
 	// A failure is ignored, because the link tries again when a daemon next refuses the certificate.
 	if _, end, err := s.dialKeeper(ctx, local.Opening{Revoked: true}); err == nil {
@@ -170,7 +170,8 @@ func (s *session) tellRevoked(ctx context.Context) {
 	}
 }
 
-// ping checks that the keeper is alive. It is a request for output, because keepers of 0.3.0 answer no other request.
+// ping is the message that checks whether the keeper is alive. It is an empty request for service
+// output, because keepers of Forgeyard 0.3.0 answer no other request.
 var ping = envelope{Question: &wire.Question{}}
 
 func (s *session) ping(ctx context.Context) error {

@@ -15,20 +15,21 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// Opening is the first line of a connection. Exactly one field is set.
+// Opening is the first line of a connection, and says what the connection is for. Exactly one field is
+// set, except that Cluster and Pings accompany Session.
 type Opening struct {
-	// Session is set when the link is connected to a daemon. The link sends wire.ToHost lines, and the keeper sends
-	// FromKeeper lines, beginning with all its reports. A new session ends the one before.
+	// Session is set when the link process has connected to a daemon. The link then sends wire.ToHost lines. The
+	// keeper sends FromKeeper lines, starting with all its reports. A new session replaces the previous one.
 	Session bool `json:"session,omitempty"`
-	// Cluster is the fleet that the session's orders come from. The version stamps of those orders cannot be compared with another fleet's.
+	// Cluster identifies the fleet that sends the desired state in this session. Version stamps are comparable only within one fleet.
 	Cluster string `json:"cluster,omitempty"`
 	// Pings is set if the link sends a line at least every PingEvery. A longer silence then means that one side was paused.
 	Pings bool `json:"pings,omitempty"`
 	// Download is set if the connection delivers the file that the keeper asked for with a Need. The file's bytes follow until the connection closes.
 	Download *Download `json:"download,omitempty"`
-	// Transfer is a wire.Transfer. Its bytes follow in both directions.
+	// Transfer is a JSON-encoded wire.Transfer. If it is set, the rest of the connection carries the transfer's data in both directions.
 	Transfer json.RawMessage `json:"transfer,omitempty"`
-	// Revoked says that a daemon has refused the host's certificate as revoked. Nothing follows.
+	// Revoked reports that a daemon has refused the host's certificate as revoked. No further data follows on the connection.
 	Revoked bool `json:"revoked,omitempty"`
 	// PrivateAddress is the host's new private address. It comes from `forgeyard host address`, and gets an AddressAnswer.
 	PrivateAddress string `json:"private_address,omitempty"`
@@ -66,12 +67,12 @@ const (
 // PingEvery is how often the link asks whether its keeper is alive.
 const PingEvery = 2 * time.Second
 
-// staleAfter is the silence after which buffered messages count as outdated. It is much shorter than the time after which a host without new orders reverts a
-// rollout.
+// staleAfter is how long the connection may be silent before its buffered messages count as outdated.
+// It is much shorter than the time a host waits for new orders before it reverts a rollout.
 const staleAfter = 12 * time.Second
 
-// Stale reports whether so much time has passed since the time last that buffered messages may be outdated. It looks at the wall
-// clock too, because the monotonic one stands still while a machine is suspended.
+// Stale reports whether the given time is so long ago that buffered messages may be outdated. It also
+// checks the wall clock, because the monotonic clock stops while a machine is suspended.
 func Stale(last time.Time) bool {
 	return time.Since(last) > staleAfter || time.Since(last.Round(0)) > staleAfter
 }
@@ -85,10 +86,10 @@ type Conn struct {
 // NewConn wraps a connection.
 func NewConn(c net.Conn) *Conn { return &Conn{Conn: c, in: bufio.NewReader(c)} }
 
-// Read reads the bytes that follow the last line.
+// Read reads raw bytes from the connection, starting after the last JSON line that was received.
 func (c *Conn) Read(p []byte) (int, error) { return c.in.Read(p) }
 
-// Send writes one line.
+// Send writes v as one line of JSON.
 func Send[T any](c *Conn, v T) error {
 	line, err := json.Marshal(v)
 	if err != nil {

@@ -74,7 +74,7 @@ func (a *attachment) resize(w model.Window) {
 	})
 }
 
-// connect gives the streams to a supervisor that is about to start.
+// connect sets the standard streams of cmd, a supervisor that has not started yet.
 func (a *attachment) connect(cmd *exec.Cmd) {
 	if a == nil {
 		return
@@ -85,7 +85,7 @@ func (a *attachment) connect(cmd *exec.Cmd) {
 	}
 }
 
-// forward passes on the caller's signals and window sizes until the channel ended is closed.
+// forward relays the caller's signals and window size changes until the `ended` channel is closed.
 func (a *attachment) forward(ended <-chan struct{}, send func(supervisor.Order)) {
 	if a == nil {
 		return
@@ -107,7 +107,7 @@ func (a *attachment) forward(ended <-chan struct{}, send func(supervisor.Order))
 	}()
 }
 
-// close returns once the caller has been given all output.
+// close closes the attachment, and waits until all output has been sent to the attached client.
 func (a *attachment) close() {
 	if a == nil {
 		return

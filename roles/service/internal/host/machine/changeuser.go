@@ -15,11 +15,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 )
 
-// userChange is a conversion of an environment's files. It is idempotent, so an interrupted conversion can be resumed.
+// userChange describes a change in the ownership of an environment's files. Applying it is idempotent, so an interrupted change can be resumed.
 type userChange struct {
 	From      owner `json:"from"`
 	Namespace bool  `json:"namespace,omitempty"` // true if the files are converted from the host's ids to those of the user namespace
-	// Separates is set if the keeper is replacing user ids that another environment also has. The keeper finishes such a change by itself.
+	// Separates is set if the user ids are being changed because they overlap with another environment's.
+	// If such a change is interrupted, the keeper resumes it automatically.
 	Separates bool `json:"separates,omitempty"`
 	// FromSubordinate is the first id of the user namespace that the files have belonged to so far. It is 0 if the namespace does not change.
 	FromSubordinate uint32 `json:"from_subordinate,omitempty"`
@@ -41,7 +42,7 @@ func (r userRecord) convert(file owner) owner {
 	return owner{id(file.UID, r.Changing.From.UID, r.UID), id(file.GID, r.Changing.From.GID, r.GID)}
 }
 
-// ErrRunning says that an environment has a process, or that its user is being changed.
+// ErrRunning means that an environment is in use: it has a running process, or its Unix user is being changed.
 var ErrRunning = errors.New("the environment is in use")
 
 // lockFolder takes a shared lock for a command, or an exclusive one for ChangeUser.
@@ -62,8 +63,9 @@ type UserInfo struct {
 	Namespace bool // its containers get a user namespace if the runtime is Podman
 }
 
-// ChangeUser changes who runs an environment in the keeper's folder dir. It gives the environment a user namespace if namespace is true, and otherwise the
-// named account, unless name is "". It finishes an interrupted change first. If there is nothing to change, it may be called while processes run.
+// ChangeUser changes the Unix user that runs an environment. The dir argument is the keeper's folder. If namespace is true,
+// the environment gets a user namespace. Otherwise it gets the named account, unless name is "". An interrupted change is
+// finished first. While the environment's processes run, ChangeUser may be called only if there is nothing to change.
 func ChangeUser(dir, environment, name string, namespace bool) (UserInfo, error) {
 	u := &users{dir: environmentsDir(dir)}
 	f := folder.Folder(filepath.Join(u.dir, environment))
@@ -155,7 +157,8 @@ func finishChange(f folder.Folder, r userRecord) (userRecord, error) {
 			return r, err
 		}
 	}
-	// A container may have given the data folder to an id outside of the namespace, which must not become the user.
+	// A container may have changed the data folder's owner to an id outside the user namespace. Reset the
+	// owner, so that this id does not become the environment's user.
 	if found, err := ownerOf(f.Data()); err == nil && !r.isSubordinate(found.UID) {
 		if err := os.Chown(f.Data(), int(r.UID), int(r.GID)); err != nil {
 			return r, err

@@ -12,16 +12,17 @@ import (
 )
 
 const (
-	// startDelay lets a command start before the first check.
+	// startDelay gives a command time to start before its network connections are first checked.
 	startDelay = 250 * time.Millisecond
 	// wayOutInterval is the time between two checks of a container's outbound connectivity.
 	wayOutInterval = 5 * time.Second
-	// wayOutPatience is the number of failed checks after which outbound connectivity that has worked counts as lost.
-	// That leaves time to restore the runtime's firewall rules after a reload of the firewall.
+	// wayOutPatience is how many checks must fail before previously working outbound connectivity counts
+	// as lost. The delay leaves time to restore the container runtime's rules after a firewall reload.
 	wayOutPatience = 4
 )
 
-// checkConnections reports the problems of a command's connections until ctx ends. The parameter name is the command's container, or "" if it has none.
+// checkConnections watches a command's network connections until ctx is done, and writes any problems
+// to report. The parameter name is the name of the command's container, or "" if it has none.
 func (m *Machine) checkConnections(ctx context.Context, name string, report *networkReport) {
 	var c wayout.Container
 	var checks tasks.Children
@@ -54,8 +55,8 @@ func (m *Machine) checkConnections(ctx context.Context, name string, report *net
 	}
 }
 
-// followWayOut checks a container's outbound connectivity until ctx is cancelled. A fault of a new container is reported at once.
-// If connectivity is lost later, the runtime's firewall rules may be gone, so it first calls the function restore.
+// followWayOut checks a container's outbound connectivity until ctx is cancelled. If a new container has none, that is reported at once.
+// If connectivity is lost later, the runtime's firewall rules may have been removed, so it calls restore() before it reports the problem.
 func followWayOut(ctx context.Context, check func() wayout.Finding, restore func(), report func(problem string)) {
 	failures := wayOutPatience
 	for {

@@ -62,8 +62,9 @@ func (c *containers) folder(name ...string) string {
 	return filepath.Join(c.dir, "containers", filepath.Join(name...))
 }
 
-// openFolder lets the runtime reach a container's folder from a user namespace. It first restricts the container folders that keepers before 0.5.0 created,
-// because only the parent's permissions protected those. Their containers have already read them.
+// openFolder makes the parent of the containers' folders traversable, so that the runtime can reach them from
+// a user namespace. It first makes the existing subfolders private, because keepers before 0.5.0 relied on the
+// parent's permissions to protect them. That does not affect their containers, which have already read them.
 func (c *containers) openFolder() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -229,7 +230,7 @@ func newContainerName(c process.Command) string {
 	return fmt.Sprintf("forgeyard-%.44s-%.8s", subject, strings.ToLower(rand.Text()))
 }
 
-// contain rewrites a supervisor task so that it runs the command in a container. The returned function finish must be called with the task's result.
+// contain rewrites a supervisor task to run its command in a container. The caller must call the returned function with the task's result.
 func (m *Machine) contain(ctx context.Context, c process.Command, owner account, copying *imageCopy, task *supervisor.Task) (finish func(error), err error) {
 	image, err := m.describe(ctx, *c.Image)
 	if err != nil {
@@ -262,7 +263,7 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	if copying != nil {
 		inside = copying.addTo(&spec)
 	} else if inside, err = addCommand(&spec, c, image.Config); err == nil {
-		// Changing only the group lets the image's user, whoever that is, write to the data folder, while the folder keeps its owner.
+		// Change only the group. The data folder keeps its owner, and the container can write to it whichever user the image runs as.
 		err = errors.Join(os.Chown(c.Folder.Data(), -1, owner.containerGroup()), os.Chmod(c.Folder.Data(), 0o770|fs.ModeSetgid))
 		err = errors.Join(err, keepInnerVolumes(&spec, c, image.Config, r.Docker()))
 	}

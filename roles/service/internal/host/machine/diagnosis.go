@@ -31,8 +31,8 @@ type diagnosis struct {
 	lastMachineKill time.Time
 }
 
-// diagnose follows a container's reports until the returned function is called. That function takes the command's
-// result, and adds the cause to it if one is known.
+// diagnose monitors a container until the returned function, explain, is called. explain takes the
+// command's error and adds the cause, such as an out-of-memory kill, if it is known.
 func (m *Machine) diagnose(c process.Command, user account, name string) (explain func(error) error) {
 	d := &diagnosis{command: c, user: user, machineKills: supervisor.MachineMemoryKills()}
 	if r, err := m.containers.runtime(); err == nil {
@@ -95,7 +95,7 @@ func (d *diagnosis) explain(result error) error {
 	}
 	recent := d.report.RecentlyKilled
 	killed := exit.Code == 128+int(syscall.SIGKILL) && exit.Signal == ""
-	if killed && !d.report.Final { // the first process itself was killed, and the cgroup that counted the kills is gone
+	if killed && !d.report.Final { // Process 1 itself was killed, so the cgroup and its count of out-of-memory kills are gone.
 		recent = time.Since(d.lastMachineKill) < supervisor.RecentKill
 	}
 	switch {

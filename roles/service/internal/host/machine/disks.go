@@ -52,15 +52,17 @@ func (m *Machine) ImageStore() string {
 }
 
 const (
-	// reserveSize is enough for the files of a container, and for what its runtime writes to start it.
+	// reserveSize is the disk space that the keeper keeps in reserve. It is enough to start one container,
+	// including the files that the runtime writes.
 	reserveSize = 16 << 20
-	// roomForReserve is the free space above which the keeper may write the reserve file and a copy of its binary without taking space that a service needs.
+	// roomForReserve is the minimum free disk space for the keeper to write its reserve file and a copy of
+	// its binary. With less, those files could take space that a service needs.
 	roomForReserve = 192 << 20
 )
 
-// useReserve manages a file that reserves disk space. It is called before a container starts or is adopted.
-// Unlike a plain process, a container needs some space to start, and `env exec` is how an operator frees space.
-// So the keeper creates the file while there is room, and deletes it for `env exec` on a full disk.
+// useReserve creates or deletes a file that reserves disk space, and is called before a container starts or is adopted.
+// An operator cleans up a full disk with `env exec`, but a container, unlike a plain process, needs free space to
+// start. So the keeper creates the file while there is room, and deletes it when `env exec` meets a full disk.
 func (m *Machine) useReserve(purpose process.Purpose) {
 	file := filepath.Join(m.dir, "reserve")
 	switch free, err := m.DiskFree(m.dir); {
@@ -68,8 +70,8 @@ func (m *Machine) useReserve(purpose process.Purpose) {
 	case free < reserveSize && purpose == process.Exec:
 		_ = os.Remove(file) // an earlier command may already have deleted the reserve
 	case free > roomForReserve:
-		// Prepare the launcher (the copy of this binary that starts containers) now. After an upgrade all containers may have been adopted, so none has needed
-		// it yet.
+		// Create the launcher, the copy of this binary that starts containers, while the disk has room. It may
+		// not exist yet, if the keeper has only adopted running containers since an upgrade.
 		if _, err = m.containers.launchers.Prepare(m.dir); err == nil && !exists(file) {
 			err = os.WriteFile(file, incompressible(reserveSize), 0o600)
 		}

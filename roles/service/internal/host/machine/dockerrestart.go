@@ -25,7 +25,8 @@ type dockerEngine interface {
 // dockerRestart restarts the engine, and delays new containers meanwhile. Only await is safe for concurrent use.
 type dockerRestart struct {
 	done atomic.Pointer[chan struct{}] // done is closed when the latest attempt to restart Docker has finished.
-	// failure is the error of a restart that stopped the services and did not help. It prevents further attempts until the firewall rules are back.
+	// failure is set if restarting Docker stopped the services but did not restore its firewall rules. It
+	// prevents further restarts until the rules are back.
 	failure error
 }
 
@@ -41,8 +42,8 @@ func (d *dockerRestart) await(ctx context.Context) error {
 	return nil
 }
 
-// run restarts Docker's engine, but only if all its containers are services, which the keeper starts again.
-// An interrupted migration, task or backup would not be repeated. The function services returns the services' current containers by name.
+// run restarts the Docker engine, but only if every container belongs to a service. The keeper restarts services, but would
+// not repeat an interrupted migration, task or backup. The callback returns the services' current containers by name.
 func (d *dockerRestart) run(ctx context.Context, engine dockerEngine, rules []container.RuleSet, services func() map[string]*networkReport) error {
 	if d.failure != nil {
 		return d.failure
@@ -90,8 +91,8 @@ func stopInOrder(left []*networkReport) {
 	}
 }
 
-// nextToStop returns the containers that no other one needs. Environments that use each other stop together, and tcp services
-// stop as late as possible, because any other service may be their client.
+// nextToStop returns the containers that no remaining container depends on. Environments that use each other
+// stop together. TCP services stop as late as possible, because any other service may be their client.
 func nextToStop(left []*networkReport) []*networkReport {
 	uses := map[string][]string{}
 	for _, c := range left {

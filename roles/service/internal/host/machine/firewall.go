@@ -24,7 +24,7 @@ const (
 	// rulesInterval is the time between two checks of the firewall rules. A loss counts once two checks in a row have seen it,
 	// because a firewall's script may restore the rules itself.
 	rulesInterval = 4 * time.Second
-	// restorePause is the least time between two attempts to restore the rules, in case something else is at fault.
+	// restorePause is the minimum time between two attempts to restore the firewall rules, in case the problem has another cause.
 	restorePause = 20 * time.Second
 )
 
@@ -39,7 +39,7 @@ type firewallRules struct {
 	// restarted.
 	looking    sync.Mutex
 	seen       []container.RuleSet // seen lists the firewall rule sets that this runtime has been seen to have.
-	missing    bool                // missing is set if one of the rule sets in seen was absent at the last check.
+	missing    bool                // missing is set if the last check did not find a rule set that had been seen earlier.
 	restoredAt time.Time
 
 	restart dockerRestart
@@ -87,8 +87,8 @@ func (f *firewallRules) suspect() {
 	f.suspected = true
 }
 
-// watchNetwork watches the runtime's firewall rules, a container's outbound connectivity and the addresses that a command
-// uses, until the returned function is called. The parameter name is the command's container, or "".
+// watchNetwork monitors the network for command c until stop is called. It checks the container runtime's firewall
+// rules, outbound connectivity, and the addresses in c.Uses. The parameter name is the command's container, or "".
 func (m *Machine) watchNetwork(c process.Command, name string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	report := &networkReport{command: c, ended: make(chan struct{})}
@@ -151,7 +151,8 @@ func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
 	f := &m.containers.rules
 	f.looking.Lock()
 	defer f.looking.Unlock()
-	ctx = context.WithoutCancel(ctx) // Ignore cancellation, because half of the rules would be worse than none. Each command has its own timeout.
+	// Ignore cancellation, because partly restored firewall rules would be worse than none. Each command has its own timeout.
+	ctx = context.WithoutCancel(ctx)
 	if f.seen == nil {
 		f.seen = r.RuleSets(ctx)
 	}
@@ -167,7 +168,8 @@ func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
 			report.set(&report.rules, "")
 		}
 	}
-	// Podman restores rules without a restart, so a suspicion is enough. Docker is restarted only if its rules are missing.
+	// Podman can restore its firewall rules without a restart, so do that even if their loss is only
+	// suspected. Docker needs a restart, so its rules must really be missing.
 	lost := f.missing && wasMissing || suspected && !r.Docker()
 	if !lost || len(watched) == 0 || time.Since(f.restoredAt) < restorePause {
 		return

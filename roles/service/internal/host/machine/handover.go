@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 )
 
-// estateFormat names the format of the state that one binary passes to the next. Later Forgeyard releases must keep reading this
-// format, and may add fields.
+// estateFormat identifies the format of the state that a keeper passes to its new binary during an
+// upgrade. Later Forgeyard versions must keep reading this format, and may add fields.
 const estateFormat = "estate-1"
 
 func init() { childmode.PrintFormats.Enter(printFormats) }
@@ -29,7 +29,7 @@ func printFormats() int {
 	return 0
 }
 
-// estate is the state that one binary passes to the next. The integers are file descriptors.
+// estate is the state that the keeper's old binary passes to the new one during an upgrade. The integers are file descriptors.
 type estate struct {
 	Lock      int                         `json:"lock"`
 	Front     front.Estate                `json:"front"`
@@ -49,7 +49,8 @@ type inheritedProcess struct {
 // program returns the path under which the keeper's binary was started. An upgrade replaces that file, or repoints its symlink.
 func program() (string, error) { return exec.LookPath(os.Args[0]) }
 
-// CheckSuccessor returns an error unless the binary on disk can take over the running services. Executing a binary that cannot would stop all of them.
+// CheckSuccessor checks that the new keeper binary on disk can take over the running services.
+// Switching to a binary that cannot do so would stop all of them.
 func (m *Machine) CheckSuccessor(ctx context.Context) error {
 	path, err := program()
 	if err != nil {
@@ -103,7 +104,8 @@ func (m *Machine) inherit(e *estate) error {
 	return m.front.Inherit(e.Front)
 }
 
-// Inherited returns the keys of the healthy process units that the previous binary passed to Replace, or nil if there was no upgrade.
+// Inherited returns the keys of the healthy service processes that the keeper's previous binary handed
+// over through Replace. It returns nil if there was no upgrade.
 func (m *Machine) Inherited() (healthy []string) { return m.healthy }
 
 // InheritedPort returns the private port of the inherited process that the next call of Run with this key will adopt.
@@ -123,7 +125,8 @@ func (m *Machine) Unclaimed() bool {
 	return len(m.running.inherited) > 0
 }
 
-// Resume gives the ports to this binary's proxy, and kills the inherited processes that nothing has adopted.
+// Resume finishes the takeover from the keeper's previous binary. It hands the ports to the new proxy,
+// and kills the inherited processes that were not adopted.
 func (m *Machine) Resume() error {
 	m.running.mu.Lock()
 	left := m.running.inherited

@@ -30,7 +30,7 @@ func recordOf(i process.Image) string {
 	return filepath.Join(i.Records, filepath.Base(cmp.Or(digest, "layout"))+".json")
 }
 
-// ownName returns the keeper's own tag for the image of a record. The tag keeps the image in the runtime's store.
+// ownName returns the tag that the keeper gives a recorded container image. The tag keeps the container runtime from removing the image.
 func ownName(record string) string {
 	return fmt.Sprintf("%s%.12x", ownImages, sha256.Sum256([]byte(record)))
 }
@@ -43,7 +43,7 @@ func readRecord(record string) (facts container.Image, err error) {
 	return facts, err
 }
 
-// neighbours returns the images of the environment's other revisions, whose records lie beside this one's.
+// neighbours returns the images of the environment's other revisions. It reads their records from the sibling folders of the given folder.
 func neighbours(records string) (images []container.Image) {
 	others, _ := os.ReadDir(filepath.Dir(records)) // The error is ignored, because the folder may not exist yet for the first revision.
 	for _, other := range others {

@@ -22,8 +22,8 @@ func secretsOf(c process.Command) map[string]string {
 	return values
 }
 
-// InheritedSecrets returns the values of the named variables in the inherited process that the next Run with this key will adopt.
-// It omits those that it cannot find.
+// InheritedSecrets returns the values of the named variables in a process inherited from the keeper's previous binary.
+// That process is the one that the next Run with this key will adopt. Variables that cannot be found are omitted.
 func (m *Machine) InheritedSecrets(key string, names []string) (values map[string]string, found bool) {
 	m.running.mu.Lock()
 	var id identity
@@ -34,7 +34,7 @@ func (m *Machine) InheritedSecrets(key string, names []string) (values map[strin
 	if !found || len(values) > 0 || len(names) == 0 {
 		return values, found
 	}
-	// A keeper before 0.6.0 started the process, and did not hand over its secrets.
+	// A keeper older than 0.6.0 started the process, and did not hand over the process's secrets.
 	variables := m.containers.variablesOf(id.Container)
 	if id.Container == "" {
 		variables = variablesBelow(id.PID, id.Mark)
@@ -48,7 +48,7 @@ func (m *Machine) InheritedSecrets(key string, names []string) (values map[strin
 	return values, true
 }
 
-// variablesOf returns the variables that a running container's command has got; nil if they cannot be read.
+// variablesOf returns the environment variables of the process in a running container, or nil if they cannot be read.
 func (c *containers) variablesOf(name string) []string {
 	var inside supervisor.Contained
 	if text, err := os.ReadFile(c.folder(name, supervisor.ContainedFile)); err != nil || json.Unmarshal(text, &inside) != nil {
@@ -57,8 +57,8 @@ func (c *containers) variablesOf(name string) []string {
 	return inside.Env
 }
 
-// variablesBelow returns the variables of all processes whose environment contains the entry given as mark.
-// Those of the supervisor's own children come first, because a script may have changed a variable for its children.
+// variablesBelow returns the environment variables of every process that has the NAME=VALUE entry mark. The variables
+// of the supervisor's direct children come first, because a script may have changed a value for deeper descendants.
 func variablesBelow(supervisorPID int, mark string) (variables []string) {
 	dirs, _ := filepath.Glob("/proc/[0-9]*") // Glob cannot fail, because the pattern is valid.
 	for _, dir := range dirs {

@@ -20,9 +20,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
-// keepInnerVolumes tells Podman to ignore the image's volumes. Docker cannot do that, so it gets the inner folder as a further mount.
-// The folders in between are mounted too, because a container cannot replace a mount point.
-// Otherwise it could plant a symlink that leads the next container's mount out of the volume.
+// keepInnerVolumes handles an image that declares a VOLUME inside one of the service's volumes, so that those
+// files stay in the service's volume. Podman is told to ignore the image's volumes. Docker cannot do that, so the
+// inner folder is mounted explicitly. The folders in between are mounted too, because a container cannot replace
+// a mount point. Otherwise it could plant a symlink that redirects the next container's mount out of the volume.
 func keepInnerVolumes(spec *container.Spec, c process.Command, image v1.ImageConfig, docker bool) error {
 	for _, declared := range slices.Sorted(maps.Keys(image.Volumes)) {
 		for name, at := range c.Service.Volumes {
@@ -31,7 +32,7 @@ func keepInnerVolumes(spec *container.Spec, c process.Command, image v1.ImageCon
 				continue
 			}
 			err := makeInnerFolder(c.Folder.Volumes(name), inner)
-			if !docker { // Podman mounts nothing there, so the service may keep any kind of file at that path.
+			if !docker { // Podman mounts nothing at the image's VOLUME path, so the path need not be a folder.
 				spec.HideVolumes = true
 				continue
 			} else if err != nil {
@@ -49,8 +50,7 @@ func keepInnerVolumes(spec *container.Spec, c process.Command, image v1.ImageCon
 	return nil
 }
 
-// makeInnerFolder makes sure that a path below a volume is a folder, and follows no symlink.
-// A folder that it creates gets the owner and the mode of its parent.
+// makeInnerFolder ensures that a path inside a volume is a folder, without following symlinks. A new folder gets the owner and mode of its parent.
 func makeInnerFolder(volume, inner string) error {
 	if inner == "." {
 		return nil

@@ -26,7 +26,7 @@ type running struct {
 	inherited map[string]*supervised // the inherited processes that no Run has adopted yet
 }
 
-// identity is what the keeper's next binary must know about a supervisor process to adopt it, apart from its pipes.
+// identity describes a supervisor process, so that an upgraded keeper can adopt it. The process's pipes are passed separately.
 type identity struct {
 	PID       int    `json:"pid"`
 	Mark      string `json:"mark"`
@@ -47,7 +47,8 @@ func (s *supervised) process() *os.Process {
 	return p
 }
 
-// enter registers a call of Run. It returns the inherited supervisor that this call must adopt, if there is one.
+// enter counts a call of Run as in progress until the caller calls leave. It also returns the supervisor
+// that the previous keeper left running for key, if any. The caller must adopt that supervisor.
 func (r *running) enter(key string) (inherited *supervised, leave func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,8 +83,8 @@ func (r *running) set(key string, s *supervised) {
 	}
 }
 
-// runLasting starts a long-running command, which is one with a Key.
-// The keeper creates the output pipe itself, so that it can pass the pipe to its next binary.
+// runLasting starts a long-running command (one with a Key). The keeper creates the output pipe
+// itself, so that the pipe can be handed over when the keeper is upgraded.
 func (m *Machine) runLasting(ctx context.Context, c process.Command, task supervisor.Task, id identity) error {
 	output, theirs, err := os.Pipe()
 	if err != nil {
@@ -127,7 +128,7 @@ func (m *Machine) adopt(ctx context.Context, c process.Command, user account, s 
 	return err
 }
 
-// follow returns when the supervisor has ended, and its output has been passed on.
+// follow copies the supervisor's output to c.Output. It returns once the supervisor has exited and the output has been copied.
 func (m *Machine) follow(ctx context.Context, c process.Command, s *supervised, p *os.Process) error {
 	defer s.orders.Close()
 	defer s.reports.Close()

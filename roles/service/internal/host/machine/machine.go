@@ -60,8 +60,8 @@ type Config struct {
 	Logger     *slog.Logger
 }
 
-// Open locks a keeper's folder, and returns once no process of an earlier keeper is left. If the keeper has executed
-// this binary in its own place, Open takes its processes over instead.
+// Open locks a keeper's folder, and waits until all processes of the previous keeper have exited. If
+// the previous keeper replaced itself with this binary through exec, Open adopts its processes instead.
 func Open(cfg Config) (*Machine, error) {
 	m := &Machine{dir: cfg.Dir, images: cfg.Images, log: cfg.Logger, running: running{lasting: map[string]*supervised{}, inherited: map[string]*supervised{}}}
 	public := routes.Settings{Files: environmentsDir(cfg.Dir), SecurePort: cfg.SecurePort}
@@ -136,7 +136,7 @@ func (m *Machine) endLeftovers() error {
 	return supervisor.KillMarked([]string{m.mark()}, killTimeout)
 }
 
-// Proxy returns the keeper's side of the proxy.
+// Proxy returns the object through which the keeper controls the proxy process.
 func (m *Machine) Proxy() *front.Front { return m.front }
 
 // Listen opens a public port, which the proxy's process serves.

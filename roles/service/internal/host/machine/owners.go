@@ -26,8 +26,8 @@ func ownerOf(path string) (owner, error) {
 	return ownerIn(info), nil
 }
 
-// changeOwners gives each file of a tree the owner that the function convert returns for the file's current owner.
-// The top folder comes last, so that its owner says whether the work is done.
+// changeOwners maps the owner of each file in a tree through the function convert. The top folder is
+// changed last, so its owner shows whether the conversion is complete.
 func changeOwners(root *os.Root, convert func(owner) owner) error {
 	change := func(path string) error {
 		info, err := root.Lstat(path)

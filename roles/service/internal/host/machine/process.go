@@ -34,9 +34,8 @@ func (m *Machine) Run(ctx context.Context, c process.Command) error {
 			return err
 		}
 	}
-	// Replace user ids that this environment shares with another. That must wait until all inherited processes are adopted, because until then they hold no
-	// lock on their folders.
-	// Health checks skip it, because they repeat and always follow another command.
+	// If this environment shares user ids with another, give it new ones. Do so only after adopting all processes from the previous keeper,
+	// because until then they hold no lock on their folders. Skip this for health checks, which run repeatedly and always after another command.
 	if m.users != nil && inherited == nil && c.Purpose != process.Check && !m.Unclaimed() {
 		if err := m.users.separate(ctx, c.Folder); err != nil {
 			return err
@@ -59,8 +58,8 @@ func (m *Machine) Run(ctx context.Context, c process.Command) error {
 	return m.start(ctx, c, user, nil)
 }
 
-// prepare creates the folders that a command writes to, and returns the account that runs it. That account cannot change until the returned function release is
-// called.
+// prepare creates the folders that a command writes to, and returns the account to run the command as.
+// The account cannot change until the caller calls the returned function.
 func (m *Machine) prepare(ctx context.Context, c process.Command) (user account, release func(), err error) {
 	release = func() {}
 	if m.users != nil {
@@ -121,7 +120,8 @@ func (m *Machine) prepareUser(f folder.Folder, image *process.Image) (user accou
 	return user, nil
 }
 
-// start runs a command whose folders are prepared. If copying is not nil, the container copies files out of the image instead of running the command.
+// start runs a command whose folders are already prepared. If `copying` is not nil, the container
+// copies files out of the image instead of running the command.
 func (m *Machine) start(ctx context.Context, c process.Command, owner account, copying *imageCopy) (err error) {
 	mark := "FORGEYARD_PROCESS=" + rand.Text()
 	task := supervisor.Task{
@@ -189,7 +189,7 @@ func stopWith(ctx context.Context, orders io.Writer, p *os.Process, grace time.D
 	})
 }
 
-// outcome waits for a supervisor whose reports have ended, and returns its command's result.
+// outcome waits for a supervisor to exit after its last report, and returns the result of the command that it ran.
 func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process, wait func() error) error {
 	if end == nil {
 		left := supervisor.KillMarked([]string{mark}, killTimeout)

@@ -27,8 +27,8 @@ import (
 const (
 	// resticGrace is how long restic may take to remove its repository lock after it is told to stop.
 	resticGrace = 10 * time.Second
-	// firstSpare is the first of the spare user ids. When a service without an image is restored, file owners other than its own user are mapped to these ids.
-	// The keeper then gives those files to the service's user.
+	// firstSpare is the start of a range of user ids for temporary use. While the files of a service without a container image are
+	// restored, any owner other than the service's user is mapped into this range. The keeper then gives those files to the service's user.
 	firstSpare = firstSubordinate - namespaceSize
 	// These are the paths of the cache and of the restore target inside restic's sandbox.
 	insideCache, insideTarget = "/cache", "/target"
@@ -84,8 +84,8 @@ func resticHostname(f folder.Folder, o restic.Origin) string {
 	return fmt.Sprintf("%.50s-%.6x", strings.ReplaceAll(f.Environment(), "/", "."), sha256.Sum256([]byte(owner)))
 }
 
-// resticIDs returns the id mappings under which restic sees the same file owners as the service.
-// For a service without an image, only its own user is mapped, as root. Its snapshots can then be restored whichever id another host gives it.
+// resticIDs returns user and group id mappings that make restic see the same file owners as the service does. For a service without
+// an image, the service's user is mapped to root. Its backups can then be restored on a host that gives it a different uid.
 func resticIDs(user account, image bool) (users, groups []confine.Range) {
 	c := user.credential
 	switch whole := []confine.Range{{Outside: int(user.subordinate), Size: namespaceSize}}; {
@@ -152,7 +152,7 @@ func resticVariables(call restic.Call, cache string, confined bool) map[string]s
 	return variables
 }
 
-// confinedRestic returns a command that sees only the folders of this call.
+// confinedRestic returns a command line that runs restic in a sandbox, with access only to the folders that the given call needs.
 func confinedRestic(program string, a resticAccess, call restic.Call, user account) ([]string, error) {
 	spec := confine.Spec{
 		Program: program, Args: call.Args, Hostname: a.Hostname, Scratch: a.Folder.Restic("root"),
@@ -175,7 +175,7 @@ func confinedRestic(program string, a resticAccess, call restic.Call, user accou
 	return spec.Command(), err
 }
 
-// plainRestic returns a command for a keeper that has the same rights as its services.
+// plainRestic returns the restic command line to use when the keeper has the same privileges as its services.
 func (m *Machine) plainRestic(program string, a resticAccess, call restic.Call) (argv []string, err error) {
 	for _, path := range call.Read {
 		info, err := os.Lstat(filepath.Join(string(a.Folder), path))

@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// sharesUser reports whether the processes of the record r run under a user id that a keeper has also assigned to the record other. Real accounts do not count,
-// because an operator may give one to several environments.
+// sharesUser reports whether r.UID is a keeper-assigned user id that the other record uses too. Real
+// accounts do not count, because an operator may give one to several environments.
 func (r userRecord) sharesUser(other userRecord) bool {
 	return (isAssigned(r.UID) || r.isSubordinate(r.UID)) && (r.UID == other.UID || other.isSubordinate(r.UID))
 }
@@ -24,14 +24,14 @@ func (r userRecord) sharesNamespace(other userRecord) bool {
 	return r.Subordinate != 0 && r.Subordinate == other.Subordinate
 }
 
-// claim holds the user ids that an environment's next command would get, and the time since which the environment has had them.
+// claim holds the user ids that are assigned to an environment, and when they were assigned. The environment's next command would run with these ids.
 type claim struct {
 	userRecord
 	since int64 // in nanoseconds
 }
 
-// claimOf returns the user ids that an environment holds, dated by the ctime of user.json, which a copy cannot preserve.
-// Ids that are not recorded in that file yet count as the newest claim.
+// claimOf returns the user ids that an environment holds, and since when. The time is the ctime of user.json,
+// because copying the file cannot preserve it. Ids that are not yet recorded in that file count as the newest claim.
 func claimOf(f folder.Folder) claim {
 	const newest = 1<<63 - 1
 	stored, _ := readUser(f) // The error is ignored here, because prepare reports a damaged record.
@@ -52,7 +52,8 @@ type overlap struct {
 	user, namespace bool
 }
 
-// overlapOf finds the user ids that an environment shares with environments that have had them for longer. The environment that had an id first keeps it.
+// overlapOf checks whether the environment in f shares user ids with another environment that claimed
+// them earlier. The environment that had an id first keeps it.
 func (u *users) overlapOf(f folder.Folder, own claim) (o overlap) {
 	for _, other := range u.folders() {
 		theirs := claimOf(other)
@@ -66,8 +67,8 @@ func (u *users) overlapOf(f folder.Folder, own claim) (o overlap) {
 	return o
 }
 
-// sharing returns a warning if two environments share user ids. They do so only while processes started by an earlier Forgeyard release are running, because
-// the method separate cannot change the owner of files that are in use.
+// sharing returns a warning if this environment shares user ids with another. That happens only while processes
+// started by an older Forgeyard version are still running, because u.separate cannot change the owner of files in use.
 func (u *users) sharing(f folder.Folder) string {
 	o := u.overlapOf(f, claimOf(f))
 	if o.with == "" {
@@ -77,10 +78,10 @@ func (u *users) sharing(f folder.Folder) string {
 		wire.SharedUser, o.with.Environment(), f.Environment())
 }
 
-// separate gives an environment unused user ids in place of those that it shares with another environment, and changes the owners of its files. It also
-// finishes such a conversion that was interrupted. It does nothing while the environment has a process.
+// separate moves an environment to unused user ids if its ids overlap with another environment's, and updates the owners
+// of its files. It also resumes an interrupted move. It does nothing while the environment has a running process.
 func (u *users) separate(ctx context.Context, f folder.Folder) error {
-	done, err := u.separating.Lock(ctx, string(f)) // the environment's other commands wait for the conversion
+	done, err := u.separating.Lock(ctx, string(f)) // Make the environment's other commands wait until its user ids have been changed.
 	if err != nil {
 		return err
 	}
@@ -110,7 +111,7 @@ func (u *users) separate(ctx context.Context, f folder.Folder) error {
 	return nil
 }
 
-// reassign records unused user ids for an environment, together with the change of owners that its files need.
+// reassign gives an environment new, unused user ids. It also records that the environment's files still need a change of owner.
 func (u *users) reassign(f folder.Folder, r userRecord, o overlap) (_ userRecord, err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

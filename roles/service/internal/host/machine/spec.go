@@ -81,8 +81,8 @@ func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (
 
 var notInHostname = regexp.MustCompile(`[^a-z0-9]+`)
 
-// hostname returns a container's host name; "" lets the runtime invent one. Servers such as RabbitMQ keep their files
-// under that name, so with volumes it depends neither on the revision nor on the host, to which the volumes may move.
+// hostname returns a container's host name, or "" to let the runtime choose one. Servers such as RabbitMQ store their files under
+// that name. So for a service with volumes, the name stays the same across revisions, and when the volumes move to another host.
 func hostname(c process.Command) string {
 	if c.Service.Hostname != "" || len(c.Service.Volumes) == 0 {
 		return c.Service.Hostname
@@ -119,7 +119,7 @@ type imageCopy struct {
 
 func (c imageCopy) addTo(spec *container.Spec) supervisor.Contained {
 	spec.Mounts = append(spec.Mounts, container.Mount{Source: c.to, Target: supervisor.CopyTarget, Shared: true})
-	// A public copy is made as the keeper's user, so that the keeper can delete it together with its revision.
+	// If c.Public is set, copy as the keeper's user, so that the keeper can delete the files together with their revision.
 	spec.AsCaller, spec.AsRoot = c.Public, !c.Public
 	c.Group = spec.Groups[0]
 	return supervisor.Contained{Copy: &c.ContainedCopy}

@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// kindOf returns the name of a command's process or task without the number of its copy, or else the command's purpose.
+// kindOf returns the name of a command's process or task without the copy number, such as "worker" for
+// "worker.2". For an unnamed command, it returns the command's purpose.
 func kindOf(c process.Command) string {
 	name, _, _ := strings.Cut(strings.TrimPrefix(c.Name, "@"), ".") // The names of backup tasks begin with @.
 	return cmp.Or(name, string(c.Purpose))

@@ -40,16 +40,16 @@ type owner struct {
 	GID uint32 `json:"gid"`
 }
 
-// userRecord is the content of user.json, which is a stored format.
+// userRecord is the content of user.json. Its format is persisted on hosts, so it must stay compatible.
 type userRecord struct {
 	owner
-	// Subordinate is the first host id of the containers' user namespace: id n in a container is Subordinate+n on the host. It is 0 until the first container
-	// gets such a namespace. If an environment's first command is a container, the environment's user is that namespace's root.
+	// Subordinate is the offset of the containers' user namespace: user id n in a container is Subordinate+n on the host. It is 0 until a container
+	// first gets such a namespace. If an environment's first command runs in a container, the environment's user is the root user of that namespace.
 	Subordinate uint32 `json:"subordinate,omitempty"`
 	// HostIDs is true if the containers run without a user namespace, because existing files may have been written with the host's ids.
 	HostIDs bool `json:"host_ids,omitempty"`
-	// Exposed is set if a container with the host's ids has had access to the data folder.
-	// It may have changed the folder's owner, so that owner cannot be trusted.
+	// Exposed is set if a container without a user namespace has had access to the data folder. The
+	// container may have changed the folder's owner, so the ownership cannot be trusted.
 	Exposed bool `json:"exposed,omitempty"`
 	// Mappable is true if the runtime that ran the last container was able to give it a user namespace.
 	Mappable bool `json:"mappable,omitempty"`
@@ -61,8 +61,8 @@ func (r userRecord) isSubordinate(id uint32) bool {
 	return r.Subordinate != 0 && id >= r.Subordinate && id-r.Subordinate < namespaceSize
 }
 
-// follow returns the record updated for the owner of the data folder. An operator may give that folder to a real
-// account; a change that a container could have made is ignored.
+// follow returns r updated to match the data folder's current owner. This lets an operator chown the
+// folder to a real account. An ownership change that a container could have made is ignored.
 func (r userRecord) follow(found owner) userRecord {
 	if r.UID == 0 && found.UID >= firstSubordinate && !isKnown(strconv.Itoa(int(found.UID))) { // the data was copied from another host without user.json
 		r.Subordinate = found.UID - found.UID%namespaceSize
@@ -76,9 +76,10 @@ func (r userRecord) follow(found owner) userRecord {
 
 // account is the user that runs an environment's commands.
 type account struct {
-	name        string
-	credential  *syscall.Credential // nil means the keeper's own user
-	subordinate uint32              // the first host id of the containers' user namespace, or 0 if they get none
+	name       string
+	credential *syscall.Credential // nil means the keeper's own user
+	// subordinate is the start of the range of host user ids for the containers' user namespace. It is 0 if they get no user namespace.
+	subordinate uint32
 }
 
 // group returns the group that may use the environment's folders.
@@ -95,13 +96,13 @@ func (a account) containerGroup() int { return cmp.Or(int(a.subordinate), a.grou
 // isAssigned reports whether a user id is one that the keeper hands out to processes.
 func isAssigned(id uint32) bool { return id >= firstUser && id <= lastUser }
 
-// isolation describes whether a command runs as a plain process or in a container. That determines which owners it can give its files.
+// isolation says whether a command runs as a plain process or in a container. That determines which user ids can own the command's files.
 type isolation int
 
 const (
 	plainProcess  isolation = iota
 	ownNamespace            // a container whose runtime can give it a user namespace
-	hostNamespace           // any other container
+	hostNamespace           // a container that shares the host's user namespace
 )
 
 // users assigns and records the users of a keeper's environments. It is safe for concurrent use.
@@ -152,7 +153,7 @@ func isEmpty(dir string) bool {
 func (u *users) recordExisting() (err error) {
 	for _, f := range u.folders() {
 		found, absent := ownerOf(f.Data())
-		// Keepers before 0.5.0 gave containers no user namespace, so an owner id inside a namespace means that the data was copied.
+		// Keepers before 0.5.0 did not use user namespaces. If the folder's owner is a subordinate id, the data must have been copied here.
 		copied := userRecord{}.follow(found).Subordinate != 0
 		if absent == nil && found.UID != 0 && !copied && !exists(f.User()) && (exists(f.Revisions()) || !isEmpty(f.Data())) {
 			err = errors.Join(err, writeUser(f, userRecord{owner: found, HostIDs: true, Exposed: exists(f.Images())}))
@@ -161,7 +162,8 @@ func (u *users) recordExisting() (err error) {
 	return err
 }
 
-// inUse returns the user ids that environments hold. It deletes the record of an environment that has left neither data nor state.
+// inUse returns the user ids that are assigned to environments. It also deletes the user record of any
+// environment that no longer has data or state on this host.
 func (u *users) inUse() (ids map[uint32]bool, err error) {
 	ids = map[uint32]bool{}
 	for _, f := range u.folders() {

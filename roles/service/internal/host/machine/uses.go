@@ -23,11 +23,12 @@ import (
 const (
 	// usesTimeout is the timeout for a test connection to an environment under `uses`. It allows for one lost packet.
 	usesTimeout = 2 * time.Second
-	// usesInterval is the time between test connections that succeed. It is long, because databases log each connection that ends without a login.
+	// usesInterval is the time between test connections while they succeed. It is long, because databases
+	// log each connection that ends without a login.
 	usesInterval, blockedInterval = time.Minute, 5 * time.Second
 )
 
-// attempt is the result of connecting to a used environment.
+// attempt is the result of trying to connect to an environment that this one depends on.
 type attempt struct {
 	name        string
 	address     netip.AddrPort
@@ -38,8 +39,8 @@ type attempt struct {
 	bridge      string // bridge is the host's interface that leads to the container.
 }
 
-// problem describes the firewall rule that the connection needs. It returns "" if the connection works.
-// It also returns "" if the host's own connection is refused, because then nothing listens there, and the used environment reports that itself.
+// problem describes the firewall rule that is missing for this connection, or returns "" if the connection works. It also returns ""
+// if the host itself gets "connection refused". That means the target is not listening, which the target environment reports itself.
 func (a attempt) problem() string {
 	port, prefix := a.address.Port(), fmt.Sprintf("%s: uses.%s (%s)", wire.Blocked, a.name, a.address)
 	switch {
@@ -82,7 +83,8 @@ func findBlocked(ctx context.Context, uses map[string]string, pid int) string {
 		a := attempt{name: name, address: address}
 		if pid != 0 {
 			var source netip.Addr
-			// Only root can enter the container's network. Without root, its connections leave from the host's network anyway.
+			// Only root can enter the container's network namespace. That is no loss for a rootless container,
+			// whose connections come from the host's network anyway.
 			a.inContainer = wayout.InNetworkOf(pid, func() { a.fromInside, source = tryConnect(ctx, address), wayout.SourceFor(address.Addr()) }) == nil
 			bridge, _ := wayout.InterfaceOf(source)
 			a.bridge = cmp.Or(bridge, "BRIDGE")

@@ -31,8 +31,8 @@ func (m *Machine) prepareVolumes(ctx context.Context, c process.Command, user ac
 		return err
 	}
 	defer unlock()
-	// Choose the owner of the volumes' parent folder. The runtime passes through that folder as the root of the user namespace. That id may own the folder only
-	// if the service's processes do not run under it.
+	// Choose the owner of the volumes' parent folder. The container runtime must traverse that folder as the
+	// user namespace's root user. Make that user the owner, unless the service's own processes run as that user.
 	passer := os.Geteuid()
 	if user.subordinate != 0 && user.subordinate != user.credential.Uid {
 		passer = int(user.subordinate)

@@ -36,8 +36,8 @@ type Limits struct {
 	DiskFree func(dir string) (int64, error)
 }
 
-// Log is one log of an environment. It is safe for concurrent use. What cannot be written is dropped and counted, so a
-// full disk never blocks a service, and a reader holds no lock while it reads.
+// Log is one log of an environment. It is safe for concurrent use. Output that cannot be written is
+// dropped and counted, so a full disk never blocks a service. Readers hold no lock while they read.
 type Log struct {
 	file   string
 	limits Limits
@@ -58,7 +58,7 @@ type segment struct{ start, size int64 }
 
 func (s segment) end() int64 { return s.start + s.size }
 
-// NewLog returns the log in a file, which need not exist.
+// NewLog returns a Log that is stored in the given file. The file need not exist.
 func NewLog(file string, limits Limits) *Log {
 	limits.Keep = cmp.Or(limits.Keep, DefaultKeep)
 	return &Log{file: file, limits: limits, unchecked: checkDiskEvery}
@@ -135,13 +135,13 @@ func (l *Log) rotate() {
 	}
 }
 
-// deleteOldest deletes the oldest rotated file.
-// If that is the only one, it leaves an empty file of the same name, from which the next keeper learns the position of the current file.
+// deleteOldest deletes the oldest rotated file. If no other remains, it creates an empty one as a
+// marker. The marker's name tells a restarted keeper at which log position the current file starts.
 func (l *Log) deleteOldest() {
 	_ = os.Remove(l.nameOf(l.rotated[0])) // an operator may already have deleted the file
 	if l.rotated = l.rotated[1:]; len(l.rotated) == 0 {
 		l.rotated = []segment{{start: l.present.start}}
-		// The error is ignored: without this marker, the only harm is that readers' cursors become invalid.
+		// Leave an empty file whose name records the log's position. The error is ignored, because losing the file only invalidates readers' cursors.
 		_ = os.WriteFile(l.nameOf(l.rotated[0]), nil, 0o600)
 	}
 }

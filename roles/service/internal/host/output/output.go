@@ -21,19 +21,19 @@ const (
 	maxLine = 16 << 10
 	// partialWait is how long a line without a line break is held back.
 	partialWait = 2 * time.Second
-	// A program that buffers its output writes whole blocks of bufferSize, and the rest of a line only with the next block.
-	// Such a line is held back for bufferedWait, so that it is rarely split.
+	// A program that buffers its output writes it in blocks of bufferSize bytes, which can end in the middle of a
+	// line. Such a partial line is held back for up to bufferedWait, so that lines are rarely split in the log.
 	bufferSize, bufferedWait = 4 << 10, time.Minute
 )
 
 var (
 	// colours matches the escape sequences that set a colour or a style, and those that grep, gcc and tput send with them.
 	colours = regexp.MustCompile(`\x1b(\[[0-9;:]*m|\[0?K|\(B)`)
-	// unfinishedColour matches the start of such a sequence at the end of a text.
+	// unfinishedColour matches an incomplete colour escape sequence at the end of a text.
 	unfinishedColour = regexp.MustCompile(`\x1b(\[[0-9;:]{0,64}|\()?$`)
 )
 
-// withoutColours returns the text that a reader of the line sees.
+// withoutColours returns the line's visible text, without colour codes.
 func withoutColours(line string) string {
 	if !strings.Contains(line, "\x1b") {
 		return line
@@ -84,7 +84,8 @@ type Writer struct {
 	logged  bool        // logPartial has logged the start of the current line
 }
 
-// Writer returns a writer for the output of one process. Its lines are logged under source (see Source), and are also added to the Tail in the parameter last.
+// Writer returns a writer for the output of one process. Each line is logged with the given source
+// label (see Source), and is also added to the given Tail.
 func (l *Log) Writer(source string, last *Tail) *Writer {
 	return &Writer{log: l, source: source, tail: last}
 }
@@ -107,7 +108,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// addLines logs the lines that p completes, and reports whether there were any.
+// addLines appends p to the buffered partial line and logs all complete lines. It reports whether there were any.
 func (w *Writer) addLines(p []byte) (ended bool) {
 	rest, prefix := append(w.partial, p...), linePrefix(w.source)
 	var out []byte
@@ -142,7 +143,7 @@ func (w *Writer) stopTimer() {
 	}
 }
 
-// logPartial logs the start of a line, such as a prompt, whose line break is late. The rest becomes a line of its own.
+// logPartial logs an unfinished line, such as a prompt, if its newline does not arrive in time. The rest is later logged as a separate line.
 func (w *Writer) logPartial() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -157,7 +158,7 @@ func (w *Writer) logPartial() {
 	w.partial, w.logged = unfinished, true
 }
 
-// Flush ends a last line that has no line break.
+// Flush completes the last line if it has no trailing newline.
 func (w *Writer) Flush() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

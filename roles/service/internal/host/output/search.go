@@ -31,13 +31,13 @@ const (
 type Page struct {
 	Text string
 	Next string // the cursor
-	More bool   // true if the search has not yet reached what was the log's end when it began; if false, Next follows new lines
+	More bool   // true if existing lines remain to be searched; if false, Next continues with newly written lines
 	Note string // a remark about missing lines, if any
 }
 
 // cursor is the state of a search.
 type cursor struct {
-	at     int64 // the position from which it continues
+	at     int64 // the log position at which the search continues
 	wanted int64 // the number of lines still to find while searching backwards, and 0 afterwards
 	oldest int64 // the position of the oldest match so far
 	end    int64 // the position at which the search stops; 0 means that it follows the log
@@ -110,8 +110,8 @@ func (l *Log) Search(q model.LogQuery, n int, after string) (Page, error) {
 	return s.page, err
 }
 
-// Read serves a daemon that does not use pagination. It returns the lines after a cursor.
-// Without a cursor it returns as many of the last n lines as fit into one page.
+// Read returns the lines after a cursor, for a daemon that does not use pagination. Without a cursor,
+// it returns the last n lines, or as many of them as fit in one page.
 func (l *Log) Read(n int, after string) (Page, error) {
 	if after == "" {
 		s := search{snapshot: l.snapshot(), deadline: time.Now().Add(time.Hour), fit: true}

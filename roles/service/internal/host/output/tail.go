@@ -47,7 +47,7 @@ func (t *Tail) add(line []byte) {
 	}
 }
 
-// Lines returns a copy of the last lines. Earlier errors take the place of the oldest ones.
+// Lines returns a copy of the last lines of output. If error lines were printed before those, they replace the oldest lines of the result.
 func (t *Tail) Lines() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

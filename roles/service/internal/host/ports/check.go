@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// Check returns the error that Open would return once the environment has closed its other ports. It leaves no port open.
+// Check tests whether Open could listen on an address, assuming that the environment has closed its other ports. It leaves no port open.
 func (s *Set) Check(listen string) error {
 	address := s.address(listen)
 	if _, open := s.open[portKey{listen, address}]; open {
@@ -30,8 +30,8 @@ func (s *Set) Check(listen string) error {
 	return err
 }
 
-// Reserve claims a port that this environment will open once its service answers, so that Check fails for other environments.
-// An empty address removes the reservation. An environment that is moving to another port reserves nothing, so that two environments can swap ports.
+// Reserve reserves a port that this environment will open once its service answers. Check then fails for other environments that want the port.
+// An empty address removes the reservation. An environment that is changing its port reserves nothing, so that two environments can swap ports.
 func (s *Set) Reserve(listen string) {
 	s.host.mu.Lock()
 	defer s.host.mu.Unlock()

@@ -24,7 +24,7 @@ type Network interface {
 type Port interface {
 	// Close frees the address. Open connections continue.
 	Close()
-	// Drain ends the connections once they are idle, and all of them when ctx ends.
+	// Drain closes each connection once it is idle, and closes all remaining ones when ctx is done.
 	Drain(ctx context.Context)
 }
 
@@ -38,11 +38,11 @@ type Host struct {
 	awaited map[*Set]string          // for every set, the address that it is waiting for, or ""
 }
 
-// SetPrivate sets the host's private IP addresses. The first one is current. Ports also stay open on the others, which running
-// processes may still use. Each Set applies the change at its next call of Open.
+// SetPrivate sets the host's private IP addresses, with the current one first. Ports stay open on the older addresses
+// too, because running processes may still use them. The change takes effect at the next call of [Set.Open].
 func (h *Host) SetPrivate(addresses []string) { h.private.Store(&addresses) }
 
-// Private returns what SetPrivate was given. The caller must not change it.
+// Private returns the host's private addresses, as set by SetPrivate. The caller must not modify the slice.
 func (h *Host) Private() []string {
 	if addresses := h.private.Load(); addresses != nil {
 		return *addresses
@@ -68,7 +68,7 @@ type openPort struct {
 	drain time.Duration
 }
 
-// Move says that the environment is switching to an instance with a certain `listen`.
+// Move describes the `listen` address of the instance that an environment is switching to.
 type Move struct {
 	To      string
 	Blocked bool // true if the port in To was found to be in use
@@ -86,7 +86,7 @@ func (h *Host) NewSet(environment string, loop *eventloop.Loop) *Set {
 	return s
 }
 
-// Retain closes the ports that are not needed, and those that the environment must release to another one. move may be nil.
+// Retain closes the environment's ports that are not in needed, and any that it must hand over to another environment. The move argument may be nil.
 func (s *Set) Retain(needed map[string]bool, move *Move) {
 	s.move = move
 	s.announce()
@@ -103,7 +103,7 @@ func (s *Set) Retain(needed map[string]bool, move *Move) {
 	}
 }
 
-// Open opens a port unless it is open. When the port is closed, its connections may continue for the duration drain.
+// Open starts listening on a port, unless it is already open. drain is how long connections may continue after the port is closed.
 func (s *Set) Open(listen string, drain time.Duration) error {
 	if host, port, _ := net.SplitHostPort(listen); host == model.PrivateAddress && len(s.host.Private()) > 1 {
 		for _, former := range s.host.Private()[1:] {
@@ -151,8 +151,8 @@ func (s *Set) announce() {
 	s.host.awaited[s] = address
 }
 
-// mustYield reports whether only an outdated instance uses a port, while another environment waits for that port.
-// Two environments that have swapped their ports would otherwise wait for each other forever.
+// mustYield reports whether this environment must give up a port now. That is the case if it is moving to another port, and
+// another environment is waiting for this one. Otherwise two environments that swap ports would wait for each other forever.
 func (s *Set) mustYield(listen string) bool {
 	if s.move == nil || s.move.To == listen {
 		return false

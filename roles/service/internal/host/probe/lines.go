@@ -15,19 +15,19 @@ import (
 
 const userAgent = "forgeyard-health"
 
-// Lines recognizes the lines that a process logs about health probes, so that they can be left out of its log.
-// It omits at most one line for each probe, so a visitor's request that looks the same still leaves a line. It is safe for concurrent use.
+// Lines recognizes the lines that a process logs about health probes, so that they can be omitted from its log. It omits
+// at most one line per probe, so an identical request from a visitor is still logged. It is safe for concurrent use.
 type Lines struct {
 	path string // the path that the probes request (health.http)
 	note func(string)
 
 	mu         sync.Mutex
-	unlogged   int  // unlogged counts the probes whose line has not been seen.
+	unlogged   int  // the number of probes whose line has not appeared in the service's log yet
 	logsAgents bool // logsAgents is set once a log line has contained the probes' User-Agent.
 	omitted    bool
 }
 
-// NewLines returns a filter for the lines that one process logs about health probes. It calls the function note once, when it omits the first line.
+// NewLines returns a filter for the lines that one process logs about health probes. The filter calls the callback once, when it first omits a line.
 func NewLines(health model.Health, note func(string)) *Lines {
 	return &Lines{path: health.HTTP, note: note}
 }
@@ -47,7 +47,7 @@ func (l *Lines) Omit(line string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	named := strings.Contains(line, userAgent)
-	// Visitors request the front page too. If the process logs no probes, a visitor's line could be mistaken for that of a probe.
+	// Visitors also request the front page. If the process does not log health probes, a visitor's log line could be mistaken for a probe's.
 	mayBeVisitor := l.path == "" || l.path == "/" || l.logsAgents || strings.Contains(line, "Mozilla/")
 	if l.unlogged == 0 || !named && mayBeVisitor {
 		return false
@@ -58,7 +58,7 @@ func (l *Lines) Omit(line string) bool {
 	}
 	l.unlogged--
 	l.logsAgents = named
-	if !named { // Forget the probes that were never logged, except for the second request of one that was redirected.
+	if !named { // Forget the probes that were never logged. Keep at most one, because a redirected probe makes a second request.
 		l.unlogged = min(l.unlogged, 1)
 	}
 	passes := status < http.StatusBadRequest || l.path == "" && status < http.StatusInternalServerError
@@ -69,11 +69,11 @@ func (l *Lines) Omit(line string) bool {
 	return passes
 }
 
-// fieldLabels separates the labels of JSON and logfmt from their values.
+// fieldLabels puts a space between the keys and values in a JSON or logfmt log line, so that the line can be split into words.
 var fieldLabels = strings.NewReplacer(`":`, " ", "path=", " ", "method=", " ", "status=", " status ")
 
-// loggedStatus returns the status in a line that records a GET of path, or 0 for any other line. Formats differ, so it takes
-// the first number that could be a status, and prefers one that follows its label or else the path.
+// loggedStatus returns the HTTP status from an access log line for a GET of path, or 0 for any other line. Log formats differ, so
+// it guesses. It prefers a number after a status label, then one after the path, then the first number that could be a status.
 func loggedStatus(line, path string) int {
 	const longest = 2000 // in bytes
 	if len(line) > longest || !strings.Contains(line, http.MethodGet) {

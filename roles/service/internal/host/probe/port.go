@@ -18,9 +18,9 @@ import (
 
 // Network reaches the private ports of processes.
 type Network interface {
-	// Transport returns a new transport to such ports.
+	// Transport returns a new HTTP transport that connects to the private ports of processes.
 	Transport(protocol model.Protocol) http.RoundTripper
-	// Connect checks that a process listens at an address. A container's runtime that forwards the port does not count.
+	// Connect checks that a process listens at an address. It is not enough that a container runtime accepts the connection in order to forward it.
 	Connect(ctx context.Context, address string) error
 	// Ping connects to an address, closes its own sending side, and waits until the process closes the connection too.
 	// The kernel accepts connections for a process that hangs, so only this shows that the process is responsive.
@@ -73,8 +73,8 @@ func (t Target) visitorAnswers() int64 {
 // ErrNoRoute says that the container runtime's forwarding of a published port does not work.
 var ErrNoRoute = errors.New("connections to its published port do not reach the container; a reload of the firewall may have removed the runtime's rules")
 
-// tcpContainerInterval is the default of health.interval for a steady tcp service in a container.
-// It is long, because databases log each connection that ends without a login.
+// tcpContainerInterval is the default health.interval of a TCP service in a container, once it has been
+// healthy for health.steady. It is long, because databases log each connection that closes without a login.
 const tcpContainerInterval = 10 * time.Second
 
 var errNoAnswer = errors.New("no answer within health.timeout")
@@ -157,8 +157,8 @@ func (p *portProbe) connect(ctx context.Context) error {
 	}
 	answers := p.visitorAnswers()
 	err := p.network.Ping(ctx, p.Address)
-	// Accept a connection that stays open if this server has never closed one, or if visitors still get responses, because an overloaded
-	// server has a long accept queue.
+	// The server has not closed the probe's connection. That is fine if this server never does. It is also fine
+	// if visitors still get responses, because the probe may be waiting in an overloaded server's accept queue.
 	if errors.Is(err, ErrNotClosed) && (!p.closes || p.visitorAnswers() != answers) {
 		return nil
 	}
@@ -208,8 +208,8 @@ func (p *httpProbe) run(ctx context.Context) error {
 	return nil
 }
 
-// request returns a GET, or for an h2c service without health.http the health call of gRPC, because some gRPC servers
-// reset the stream of any other request. Even a server that lacks the health method answers such a call.
+// request returns the probe's request, which is normally a GET. For an h2c service without health.http it is a gRPC health call, because
+// some gRPC servers reset the stream on any other request. A server answers that call even if it does not implement the health method.
 func (p *httpProbe) request(ctx context.Context) (*http.Request, error) {
 	if p.Protocol != model.ProtocolH2C || p.Health.HTTP != "" {
 		return http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Address+p.Health.HTTP, nil)
@@ -222,7 +222,8 @@ func (p *httpProbe) request(ctx context.Context) (*http.Request, error) {
 	return req, err
 }
 
-// get returns the status, and where a redirect leads. If the parameter secure is true, it imitates a balancer that terminates TLS.
+// get sends one probe request, and returns the HTTP status and the target of any redirect. If secure
+// is true, the request imitates a load balancer that terminates TLS.
 func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to string, err error) {
 	health := p.Health
 	req, err := p.request(ctx)

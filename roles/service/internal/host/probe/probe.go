@@ -16,17 +16,17 @@ import (
 
 // Observer receives what the probes find out. It is called from the goroutine of Monitor.
 type Observer interface {
-	// Healthy is called after the first successful probe, also after Unhealthy.
+	// Healthy is called after the first successful probe, and again after each recovery from Unhealthy.
 	Healthy()
 	// Steady is called when the process has been healthy for health.steady.
 	Steady()
 	Unhealthy(why error)
 	// Silent is called with true while the probes time out and the process has open requests, and with false afterwards.
 	Silent(bool)
-	// Unresponsive says why the process answers neither probes nor visitors. A nil error says that it answers again. It may only
-	// be working on one long request, so this is not a failure yet.
+	// Unresponsive is called with the reason when the process answers neither probes nor visitors, and with nil
+	// when it answers again. This is not a failure yet, because the process may be busy with one long request.
 	Unresponsive(why error)
-	// Warn reports a probe that succeeds but proves little.
+	// Warn is called when a probe succeeds, but its result says little about the service's health.
 	Warn(code wire.WarningCode, text string)
 }
 
@@ -35,11 +35,11 @@ type Probe struct {
 	run   func(context.Context) error
 	least time.Duration // the minimum interval between probes while the process starts
 	every time.Duration // the interval between probes once the process is steady
-	// watch and watchEvery are the probe function and the interval to use once the process is steady. Both are optional, and replace the fields run and every.
+	// watch and watchEvery are optional. If set, they replace the probe function and its interval once the process is steady.
 	watch      func(context.Context) error
 	watchEvery time.Duration
 	silence    *silence // optional
-	// neverGivesUp keeps the process running even if it is not healthy after health.within, because a database's recovery may take long.
+	// neverGivesUp keeps the process running even if it misses the health.within deadline, because a database may take a long time to recover.
 	neverGivesUp bool
 }
 
@@ -55,8 +55,8 @@ func Command(health model.Health, check func(context.Context) error) Probe {
 	return Probe{run: check, least: 200 * time.Millisecond, every: cmp.Or(time.Duration(health.Interval), checkInterval)}
 }
 
-// Monitor reports a process's health. It returns when ctx ends, or when a process other than a tcp service
-// has not been healthy for health.within.
+// Monitor reports a process's health until ctx is done. It also returns if the process stays unhealthy
+// for the duration in health.within, unless the process is a TCP service.
 func (p Probe) Monitor(ctx context.Context, health model.Health, o Observer) error {
 	var steady time.Duration
 	if health.Steady != nil {

@@ -25,7 +25,7 @@ type silence struct {
 	busySince    time.Time // busySince is when a probe first timed out while the process had open requests.
 	answers      int64     // answers is the number of responses to visitors when the current run of unanswered probes began.
 	unanswered   int       // unanswered counts the probes in a row during which nobody has got an answer.
-	unresponsive time.Time // unresponsive is when the process was reported as such, or zero.
+	unresponsive time.Time // unresponsive is when the process was reported as unresponsive, or zero if it was not.
 }
 
 // beginProbe must be called before each probe whose result is passed to observe.
@@ -35,8 +35,8 @@ func (s *silence) beginProbe() {
 	}
 }
 
-// observe takes the result of a probe, and reports whether a failure is excused. A server with one worker may be busy with a long request, so its timeouts are
-// excused for as long as its start may take (health.within). It is reported as unresponsive meanwhile, so that it gets no further visitors.
+// observe records the result of a probe, and reports whether a failure should be tolerated. A server with one worker may be busy with a long request,
+// so timeouts are tolerated for the duration in health.within. Meanwhile the process is reported as unresponsive, so that it gets no new requests.
 func (s *silence) observe(err error) (excused bool) {
 	if s == nil {
 		return false
@@ -89,11 +89,11 @@ func (s *silence) reset() {
 	}
 }
 
-// inDoubt reports whether the next probe decides if the process is unresponsive.
+// inDoubt reports whether the next probe's result will decide whether the process counts as unresponsive.
 func (s *silence) inDoubt() bool { return s != nil && s.unanswered == unresponsiveAfter-1 }
 
-// remaining returns how much of the duration within is left for the process to become healthy.
-// The time since it was reported as unresponsive is deducted once, but one more probe is always made.
+// remaining returns how much of the given timeout is left for the process to become healthy. The first call after the
+// process was reported unresponsive deducts the time since that report. The result always leaves time for one more probe.
 func (s *silence) remaining(within time.Duration) time.Duration {
 	if s == nil || s.unresponsive.IsZero() {
 		return within

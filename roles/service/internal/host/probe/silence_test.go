@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// stalling is a fake process that answers no probe from the tenth second until the time in the field recovers. It is also the Observer of that process.
+// stalling is a fake process that stops answering probes after ten seconds, and answers again at stalling.recovers. It also implements Observer.
 type stalling struct {
 	began       time.Time
 	recovers    time.Duration

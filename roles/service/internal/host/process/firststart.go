@@ -32,7 +32,7 @@ func (o firstStartObserver) Healthy() {
 	o.observer.Healthy()
 }
 
-// FirstStartAdvice says what to do about the volumes of a service whose first start has not finished; "" if there are none.
+// FirstStartAdvice returns advice on what to do with a service's volumes after an unfinished first start. It returns "" if no volume is affected.
 func FirstStartAdvice(f folder.Folder, s model.Service) string {
 	paths := f.UnfinishedVolumes(s.Volumes)
 	if len(paths) == 0 {
@@ -42,7 +42,7 @@ func FirstStartAdvice(f folder.Folder, s model.Service) string {
 		"Unless you have put data there, move these folders away on the host, and deploy again: " + strings.Join(paths, " ")
 }
 
-// FirstStartAdvice says what to do about the volumes of the unit's service if its first start has not finished, and otherwise returns "".
+// FirstStartAdvice returns advice on what to do with the service's volumes if its first start has not finished. Otherwise it returns "".
 func (u *Unit) FirstStartAdvice() string {
 	return FirstStartAdvice(u.cfg.Runner.Folder, u.Revision.Service)
 }

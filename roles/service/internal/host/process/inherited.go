@@ -7,7 +7,8 @@ import (
 	"sync"
 )
 
-// Predecessor describes the processes inherited from the keeper's previous binary. The result found reports whether Run will adopt a process for key.
+// Predecessor describes the processes that a keeper inherits when its binary is replaced. The bool
+// result of each method reports whether Run will adopt a process for key.
 type Predecessor interface {
 	// InheritedPort returns the process's private port.
 	InheritedPort(key string) (port int, found bool)
@@ -15,8 +16,8 @@ type Predecessor interface {
 	InheritedSecrets(key string, names []string) (values map[string]string, found bool)
 }
 
-// Inherited describes the processes that are still running after the keeper has replaced its binary, and that units adopt. A nil value has no processes.
-// It is safe for concurrent use.
+// Inherited describes the processes that kept running while the keeper replaced its binary. The new
+// binary adopts them. A nil value has no processes. It is safe for concurrent use.
 type Inherited struct {
 	from Predecessor
 
@@ -24,12 +25,14 @@ type Inherited struct {
 	healthy []string
 }
 
-// NewInherited returns the inherited processes. The parameter healthy lists the keys of the units that were healthy under the previous binary.
+// NewInherited returns the set of processes that the keeper takes over from its previous binary. The
+// slice holds the keys of the processes that were healthy before the upgrade.
 func NewInherited(healthy []string, from Predecessor) *Inherited {
 	return &Inherited{healthy: slices.Clone(healthy), from: from}
 }
 
-// takeHealthy reports whether a unit was healthy when the previous binary handed it over. It reports true only once, since a restarted process must be probed.
+// takeHealthy reports whether the process with this key was healthy before the keeper was upgraded. It
+// returns true only once, because a restarted process must be probed again.
 func (i *Inherited) takeHealthy(key string) bool {
 	if i == nil {
 		return false
@@ -49,7 +52,7 @@ func (i *Inherited) secrets(key string, names []string) (values map[string]strin
 	return i.from.InheritedSecrets(key, names)
 }
 
-// reservePort returns the port of the process that a unit adopts, or else a free one.
+// reservePort returns the port of the inherited process with this key. If there is no such process, it reserves a free port.
 func (i *Inherited) reservePort(key string, m Machine) (port int, release func(), err error) {
 	if i != nil {
 		if port, found := i.from.InheritedPort(key); found {

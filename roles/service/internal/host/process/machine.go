@@ -26,10 +26,10 @@ type Machine interface {
 	ReservePort() (port int, release func(), err error)
 }
 
-// Purpose is the key of service.yaml that a command comes from.
+// Purpose says why a command runs. Its value is the key under which service.yaml defines the command.
 type Purpose string
 
-// The purposes.
+// These are the purposes for which a command is run.
 const (
 	Run        Purpose = "run"
 	Before     Purpose = "before"
@@ -74,9 +74,9 @@ type Command struct {
 	Uses    map[string]string
 	Blocked func(problem string)
 
-	// UsedEnvironments lists the environments that the revision uses, which must stop after this command.
+	// UsedEnvironments lists the environments that the revision depends on. They must be stopped only after this command has stopped.
 	UsedEnvironments []string
-	// Interrupt asks the owner of a long-running process to drain it, stop it and run it again. It is set if Key is, and does not block.
+	// Interrupt asks the code that started a long-running process to drain and restart it. It does not block. It is set whenever Key is set.
 	Interrupt func(why string)
 
 	Copy io.Writer // receives a copy of the output, with secrets masked; Runner handles this, not the Machine
@@ -92,7 +92,7 @@ type Attachment struct {
 	Controls       <-chan Control
 }
 
-// Control is a signal, such as INT, or a new size of the terminal.
+// Control is a message to a running command: either a signal, such as INT, or a new terminal size.
 type Control struct {
 	Signal string
 	Window *model.Window

@@ -36,10 +36,10 @@ type Runner struct {
 
 	mu      sync.Mutex
 	maskers []recentMasker        // the maskers for recently used sets of secrets, newest first
-	kills   map[string]forcedStop // by Command.Name: the long-running processes whose last stop needed SIGKILL
+	kills   map[string]forcedStop // the long-running processes whose last stop needed SIGKILL, keyed by Command.Name
 }
 
-// Run fills in c from the revision, and runs it. The output is written, with secrets masked, to the environment's log and to the Tail in the parameter last.
+// Run fills in c from the revision, and runs it. It masks secrets in the output, and writes it to the environment's log and to the given Tail.
 func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *output.Tail) error {
 	values, err := r.values(rev, c.Key)
 	if err != nil {
@@ -120,7 +120,7 @@ func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpo
 	return nil
 }
 
-// expired returns the error of a command that has reached its timeout. It names the field that sets the timeout.
+// expired returns the error for a command that has timed out. Where possible, the message names the setting that controls the timeout.
 func expired(purpose Purpose, timeout time.Duration) error {
 	switch purpose {
 	case Before, Activate, Deactivate:
@@ -142,7 +142,7 @@ func (r *Runner) Hide(text string) string {
 	return text
 }
 
-// LearnSecrets makes Hide mask the secrets of an instance before any of its commands has run, or has been adopted.
+// LearnSecrets registers an instance's secrets, so that Hide masks them even before any of the instance's processes has been started or adopted.
 func (r *Runner) LearnSecrets(i wire.Instance) {
 	// An error is ignored here, because the instance's first command hits and reports the same error.
 	if values, err := r.values(i.Revision, r.unitKey(i.ID, "")); err == nil {
@@ -156,8 +156,8 @@ func (r *Runner) unitKey(instance, worker string) string {
 	return r.Environment + " " + instance + " " + worker
 }
 
-// values returns the secrets of a command. For a process that is to be adopted it never fails, and returns the values that the
-// process was started with, because the secrets' files may have been changed or removed since.
+// values returns the secret values for a process. For a process adopted from the previous keeper, it never fails and
+// returns the values that the process started with, because the secret files may since have been changed or removed.
 func (r *Runner) values(rev model.Revision, key string) (map[string]string, error) {
 	names := rev.Service.Secrets
 	has, adopted := r.Inherited.secrets(key, names)
@@ -182,7 +182,8 @@ type recentMasker struct {
 	masker *masking.Masker
 }
 
-// remember keeps the last few sets of secret values for masking, because an instance keeps serving while candidates come and go.
+// remember adds a set of secret values to those that are masked. The last few sets are kept, because
+// the live instance keeps its old secrets while candidates start with newer ones.
 func (r *Runner) remember(values map[string]string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -27,11 +27,11 @@ type Set struct {
 	workersOf string           // the id of the instance to which the workers belong
 
 	stopping          int // the number of units that are still draining or stopping, plus running `deactivate` commands
-	stoppingExclusive int // the stopping units that must not overlap with a new process
+	stoppingExclusive int // the number of stopping processes that must exit before a new one may start
 	stoppingWorkers   int
 }
 
-// NewSet returns a set without units.
+// NewSet returns an empty Set.
 func NewSet(cfg Config) *Set {
 	return &Set{cfg: cfg, units: map[string]*Unit{}, workers: map[string]*Unit{}}
 }
@@ -51,7 +51,7 @@ func (s *Set) Stopping() bool { return s.stopping > 0 }
 // StoppingExclusive reports whether a process with `switch: stop-first` has been stopped, and has not ended yet.
 func (s *Set) StoppingExclusive() bool { return s.stoppingExclusive > 0 }
 
-// Start starts the main unit of an instance that has none.
+// Start starts an instance's main process. The instance must not have one yet.
 func (s *Set) Start(i wire.Instance) {
 	s.units[i.ID] = startUnit(s.cfg, i, "", func() {
 		s.stopping--
@@ -72,7 +72,8 @@ func (s *Set) Stop(u *Unit) {
 	u.stop()
 }
 
-// Deactivate runs a revision's `deactivate` command. Stopping reports true until the command has finished and the loop has called the function done.
+// Deactivate runs a revision's `deactivate` command in the background. The event loop then passes the
+// result to the done callback. Until then, s.Stopping reports true.
 func (s *Set) Deactivate(rev model.Revision, done func(error)) {
 	s.stopping++
 	s.cfg.Loop.Go(func() {
@@ -81,7 +82,7 @@ func (s *Set) Deactivate(rev model.Revision, done func(error)) {
 	})
 }
 
-// workerNames returns the process of each worker that an instance has on this host, by the worker's name.
+// workerNames maps the name of each worker that i has on this host, in the form PROCESS.N, to the name of its process.
 func workerNames(i *wire.Instance) map[string]string {
 	workers := map[string]string{}
 	if i == nil {
@@ -98,8 +99,8 @@ func workerNames(i *wire.Instance) map[string]string {
 // WorkersOf returns the id of the instance whose workers run or are about to start; "" if there is none.
 func (s *Set) WorkersOf() string { return s.workersOf }
 
-// ArrangeWorkers stops the workers of other instances, and starts those of target, which may be nil. If the parameter overlap is true, they may start while a
-// web process is still draining. It reports whether this call has begun to replace any worker.
+// ArrangeWorkers starts the workers of the target instance, which may be nil, and stops all other workers. If overlap is true,
+// the new workers may start while a web process is still draining. It reports whether this call has begun to replace any worker.
 func (s *Set) ArrangeWorkers(target *wire.Instance, overlap bool) (switched bool) {
 	wanted, id := workerNames(target), ""
 	if target != nil {
@@ -144,19 +145,19 @@ func (s *Set) startWorker(i wire.Instance, process, name string) {
 	s.cfg.Loop.Again()
 }
 
-// Condition is a predicate on a unit's status.
+// Condition is a predicate on the Status of a supervised process.
 type Condition func(Status) bool
 
 // IsHealthy is the Condition that a unit's process passes its probes.
 func IsHealthy(s Status) bool { return s.Healthy }
 
-// IsSteady is the Condition that a unit's current process has been healthy for health.steady.
+// IsSteady reports whether a Unit's current process has been healthy for as long as the setting health.steady requires.
 func IsSteady(s Status) bool { return s.Steady }
 
 // WasSteady is the Condition that some process of a unit has been healthy for health.steady.
 func WasSteady(s Status) bool { return s.WasSteady }
 
-// WorkersAre reports whether the running workers are exactly those of the instance i, and all of them meet the condition ok.
+// WorkersAre reports whether exactly the workers of instance i are running, and each satisfies the given condition.
 func (s *Set) WorkersAre(i *wire.Instance, ok Condition) bool {
 	for _, w := range s.workers {
 		if w.ID != i.ID || !ok(w.Status()) {
@@ -178,7 +179,7 @@ func (s *Set) HealthyKeys() (keys []string) {
 	return keys
 }
 
-// ReportWorkers adds the workers' health and restarts to the report about the serving instance. The parameter target is the instance whose workers are to run.
+// ReportWorkers adds the health and restart counts of the workers to r. The last argument is the instance whose workers should be running.
 func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance) {
 	healthy := map[string]int{}
 	if serving.Status().Healthy {

@@ -32,7 +32,7 @@ const (
 	finishedAfter = 10 * time.Second
 )
 
-// Config is what the units of one environment share.
+// Config holds the dependencies that all Units of one environment share.
 type Config struct {
 	Proxy     *front.Front
 	Loop      *eventloop.Loop
@@ -41,11 +41,11 @@ type Config struct {
 	Logger    *slog.Logger
 }
 
-// Status is the state of a unit at one moment.
+// Status is the current state of a [Unit] and its process.
 type Status struct {
 	Healthy   bool
 	Steady    bool // the present process has been healthy for health.steady
-	WasSteady bool // some process of the unit has been steady
+	WasSteady bool // whether Steady has ever been true, even before a restart of the process
 	Silent    bool // the process has open requests, and its probes time out
 	// Unresponsive says why a running process is not healthy although it has not failed yet: it answers neither probes
 	// nor visitors.
@@ -53,15 +53,15 @@ type Status struct {
 	// Blocked says that the process cannot connect to an environment that it uses, and which firewall rule it needs.
 	Blocked   string
 	Backend   *front.Backend // set from the time an HTTP process first becomes healthy until it exits
-	Faults    int            // failed starts, exits and losses of health, those of the instance's workers included
+	Faults    int            // the number of failed starts, exits and losses of health, including those of the instance's workers
 	Exits     int            // the number of Faults that were exits or failed starts
 	Problem   string         // the last fault
 	PortError string         // why the public port cannot be opened
 	Warnings  []wire.Warning // warnings about the probe, the image or the host
 }
 
-// Unit runs the web process of an instance, or one of its workers, or activates its files. Only the environment's loop
-// calls its exported methods.
+// Unit supervises one process of an instance: the web process or a worker. For a service that consists only
+// of files, it activates those files instead. Only the environment's loop may call its exported methods.
 type Unit struct {
 	wire.Instance
 	cfg    Config
@@ -71,13 +71,14 @@ type Unit struct {
 	tail   output.Tail
 	failed func() // called by the loop after each fault; it may be nil
 
-	// The unit's goroutine changes these by posting to the loop.
+	// The Unit's goroutine does not write these fields directly. It posts its changes to the event loop.
 	status   Status
 	restarts []time.Time
 	blamed   *Unit // the worker whose fault was the most recent
 }
 
-// startUnit starts a unit. It calls the function stopped on the loop's goroutine once the unit has been stopped, and its processes have ended.
+// startUnit starts a Unit, which keeps one process running. After the Unit is stopped and its
+// processes have exited, the callback stopped runs on the event loop.
 func startUnit(cfg Config, i wire.Instance, worker string, stopped func()) *Unit {
 	// The loop's context is not used, because a stopping keeper must first route the traffic away from the unit.
 	ctx, cancel := context.WithCancel(context.Background())
@@ -89,7 +90,7 @@ func startUnit(cfg Config, i wire.Instance, worker string, stopped func()) *Unit
 	return u
 }
 
-// Status returns the unit's state. A unit that is unresponsive, or whose public port cannot be opened, is neither healthy nor steady.
+// Status returns the state of u's process. A process that is unresponsive, or whose public port cannot be opened, is neither healthy nor steady.
 func (u *Unit) Status() Status {
 	s := u.status
 	s.Healthy = s.Healthy && s.PortError == "" && s.Unresponsive == ""
@@ -119,7 +120,7 @@ func (u *Unit) Restarts() int {
 	return len(u.restarts)
 }
 
-// Problem says why the unit is not healthy; "" if it is healthy or is only starting.
+// Problem returns the reason why u's process is unhealthy, or "" if it is healthy or still starting.
 func (u *Unit) Problem() string {
 	s := u.Status()
 	why := cmp.Or(s.PortError, s.Unresponsive, s.Problem)
@@ -134,10 +135,10 @@ func (u *Unit) LastLines() (lines []string, ofWorker bool) {
 	return cmp.Or(u.blamed, u).tail.Lines(), u.blamed != nil
 }
 
-// Key identifies the unit. It is the same in every keeper binary, so that a new binary can adopt the unit's process.
+// Key returns an identifier for u that is stable across keeper versions, so that an upgraded keeper can adopt u's process.
 func (u *Unit) Key() string { return u.cfg.Runner.unitKey(u.ID, u.worker) }
 
-// processName names the unit's process in the output; "" for a service that has only one.
+// processName returns the name that labels this process in the logs. It is "" if the service has only one process.
 func (u *Unit) processName() string {
 	if len(u.Revision.Service.Processes) == 0 {
 		return ""
@@ -188,7 +189,7 @@ func (u *Unit) assumeSteady(backend *front.Backend) {
 	})
 }
 
-// ended tells the loop that the process has failed, unless the unit is being stopped anyway.
+// ended reports the failure of the process to the event loop. It does nothing if u is being stopped anyway.
 func (u *Unit) ended(ctx context.Context, why error) {
 	if ctx.Err() != nil {
 		return
@@ -244,11 +245,11 @@ func (u *Unit) activate(ctx context.Context) error {
 // errExitZero means that a long-running process exited with status 0.
 var errExitZero = errors.New("exit status 0")
 
-// errInterrupted means that a working process was stopped at the machine's request.
+// errInterrupted means that the keeper stopped a process that had not failed.
 var errInterrupted = errors.New("the keeper is stopping it")
 
-// runProcess returns when the process and all its descendants have ended. It reports whether that was a worker's
-// regular exit, which is no fault.
+// runProcess runs the process once, and returns when it and all its descendants have exited. It
+// returns true if the process is a worker that exited normally, which is not a failure.
 func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 	r, rev, began := u.cfg.Runner, u.Revision, time.Now()
 	port, release, err := u.cfg.Inherited.reservePort(u.Key(), r.Machine)

@@ -50,7 +50,7 @@ func serve(text string) error {
 	if err != nil {
 		return err
 	}
-	// The trusted load balancers are not set here. The keeper's first order sets them, before any port is open.
+	// The trusted load balancers are not set here. They arrive in the keeper's first message, before any port is open.
 	p := New(Config{Files: files, SecurePort: settings.SecurePort})
 	open := func(port routes.PortName) (Server, error) {
 		listener, err := receiveListener(events)

@@ -34,10 +34,10 @@ func newEnvironment(cfg Config, host *edge.Host, pending journal.Pending) *envir
 	return e
 }
 
-// chain builds the handler from its stages, which appear here in the sequence in which a request passes them.
+// chain builds the proxy's handler from its middleware stages. They are listed in the order in which a request passes through them.
 func (e *environment) chain(files static.Files) http.Handler {
 	return logRequests(e.host,
-		e.gate.Handler(e.host, // the access rule, and then the maintenance
+		e.gate.Handler(e.host, // checks the access rule, and then maintenance mode
 			compress.Handler(
 				e.upstream.Retrying(
 					files.Handler(

@@ -72,7 +72,7 @@ func draw(seed uint64) drawnExchange {
 	return x
 }
 
-// message writes the head and the body of an HTTP message to w. If the function between is not nil, it is called after the first byte of the body.
+// message writes the head and the body of an HTTP message to w. If the callback is not nil, it is called after the first byte of the body.
 func message(w io.Writer, head string, size, chunk int, trailers, bodiless bool, between func()) error {
 	out := bufio.NewWriter(w)
 	var body io.Writer = out

@@ -37,7 +37,7 @@ type Session struct {
 	Orders io.Reader
 	// Events receives one routes.Event in each call of Write.
 	Events io.Writer
-	// Open receives the listening socket that the keeper sends after an order, and starts serving it.
+	// Open starts serving a port. It receives the port's listening socket, which the keeper sends after the routes.Order.
 	Open func(routes.PortName) (Server, error)
 
 	servers  map[int64]Server
@@ -58,7 +58,7 @@ func (s *Session) Run() (err error) {
 	select {
 	case err = <-ended:
 	case <-drained:
-		s.flush() // report the last requests of a proxy that an upgrade has replaced
+		s.flush() // An upgrade has replaced this proxy. Report its last requests before exiting.
 		return nil
 	}
 	select {

@@ -28,14 +28,15 @@ type Facts struct {
 	Peers wire.Peers
 	// AwaitsPeers is set for a short time after the keeper's start, until the first snapshot of the other hosts' readiness arrives.
 	AwaitsPeers bool
-	// Joined is set once the host has stopped waiting for environments that are still starting. From then on they count as broken.
+	// Joined is set once the host has stopped waiting for its environments to start. After that, an
+	// environment that is still starting counts as broken.
 	Joined bool
 }
 
 // Verdict is the result of Decide.
 type Verdict struct {
 	Answer routes.Readiness
-	// Claims is set if the host must announce its intent to leave the load balancer, or keep that announcement.
+	// Claims is true if the host must start or continue announcing that it intends to leave the load balancer.
 	Claims bool
 }
 
@@ -48,8 +49,8 @@ func Decide(f Facts) Verdict {
 	case !f.Joined && f.awaitsACopy(active) && !f.needed(active):
 		return Verdict{Answer: routes.Starting}
 	}
-	// Whether the host wants to leave must not depend on other hosts' claims to leave.
-	// Otherwise two hosts could make and withdraw their claims in turn forever.
+	// Whether this host wants to leave the load balancer must not depend on whether other hosts want to.
+	// Otherwise two hosts could take turns leaving and returning forever.
 	better := f.betterHosts(active)
 	if !f.replacedBy(better) {
 		return Verdict{Answer: routes.Ready}
@@ -80,7 +81,7 @@ func damageOf(state wire.CopyState) damage {
 	return broken
 }
 
-// best returns the least damage that an environment has on any of the hosts, and whether any of them runs it.
+// best returns the state of the environment's healthiest copy on the given hosts, and whether any of them runs the environment.
 func best(environment string, hosts []wire.Peer) (least damage, found bool) {
 	least = broken
 	for _, p := range hosts {
@@ -91,8 +92,8 @@ func best(environment string, hosts []wire.Peer) (least damage, found bool) {
 	return least, found
 }
 
-// awaitsACopy reports whether the host should wait for an environment that is still starting.
-// It does not wait for one that is broken on all other hosts, because that would keep the other environments out of the load balancer longer after each reboot.
+// awaitsACopy reports whether the host should stay unready because one of its services is still starting. It ignores a service that is broken
+// on all other hosts. Waiting for that one would only keep the host's other services out of the load balancer longer after each reboot.
 func (f Facts) awaitsACopy(active []wire.Peer) bool {
 	for environment, state := range f.Copies {
 		if least, found := best(environment, active); state == wire.CopyStarting && (!found || least < broken) {
@@ -114,7 +115,8 @@ func (f Facts) has(states ...wire.CopyState) bool {
 
 func (f Facts) servesACopy() bool { return f.has(wire.CopyServing, wire.CopyOutdated) }
 
-// needed reports whether a starting host must join the balancer early, because no other host is known to serve what it serves.
+// needed reports whether a host that is still starting must join the load balancer early. That is so
+// if no other host is known to be serving one of its environments.
 func (f Facts) needed(active []wire.Peer) bool {
 	if !f.servesACopy() || f.AwaitsPeers {
 		return false
@@ -153,7 +155,7 @@ func (f Facts) betterHosts(active []wire.Peer) (better []wire.Peer) {
 	return better
 }
 
-// hasNoMore reports whether a has no more faults than b: b has every fault of a, in the same or a worse form.
+// hasNoMore reports whether every fault of a is also a fault of b, in the same or a worse form.
 func hasNoMore(a, b map[string]damage) bool {
 	for environment, d := range a {
 		if d > b[environment] {
@@ -163,8 +165,8 @@ func hasNoMore(a, b map[string]damage) bool {
 	return true
 }
 
-// replacedBy reports whether the given hosts serve at least one of this host's environments better, and none of them worse. It ignores an environment that runs
-// on no other host, because that cannot be behind a balancer that these hosts share.
+// replacedBy reports whether the given hosts serve at least one of this host's environments better, and none of them
+// worse. Environments that run only on this host are ignored, because they cannot be behind a shared load balancer.
 func (f Facts) replacedBy(hosts []wire.Peer) (gains bool) {
 	for environment, state := range f.Copies {
 		if _, shared := best(environment, f.Peers.Others); !shared {

@@ -87,7 +87,7 @@ func TestHostReadinessDependsOnLocalAndPeerServiceHealth(t *testing.T) {
 	}
 }
 
-// lastAnswer is a Proxy that only stores its readiness.
+// lastAnswer is a fake Proxy that only remembers the last readiness that was set.
 type lastAnswer struct {
 	Proxy
 	routes.Readiness
@@ -103,7 +103,7 @@ type modelHost struct {
 	*Monitor
 	environments []string
 	stored       wire.Peer    // its row in the database
-	inFlight     []wire.Peers // snapshots that have been read, and not delivered yet
+	inFlight     []wire.Peers // peer lists that have been read from the database but not yet delivered
 }
 
 type modelFleet []*modelHost
@@ -251,7 +251,7 @@ func (h *modelHost) serves() bool {
 	return !h.facts.Stopping && h.facts.servesACopy()
 }
 
-// A host is ready as soon as the reports have been exchanged, or after wire.PeersTTL if no daemon can be reached.
+// Some host must become ready once the hosts have exchanged their readiness reports. If no daemon is reachable, that must happen after wire.PeersTTL.
 func TestAtLeastOneHostIsReadyWhileAnyIsServing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rescued := 0

@@ -31,7 +31,7 @@ type Monitor struct {
 	facts     Facts
 	answer    routes.Readiness
 	heardAt   time.Time   // when facts.Peers arrived
-	expiry    *time.Timer // expires the snapshot of the other hosts; nil until the first snapshot arrives or an environment serves
+	expiry    *time.Timer // fires when facts.Peers is too old; nil until facts.Peers first arrives or an environment serves
 	published wire.Readiness
 	changed   chan struct{} // closed and replaced when the published readiness changes
 }
@@ -50,7 +50,7 @@ func (m *Monitor) Close() {
 	}
 }
 
-// SetCopy records the state of an environment. The empty state says that the environment does not affect the readiness.
+// SetCopy records the state of an environment on this host. An empty state means that the environment does not affect the host's readiness.
 func (m *Monitor) SetCopy(environment string, state wire.CopyState) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -61,7 +61,7 @@ func (m *Monitor) SetCopy(environment string, state wire.CopyState) {
 	if state == "" {
 		delete(m.facts.Copies, environment)
 	}
-	if m.expiry == nil && m.facts.servesACopy() { // Start the timer that limits the wait for the first snapshot of the other hosts.
+	if m.expiry == nil && m.facts.servesACopy() { // Start the timer that limits the wait for the first report on the other hosts' readiness.
 		m.expiry = time.AfterFunc(wire.PeersTTL, m.expire)
 	}
 	m.decide()
@@ -99,7 +99,7 @@ func (m *Monitor) Published() (wire.Readiness, <-chan struct{}) {
 // decide recomputes the host's readiness, and publishes the result. The caller holds the mutex.
 func (m *Monitor) decide() {
 	verdict := Decide(m.facts)
-	// Other hosts rely on a host that has joined the load balancer, so it may leave again only after announcing that with a claim.
+	// Other hosts rely on a host that has joined the load balancer. It must therefore announce its intent to leave (Claim) before it does so.
 	m.facts.Joined = verdict.Answer != routes.Starting && m.facts.has(wire.CopyStarting)
 	if !verdict.Claims {
 		m.facts.Claim = ""
@@ -108,7 +108,8 @@ func (m *Monitor) decide() {
 	}
 	if verdict.Answer != m.answer {
 		m.answer = verdict.Answer
-		m.proxy.SetReadiness(m.answer) // update the proxy first, so that a claim to leave is withdrawn only after the host answers 200 again
+		// Update the proxy first. The host must answer 200 again before it withdraws its announcement that it is leaving the load balancer.
+		m.proxy.SetReadiness(m.answer)
 		m.log.Info("the host's readiness has changed", "answer", m.answer.String(), "copies", maps.Clone(m.facts.Copies))
 	}
 	now := wire.Readiness{

@@ -14,7 +14,7 @@ const (
 	// A balancer typically needs three failed checks, 5 s apart. The count alone proves nothing, because a balancer may
 	// check from several nodes, or once for each port.
 	leastChecks, leastWait = 3, 17 * time.Second
-	// quietPeriod is how long no visitor's request may arrive before the host assumes that the load balancer has removed it.
+	// quietPeriod is the time without visitor requests after which the host assumes that the load balancer has removed it.
 	quietPeriod = 3 * time.Second
 	longestWait = 30 * time.Second
 )
@@ -27,7 +27,8 @@ type removal struct {
 	quiet      time.Duration // the time since the last request of a visitor
 }
 
-// complete reports whether the services may stop. A pause in the requests alone is not enough, because a site with few visitors has many such pauses.
+// complete reports whether the load balancer can be assumed to have removed this host, so that the services may
+// stop. A pause in the requests is not enough evidence, because a site with few visitors has many such pauses.
 func (r removal) complete() bool {
 	if r.configured > 0 {
 		return r.waited >= r.configured

@@ -15,7 +15,7 @@ import (
 // Rescan makes the next Prune look at the disk again, since a failed attempt to stage a revision may have left files.
 func (s *Store) Rescan() { s.pruned = false }
 
-// Empty reports whether the last Prune has kept no revision.
+// Empty reports whether the last call of Prune was told to delete all revisions.
 func (s *Store) Empty() bool { return s.pruned && len(s.kept) == 0 }
 
 // Prune starts jobs that delete all revisions but those in keep. It does nothing and reports false if the last call

@@ -29,9 +29,9 @@ type Machine interface {
 	LoadImage(ctx context.Context, i process.Image) (digest string, err error)
 	// CheckImage returns an error if a service cannot run from a loaded image. Otherwise it may return a warning for the operator.
 	CheckImage(ctx context.Context, i process.Image, s model.Service) (warning string, err error)
-	// ExtractImage copies a folder of an image to a path that does not exist. The copy appears whole, or not at all.
+	// ExtractImage copies a folder of a container image to a new path. The copy appears atomically.
 	ExtractImage(ctx context.Context, i process.Image, from, to string) error
-	// RemoveImages removes the container images that are recorded in the folder records, and then deletes that folder.
+	// RemoveImages removes the container images that are listed in the given records folder, and then deletes the folder.
 	RemoveImages(ctx context.Context, records string) error
 }
 
@@ -57,7 +57,7 @@ type Staged struct {
 	Warning     string
 }
 
-// Stage makes the revision of a staging job ready to run. It fills in the fields of the job that are the same for all revisions.
+// Stage makes job.Revision ready to run. It fills in those fields of the staging.Job that are the same for all revisions.
 func (s *Store) Stage(ctx context.Context, job staging.Job) (Staged, error) {
 	rev := job.Revision
 	if !revisionID.MatchString(rev.ID) {

@@ -8,7 +8,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Readiness is a host's answer at model.ReadyPath. The numeric values must never change, because the keeper and its proxy may be different Forgeyard releases.
+// Readiness is a host's response at model.ReadyPath. The numeric values must never change, because the
+// keeper and its proxy may run different Forgeyard versions.
 type Readiness int32
 
 // These are the values of Readiness. Only Ready is answered with the HTTP status 200.

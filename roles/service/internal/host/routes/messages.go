@@ -20,10 +20,10 @@ const (
 // MaxEvent is the size limit of an Event. It leaves ample room for the backend addresses of 1024 environments, and for one Record.
 const MaxEvent = 128 << 10
 
-// ExitGrace is how long the proxy may continue to send answers after its pipe was closed.
+// ExitGrace is how long the proxy may keep sending responses after the keeper has closed its pipe.
 const ExitGrace = time.Second
 
-// Settings is the proxy's only argument.
+// Settings is the configuration that the proxy process receives as its only argument.
 type Settings struct {
 	Files      string `json:"files"` // the folder that contains all static files
 	SecurePort int    `json:"secure_port"`
@@ -39,7 +39,7 @@ type Order struct {
 	Retire bool      `json:"retire,omitempty"`
 }
 
-// OrderKind is the meaning of an Order.
+// OrderKind says what an Order asks the proxy to do.
 type OrderKind int
 
 const (
@@ -51,7 +51,7 @@ const (
 	OrderRetire
 )
 
-// Kind returns the meaning of the order.
+// Kind returns what o asks the proxy to do: retire, serve a routing table, or flush.
 func (o Order) Kind() OrderKind {
 	switch {
 	case o.Retire:
@@ -74,7 +74,7 @@ type Event struct {
 	Usage *Usage `json:"usage,omitempty"`
 }
 
-// Ack confirms that an order has taken effect.
+// Ack is the proxy's confirmation that it has applied a message from the keeper.
 type Ack struct {
 	Seq int64 `json:"seq,omitempty"`
 	// Busy lists the addresses of the backends that have open requests, or connections that are about to be closed.
@@ -105,13 +105,13 @@ type Outcomes struct {
 type Visits struct {
 	// Checks counts the requests for model.ReadyPath.
 	Checks int64 `json:"checks,omitempty"`
-	// Requests counts all other requests, but only while the host is stopping.
+	// Requests counts the requests other than readiness checks, but only while the host is stopping.
 	Requests int64 `json:"requests,omitempty"`
 	// RefusedHeaders counts the connections to any port whose PROXY header was refused.
 	RefusedHeaders Refusals `json:"refused_headers,omitzero"`
 }
 
-// Add adds more to the counts.
+// Add adds the given counts to v.
 func (v *Visits) Add(more Visits) {
 	v.Checks += more.Checks
 	v.Requests += more.Requests
@@ -124,7 +124,7 @@ type Refusals struct {
 	Peer  netip.Addr `json:"peer"` // the address of the most recently refused peer
 }
 
-// Add adds later refusals.
+// Add adds a more recent count of refusals to r, and keeps the most recent peer.
 func (r *Refusals) Add(later Refusals) {
 	if later.Count > 0 {
 		r.Count, r.Peer = r.Count+later.Count, later.Peer

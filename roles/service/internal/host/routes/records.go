@@ -8,20 +8,20 @@ import (
 )
 
 const (
-	// MaxBacklog is the number of bytes of request lines at which a Backlog is full.
+	// MaxBacklog is the capacity of a Backlog, in bytes of request log lines.
 	MaxBacklog = 4 << 20
 	// MaxRecord is the most bytes of request lines in one Record, so that it fits into an Event.
 	MaxRecord = 64 << 10
 	maxNotes  = 40
 )
 
-// Record is a part of what the proxy has recorded for one environment.
+// Record is a batch of the request log lines and notes that the proxy has recorded for one environment.
 type Record struct {
 	Requests []byte `json:"requests,omitempty"` // whole lines, each a model.Request
 	Notes    []Note `json:"notes,omitempty"`
 }
 
-// Note is a line for the environment's output.
+// Note is a message from the proxy that is added to an environment's log.
 type Note struct {
 	Version string `json:"version"`
 	Text    string `json:"text"`
@@ -31,7 +31,7 @@ type Note struct {
 // It is not safe for concurrent use.
 type Backlog struct {
 	waiting Record
-	dropped int // the number of request lines
+	dropped int // the number of request log lines that were dropped
 }
 
 // Add copies a record into the backlog.
@@ -46,7 +46,8 @@ func (b *Backlog) Add(r Record) {
 	}
 }
 
-// Take empties the backlog. If lines were dropped, it adds a note about that, with the given version.
+// Take removes and returns the backlog's records. If request log lines were dropped, it adds a note
+// about that, which is attributed to the given version of the service.
 func (b *Backlog) Take(version string) (records []Record) {
 	all, dropped := b.waiting, b.dropped
 	b.waiting, b.dropped = Record{Requests: make([]byte, 0, min(len(all.Requests), MaxRecord))}, 0

@@ -14,7 +14,8 @@ import (
 const (
 	// HoldLimit is how long a request waits for a process that is being replaced, or for rules that are being fetched.
 	HoldLimit = 2 * time.Second
-	// LongestPoll is how long an open request to an unknown endpoint may wait while the process answers nothing else. After that it counts as hung.
+	// LongestPoll is how long a request may wait before it counts as hung, if its endpoint's usual speed
+	// is unknown and the process answers no other request.
 	LongestPoll = 90 * time.Second
 )
 
@@ -29,7 +30,7 @@ type Entry struct {
 	Rules   wire.Rules    `json:"rules,omitzero"`
 }
 
-// Route holds the settings of the revision that serves.
+// Route holds the proxy settings of the revision that is serving requests.
 type Route struct {
 	Hold       bool           `json:"hold,omitempty"`   // requests wait briefly for a process instead of failing
 	Static     []Mount        `json:"static,omitempty"` // static files, which are served before any process is asked
@@ -44,7 +45,7 @@ type Route struct {
 	Unresponsive bool `json:"unresponsive,omitempty"`
 }
 
-// Mount is one line of `static:`.
+// Mount is one entry of the `static` section in service.yaml.
 type Mount struct {
 	Prefix string `json:"prefix"` // the URL path prefix, which begins and ends with a slash
 	Folder string `json:"folder"` // relative to the folder of a revision

@@ -8,10 +8,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// Newest records the newest rules that a host has accepted. It is part of state.json, which is a stored format.
+// Newest records the newest access and maintenance rules that a host has accepted. It is saved in state.json, so its encoding must stay compatible.
 type Newest struct {
 	Editions *wire.Editions `json:"editions,omitempty"`
-	// Access and Maintenance hold the host's own rules while the order contains an older version of them.
+	// Access and Maintenance hold the rules that the host already had. They are set only while the
+	// coordinator's order contains an older version of those rules.
 	Access      *kept[wire.Access]      `json:"access,omitempty"`
 	Maintenance *kept[wire.Maintenance] `json:"maintenance,omitempty"`
 }
@@ -22,10 +23,10 @@ type kept[T any] struct {
 	Rule *T `json:"rule,omitempty"`
 }
 
-// follow returns the record updated for an order with the given rule editions (version numbers). The parameter enforced has the rules that
-// applied before that order. The parameter holds is true if a restored database has lost the host's last deployment.
+// follow returns n updated with the rule version numbers that the coordinator has sent. The second argument is the
+// rules that the host has enforced so far. Pass true for holds if a restored database has lost the host's last rollout.
 func (n Newest) follow(ordered *wire.Editions, enforced wire.Rules, holds bool) Newest {
-	if ordered == nil { // Keep nothing below feature version 10, because no later change could replace a kept rule.
+	if ordered == nil { // Below feature version 10, orders carry no rule versions. Keep no rule then, because no later change could replace it.
 		return Newest{}
 	}
 	var own wire.Editions
@@ -47,7 +48,7 @@ func (n Newest) follow(ordered *wire.Editions, enforced wire.Rules, holds bool) 
 	return next
 }
 
-// over returns the rules that the coordinator has sent, with each replaced by the host's own if that is newer.
+// over merges n into the rules that the coordinator has sent. Where the host has kept a newer access or maintenance rule, that rule wins.
 func (n Newest) over(ordered wire.Rules) wire.Rules {
 	if n.Access != nil {
 		ordered.Access = n.Access.Rule
@@ -58,7 +59,7 @@ func (n Newest) over(ordered wire.Rules) wire.Rules {
 	return ordered
 }
 
-// differences lists the kept rules that differ from the ordered ones.
+// differences reports which of the host's stored rules differ from those that the coordinator sent.
 func (n Newest) differences(ordered wire.Rules) wire.KeptRules {
 	return wire.KeptRules{Access: n.Access.difference(ordered.Access), Maintenance: n.Maintenance.difference(ordered.Maintenance)}
 }

@@ -17,19 +17,20 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Daemon supplies rules.
+// Daemon fetches an environment's access rules from a daemon.
 type Daemon interface {
 	Rules(ctx context.Context, environment string) (wire.Rules, error)
 }
 
-// stored is the content of rules.json, which is a stored format.
+// stored is the content of rules.json. Its format is persisted on hosts, so it must stay compatible.
 type stored struct {
-	// For is the digest of the rules in the order. It differs from the digest of the stored rules if the rules changed again before they were fetched.
+	// For is the digest of the access rules that the coordinator asked for. It does not match Rules if the
+	// rules changed again before the host fetched them.
 	For   string     `json:"for"`
 	Rules wire.Rules `json:"rules"`
 }
 
-// Set is the rules of one environment. Only the environment's loop calls its methods.
+// Set holds the rules that the proxy enforces for one environment. Only that environment's event loop may call its methods.
 type Set struct {
 	Environment string
 	Folder      folder.Folder
@@ -47,8 +48,8 @@ type Set struct {
 	problem  string
 }
 
-// Sync makes the proxy enforce the access and maintenance rules that have the given digest, or none if digest is "". It fetches them only if mayFetch is set.
-// Rules that are kept in the parameter newest take precedence.
+// Sync makes the proxy enforce the access and maintenance rules with the given digest, or none if digest is
+// "". It fetches them only if mayFetch is set. Any rules that the host has kept in `newest` take precedence.
 func (s *Set) Sync(digest string, newest Newest, mayFetch bool) {
 	s.newest = newest
 	if !s.loaded {
@@ -63,7 +64,7 @@ func (s *Set) Sync(digest string, newest Newest, mayFetch bool) {
 	switch {
 	case digest == "" && s.have.For != "":
 		s.have = stored{}
-		_ = os.Remove(s.Folder.Rules()) // a leftover file is harmless, because it is used only while the state has its digest
+		_ = os.Remove(s.Folder.Rules()) // A leftover file is harmless, because it is used only if the keeper's saved state contains its digest.
 	case digest == "", s.Enforced() == digest && s.problem == "":
 	case mayFetch && !s.fetching && s.Loop.Due(s.retryAt):
 		s.startFetch()
@@ -78,22 +79,22 @@ func (s *Set) current() wire.Rules {
 	return s.newest.over(s.have.Rules)
 }
 
-// Follow returns the updated record of the newest rules, given the rules' version numbers from the coordinator. The caller must store the record and pass it to
-// Sync. The parameter holds is true if a restored database has lost the host's last deployment.
+// Follow updates the record of the newest access and maintenance rules, given their version numbers from the coordinator. The
+// caller must store the result and pass it to Sync. Pass true for holds if a restored database has lost the host's last rollout.
 func (s *Set) Follow(ordered *wire.Editions, holds bool) Newest {
 	return s.newest.follow(ordered, s.current(), holds)
 }
 
-// Kept lists the rules that the host enforces in place of the ordered ones.
+// Kept lists the access and maintenance rules for which the host enforces its own copy instead of the one in its order.
 func (s *Set) Kept() wire.KeptRules { return s.newest.differences(s.have.Rules) }
 
-// Enforced returns the digest of the rules that the proxy has.
+// Enforced returns the digest of the access and maintenance rules that the proxy enforces.
 func (s *Set) Enforced() string { return s.current().Digest }
 
 // InMaintenance reports whether visitors get the maintenance page.
 func (s *Set) InMaintenance() bool { return s.current().Maintenance != nil }
 
-// Blocked reports whether the host admits nobody, because it has failed to fetch the rules.
+// Blocked reports whether the host rejects all visitors because it has failed to fetch the access rules.
 func (s *Set) Blocked() bool { return s.current().Unknown && s.problem != "" }
 
 // Problem says why the rules could not be fetched or stored.

@@ -49,7 +49,8 @@ func (f Files) Read(environment, name string) (string, error) {
 	return value, nil
 }
 
-// ReadOr returns the value from the operator's file. If there is no such file, it returns the fallback value in the parameter stored, unless that is "".
+// ReadOr returns a secret's value from the operator's file on this host. If the file is missing, it
+// falls back to the argument `stored`, provided that is not empty.
 func (f Files) ReadOr(environment, name, stored string) (string, error) {
 	value, err := f.Read(environment, name)
 	if stored != "" && errors.As(err, new(missingFile)) {

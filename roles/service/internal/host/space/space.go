@@ -27,8 +27,8 @@ type Part struct {
 	Roots []string
 }
 
-// Measure returns the contents of a disk, the largest first. All roots must be on that disk. Files under nested roots are counted only for the part
-// with the inner root. Each part may take half of the time that is left, so a huge one does not hide the others.
+// Measure returns what uses the space on disk d, largest first. The root directories of all parts must be on d. If one root is inside another,
+// its files count only for the inner one. Measuring a part may take at most half of the remaining time, so a huge part does not hide the others.
 func Measure(ctx context.Context, d model.Disk, parts []Part, limit time.Duration) (contents []model.DiskContent) {
 	owners := map[fileID]string{}
 	for _, p := range parts {
@@ -43,7 +43,7 @@ func Measure(ctx context.Context, d model.Disk, parts []Part, limit time.Duratio
 	for _, p := range parts {
 		w := walk{owners: owners, sum: p.DiskContent, until: time.Now().Add(time.Until(end) / 2)}
 		for _, root := range p.Roots {
-			// A root may be a symlink to a folder, or another path to a folder that already belongs to another part.
+			// Skip a root that is just another path to a folder counted elsewhere. Use Stat, because a root may be a symlink.
 			if info, err := os.Stat(root); err == nil && owners[idOf(info)] == root {
 				w.add(ctx, root, info, 0)
 			}
@@ -83,7 +83,7 @@ func idOf(info fs.FileInfo) fileID {
 
 // walk adds up the sizes of the files of one Part.
 type walk struct {
-	owners map[fileID]string // the roots of all parts
+	owners map[fileID]string // the root directories of all Parts, by file id
 	until  time.Time
 	sum    model.DiskContent
 }

@@ -70,8 +70,8 @@ func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) 
 	return linkOutwards(tree, outer)
 }
 
-// adapt copies a tar archive. It drops privileged mode bits, pipes and devices, and turns sparse files into plain ones.
-// Symlinks that point out of the tree, such as a virtual environment's python, are collected in the map outer instead.
+// adapt copies a tar archive. It drops privileged mode bits, pipes and devices, and turns sparse files into plain ones. Symlinks
+// that point outside the tree, such as the interpreter of a Python virtualenv, are not copied, but are added to the map "outer".
 func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
 	buffer := make([]byte, 32<<10)
 	for {

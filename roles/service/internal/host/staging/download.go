@@ -103,8 +103,8 @@ func (s Job) copyFromPrior(out *os.File, f model.File) {
 	}
 }
 
-// complete downloads the part of f that the file out lacks, appends it, and writes it to the hash sum.
-// It retries until ctx is cancelled, unless the disk fails or the daemon refuses permanently.
+// complete downloads the missing end of f, and writes it to both the file "out" and the hash "sum". It
+// retries until ctx is cancelled, unless the disk fails or the daemon refuses permanently.
 func (s Job) complete(ctx context.Context, out *os.File, sum io.Writer, f model.File) error {
 	for failures, had := 0, int64(-1); ; {
 		size, err := out.Seek(0, io.SeekEnd)
@@ -129,7 +129,7 @@ func (s Job) complete(ctx context.Context, out *os.File, sum io.Writer, f model.
 	}
 }
 
-// receive copies a download to out, up to the number of bytes in the parameter most. A broken connection is not an error.
+// receive copies a download to out. The last argument limits the number of bytes. A broken connection is not an error.
 func receive(ctx context.Context, d uplink.Delivery, out io.Writer, most int64) error {
 	defer d.Conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = d.Conn.Close() })()
@@ -148,7 +148,8 @@ func receive(ctx context.Context, d uplink.Delivery, out io.Writer, most int64) 
 	return nil
 }
 
-// isBlob reports whether a file is a blob of the revision's image. No process sees those, so they never change.
+// isBlob reports whether a file is a blob of the revision's container image. Such files never change,
+// because the service's processes cannot see them.
 func isBlob(rev model.Revision, f model.File) bool {
 	return rev.Service.Image != "" && strings.HasPrefix(f.Name, path.Join(rev.Service.Image, "blobs")+"/")
 }

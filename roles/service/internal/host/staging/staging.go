@@ -22,7 +22,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// spareDisk is how many bytes of disk space staging leaves free, for the keeper's state and for the services.
+// spareDisk is how many bytes of disk space must stay free when a revision's files are staged. It is
+// reserved for the keeper's state and the services.
 const spareDisk = 64 << 20
 
 // badRelease is a staging error that would occur on every host.
@@ -34,7 +35,7 @@ func BadRelease(err error) error { return badRelease{err} }
 // IsBadRelease reports whether an error from Stage would occur on every host.
 func IsBadRelease(err error) bool { return errors.As(err, new(badRelease)) }
 
-// Job is the staging of one revision. No other job may work on the same folder.
+// Job is the work of preparing one revision's files on a host. No other Job may use the same folder at the same time.
 type Job struct {
 	Environment string
 	Revision    model.Revision
@@ -64,7 +65,7 @@ func openIn(dir, name string) (*os.File, error) {
 	return root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 }
 
-// priorFile is where the prior revision has a file.
+// priorFile returns the path of the named file in the previous revision.
 func (s Job) priorFile(name string) string { return filepath.Join(s.Revisions, s.Prior.ID, name) }
 
 // Stage downloads and unpacks the revision's files into the revision's folder.
@@ -157,7 +158,7 @@ func (s Job) unpack(ctx context.Context, tree string) error {
 	return nil
 }
 
-// place moves downloaded files into a tree. They replace files of the archive, and follow no link that leaves the tree.
+// place moves downloaded files into a directory tree, replacing any that came from the archive. It follows no symlink out of the tree.
 func (s Job) place(tree string, files []model.File) error {
 	root, err := os.OpenRoot(tree)
 	if err != nil {
@@ -248,7 +249,7 @@ func (s Job) checkStatic(tree string) error {
 	return nil
 }
 
-// Verify fails if a file that a process can see has changed since it was staged.
+// Verify returns an error if one of the revision's files in dir has changed since it was staged. It skips the blobs of container images.
 func Verify(ctx context.Context, dir string, rev model.Revision) error {
 	used := rev
 	// Skip the image's blobs, because the runtime has verified its own copy.

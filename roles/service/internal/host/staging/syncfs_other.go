@@ -1,6 +1,6 @@
 //go:build !linux
 
-// Other systems cannot sync one file system and wait for it.
+// Systems other than Linux have no call that syncs a single file system and waits until that is done.
 
 package staging
 

@@ -41,7 +41,7 @@ type stream struct {
 	outputLimit int
 	ended       bool
 	input       bytes.Buffer
-	taken       int64 // bytes of input so far
+	taken       int64 // the number of input bytes accepted so far
 	closed      bool  // the caller has closed the input
 	serial      int   // the sequence number of the last signal
 }
@@ -76,7 +76,7 @@ func (s *stream) end() {
 	s.notify()
 }
 
-// linger returns once the caller has stopped asking for the rest of the output.
+// linger blocks until the client has stopped asking for the command's remaining output.
 func (s *stream) linger() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,7 +84,8 @@ func (s *stream) linger() {
 	}
 }
 
-// stopWaiting keeps a cancelled command from waiting for a caller that no longer reads. A caller that is still connected gets a short time to read again.
+// stopWaiting shortens the time for which a cancelled command waits for its client to read the output.
+// A client that is still connected has just enough time to read again.
 func (s *stream) stopWaiting() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,7 +98,7 @@ func (s *stream) notify() {
 	s.changed = make(chan struct{})
 }
 
-// await releases the mutex until something changes. It reports false if the deadline until passes or ctx is cancelled first.
+// await unlocks s.mu, waits for the stream to change, and locks it again. It returns false if the deadline passes or ctx is cancelled first.
 func (s *stream) await(ctx context.Context, until time.Time) bool {
 	changed := s.changed
 	s.mu.Unlock()
@@ -111,10 +112,10 @@ func (s *stream) await(ctx context.Context, until time.Time) bool {
 	return false
 }
 
-// awaitCaller waits for a change, and reports false if the caller is gone.
+// awaitCaller waits for the stream's state to change. It returns false if the client is gone, for example after callerPatience of silence.
 func (s *stream) awaitCaller() bool { return s.await(s.life, s.heard.Add(callerPatience)) }
 
-// Read gives the command its input.
+// Read returns the client's input, for use as the command's standard input. It blocks until there is some.
 func (s *stream) Read(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,7 +134,8 @@ type streamWriter struct {
 	stderr bool
 }
 
-// Write waits for a slow caller. Without a caller it drops the oldest output, so that the command can finish.
+// Write buffers the command's output. If the buffer is full, it waits for the client to read. If no
+// client is reading, it drops the oldest output, so that the command can finish.
 func (w streamWriter) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -56,14 +56,14 @@ type BackupJob struct {
 	Log        io.Writer
 }
 
-// Config is what the commands of one environment use.
+// Config holds the dependencies for running the commands of one environment.
 type Config struct {
 	Environment string
 	Loop        *eventloop.Loop
 	Daemon      Daemon
 	Runner      Runner
 	Backups     Backups
-	// Stage puts the revision of a stopped environment on the host again, with its secrets.
+	// Stage reinstalls a stopped environment's revision and secrets on the host.
 	Stage func(context.Context, model.Revision) error
 }
 
@@ -92,7 +92,7 @@ func NewSet(cfg Config) *Set { return &Set{cfg: cfg, commands: map[string]*comma
 // Ended returns the results of commands that the coordinator has not stored yet. They must survive a reboot.
 func (s *Set) Ended() []wire.CommandReport { return s.ended }
 
-// Restore sets the unstored command results (see Ended) after a reboot.
+// Restore reloads, after a reboot, the command results that the coordinator has not stored yet. See Ended.
 func (s *Set) Restore(ended []wire.CommandReport) { s.ended = ended }
 
 // Len returns the number of commands that are being claimed or are running.
@@ -108,8 +108,9 @@ func (s *Set) MayWrite() bool {
 	return false
 }
 
-// Sync asks for the right to run the commands with the ids in named, and runs them with the instance in the parameter live. It forgets those whose results the
-// coordinator has stored. If the parameter stopped is true, the environment is stopped, and live is the instance that was live last.
+// Sync takes the ids of the commands that the coordinator wants this host to run. It asks for permission to start
+// each one, and runs it with the given live instance. It forgets the commands whose results the coordinator has
+// stored. For a stopped environment, the caller passes the last instance that was live, and sets "stopped".
 func (s *Set) Sync(named []string, live *wire.Instance, stopped bool) {
 	s.ended = slices.DeleteFunc(s.ended, func(r wire.CommandReport) bool { return !slices.Contains(named, r.ID) })
 	maps.DeleteFunc(s.commands, func(id string, c *command) bool { return c.revision == nil && !slices.Contains(named, id) })
@@ -150,7 +151,7 @@ func (s *Set) attempt(id string, c *command, i wire.Instance, stopped bool) {
 	}
 }
 
-// run runs a command, and sends it SIGTERM at the deadline in the parameter until.
+// run runs a command, and sends it SIGTERM at the given deadline.
 func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, stopped bool, until time.Time) wire.CommandReport {
 	ctx, cancel := context.WithDeadlineCause(s.cfg.Loop.Context(), until, fmt.Errorf("it did not end within %s", time.Duration(g.Timeout)))
 	defer cancel()
@@ -202,7 +203,8 @@ func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, stopped 
 	return end
 }
 
-// Answer cancels a command, gives a command of `env exec` some input, or waits up to a second for its output.
+// Answer handles a request about a running command. The request either cancels the command, sends
+// input to an `env exec` command, or waits up to a second for its output.
 func (s *Set) Answer(ctx context.Context, r wire.StreamRequest) *wire.StreamAnswer {
 	if r.CancelBy != "" {
 		return &wire.StreamAnswer{Cancelled: s.cancel(r.Command, r.CancelBy)}
@@ -225,7 +227,7 @@ func (s *Set) cancel(id, by string) bool {
 	return running
 }
 
-// StopAll stops the commands that are running, as cancel does. The caller must call it again in each pass of the loop.
+// StopAll cancels all running commands. The caller must repeat the call in each iteration of the event loop, because a command may be about to start.
 func (s *Set) StopAll(why error) {
 	for _, c := range s.commands {
 		if c.revision != nil {

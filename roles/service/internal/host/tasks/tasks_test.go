@@ -18,7 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// world is a fake daemon and a fake machine. The daemon returns each of its errors in turn before it grants a task, and the machine runs the task.
+// world fakes both the daemon and the machine. The fake daemon returns its configured errors one by
+// one, and then grants the task. The fake machine runs the task.
 type world struct {
 	claims []error
 	takes  time.Duration

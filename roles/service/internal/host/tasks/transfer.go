@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// transferIdle is how long a command's output may pause before the bulk transfer is finished.
+	// transferIdle is the idle timeout of a bulk transfer. The transfer ends when the command prints nothing for this long.
 	transferIdle = 20 * time.Millisecond
 	pieceSize    = 256 << 10
 )
 
-// Transfer serves a transfer on a connection from the link. It does nothing for a command that it does not know.
+// Transfer streams a running command's input or output over a connection from the link process. It returns an error if no such command runs here.
 func (s *Set) Transfer(ctx context.Context, t wire.Transfer, conn io.ReadWriter) error {
 	found, ok := s.streams.Load(t.Command)
 	switch {
@@ -38,7 +38,8 @@ func (s *stream) receiveInput(ctx context.Context, t wire.Transfer, conn io.Read
 	answer, until := wire.Transferred{Offset: t.Offset}, time.Now().Add(streamWait)
 	for taking := true; ; {
 		n, err := in.Read(piece)
-		if taking && n > 0 { // input that the command does not accept is still read, because the caller reads the reply only after sending everything
+		// Input that the command does not accept is read and discarded, because the client reads the reply only after sending everything.
+		if taking && n > 0 {
 			s.mu.Lock()
 			s.hear()
 			if taking = s.take(ctx, model.CommandInput{Offset: answer.Offset, Data: piece[:n]}, until); taking {
@@ -54,8 +55,8 @@ func (s *stream) receiveInput(ctx context.Context, t wire.Transfer, conn io.Read
 	}
 }
 
-// sendOutput writes the output chunks, starting with the sequence number next. It stops when the buffer is full, the output pauses, or a second has passed.
-// The chunks stay in the buffer until the caller's next request confirms them.
+// sendOutput writes output chunks, starting at the sequence number in `next`. It stops when the buffer is full, the
+// output pauses, or a second has passed. The chunks stay buffered until the caller's next request acknowledges them.
 func (s *stream) sendOutput(ctx context.Context, next int64, conn io.Writer) error {
 	s.mu.Lock()
 	s.hear()
@@ -80,8 +81,8 @@ func (s *stream) sendOutput(ctx context.Context, next int64, conn io.Writer) err
 	return nil
 }
 
-// awaitChunks returns the output chunks starting with the sequence number in the parameter from. It returns none if that chunk was dropped, or does not arrive
-// promptly.
+// awaitChunks returns the command's output chunks, starting at the given sequence number. It returns
+// nil if that chunk was dropped, or does not arrive within transferIdle.
 func (s *stream) awaitChunks(ctx context.Context, from int64) []model.Chunk {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -50,7 +50,7 @@ func (l *Link) Rules(ctx context.Context, environment string) (wire.Rules, error
 	return request[wire.Rules](ctx, l, wire.FetchRules(environment), maxRules)
 }
 
-// Claim asks for permission to start a command, and returns what the command is.
+// Claim asks a daemon for permission to start a command, and returns the command's details.
 func (l *Link) Claim(ctx context.Context, environment string, c wire.Claim) (wire.ClaimedCommand, error) {
 	return request[wire.ClaimedCommand](ctx, l, c.Fetch(environment), maxClaimedCommand)
 }

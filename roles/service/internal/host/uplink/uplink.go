@@ -25,11 +25,12 @@ type Link struct {
 	reports   map[string]wire.Report
 	session   *Session      // nil while no link process is connected
 	connected chan struct{} // closed and replaced when a session begins
-	lastNeed  uint64        // starts at a random value, so that a late answer to an earlier keeper's request matches no request of this one
-	needs     map[uint64]chan Delivery
+	// lastNeed numbers this keeper's requests. It starts at a random value, so that a late response meant for a previous keeper matches none of them.
+	lastNeed uint64
+	needs    map[uint64]chan Delivery
 }
 
-// Session is one connection from the link process while that is connected to a daemon. Link.mu guards unsent and queue.
+// Session is one connection from the link process. It lasts only while the link is connected to a daemon. Link.mu guards the fields unsent and queue.
 type Session struct {
 	ended  <-chan struct{}
 	end    func()
@@ -54,7 +55,7 @@ func toDaemon(m wire.FromHost) local.FromKeeper {
 	return local.FromKeeper{Daemon: raw}
 }
 
-// Begin starts a session that lasts until ctx is done, and ends the previous session. The function end must cancel ctx.
+// Begin ends the previous session, and starts a new one that lasts until ctx is done. The callback "end" must cancel ctx.
 func (l *Link) Begin(ctx context.Context, end func(), first wire.FromHost) *Session {
 	s := &Session{ended: ctx.Done(), end: end, wake: make(chan struct{}, 1), queue: []local.FromKeeper{toDaemon(first)}}
 	l.mu.Lock()

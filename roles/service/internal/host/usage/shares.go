@@ -14,16 +14,17 @@ type processKey struct {
 // share is the last memory reading of one process.
 type share struct {
 	resident int64
-	others   int64 // the part of resident that is charged to other processes, or to /dev/shm
-	age      int   // the number of measurements since this reading
+	others   int64 // the share of the resident memory that is charged to other processes, or to /dev/shm
+	age      int   // the number of measurements since these values were read
 }
 
-// outdated reports whether the process must be read again. A process that has shrunk may have dropped the shared pages.
+// outdated reports whether a process's shared memory must be measured again, because s is old or the
+// resident size has changed a lot. A process that has shrunk may have dropped its shared pages.
 func (s share) outdated(resident int64) bool {
 	return s.age >= sharesEvery || resident < s.resident*9/10 || resident > s.resident*5/4
 }
 
-// shares remembers the readings from one measurement to the next.
+// shares keeps each process's memory reading from one measurement to the next.
 type shares struct{ last, current map[processKey]share }
 
 // begin starts a new measurement, and forgets the processes that the previous measurement did not see.

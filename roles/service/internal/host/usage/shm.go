@@ -27,7 +27,7 @@ func privateShm(pid int) int64 {
 	return int64(stat.Blocks-stat.Bfree) * int64(stat.Bsize)
 }
 
-// mappedShm returns the part of a process's proportional set size that privateShm counts too.
+// mappedShm returns how much of a process's proportional set size comes from files in /dev/shm. privateShm counts those bytes too.
 func mappedShm(pid int) (size int64) {
 	smaps, _ := os.ReadFile(fmt.Sprintf("/proc/%d/smaps", pid)) // The process may have ended.
 	inShm := false

@@ -132,7 +132,7 @@ func (m *Meter) measureCommands(fs procfs.FS) ([]model.ProcessUsage, error) {
 	return sums, nil
 }
 
-// cores records the command's total CPU time, and returns its rate since the last measurement.
+// cores records the command's total CPU time, and returns the average number of cores that it has used since the last measurement.
 func (t *tracked) cores(ticks int64, now time.Time) float64 {
 	used, since := ticks-t.ticks, t.measured
 	if since.IsZero() {

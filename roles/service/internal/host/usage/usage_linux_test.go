@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// start runs a script below a shell that stands for the supervisor. It returns once the script has printed a line, and the script
-// ends when its input does.
+// start runs a script under a shell that plays the supervisor. It returns once the script has printed
+// a line. The script exits when its standard input is closed.
 func start(t testing.TB, script string) (*exec.Cmd, io.Closer) {
 	cmd := exec.Command("sh", "-c", `bash -c "$0"; exit`, script)
 	input, err := cmd.StdinPipe()

@@ -1,6 +1,6 @@
 //go:build !linux
 
-// Only the CLI runs on other systems, so nothing reads the times of inodes there.
+// This is a stub. Only the CLI runs on these operating systems, and it never reads an inode's ctime.
 
 package volumes
 

@@ -81,8 +81,8 @@ func Space(dir string) (bytes int64) {
 	return bytes
 }
 
-// SetAside returns the folders that restores have replaced.
-// If the parameter all is true, it also returns the present volumes and data folder, unless they are empty, as on a host that is no longer the home.
+// SetAside returns the paths of the old data that restores have moved aside. If the parameter all is true, it adds
+// the current volumes folder and data folder, unless they are empty. That is for a host that is no longer the home.
 func SetAside(f folder.Folder, all bool) (paths []string) {
 	for _, dir := range []string{f.Volumes(), f.Data()} {
 		if entries, _ := os.ReadDir(dir); all && len(entries) > 0 {
@@ -102,8 +102,8 @@ func Size(dir string) (bytes int64) {
 	return bytes
 }
 
-// MarkRecent makes restic read again each file below a folder that was modified after a time. That is needed because restic skips a file whose
-// times match the last snapshot, and a write through mmap, or within one tick of the clock, does not change them.
+// MarkRecent forces restic to reread the files in a folder that were modified after the given time. Normally restic skips a file
+// whose timestamps match the last snapshot. But a write through mmap, or within the same clock tick, leaves the timestamps unchanged.
 func MarkRecent(dir string, after time.Time) error {
 	return eachFile(dir, func(root *os.Root, path string, info fs.FileInfo) error {
 		if info.ModTime().Before(after) {

@@ -50,8 +50,8 @@ func Pending(f folder.Folder) (rollout string, err error) {
 	return j.Rollout, err
 }
 
-// CheckSwap fails if a restore cannot replace the volumes because part of the data is on another disk. A rename would leave that disk mounted in its place, or
-// the next boot would mount it over the restored files.
+// CheckSwap returns an error if part of the data is on another disk, because a restore then cannot swap the volumes by
+// renaming. Either that disk would stay mounted in its old place, or the next boot would mount it over the restored files.
 func CheckSwap(f folder.Folder) error {
 	own, err := os.Stat(string(f))
 	if err != nil {
@@ -133,8 +133,8 @@ func Undo(f folder.Folder) error {
 	return finish(f, j.Rollout)
 }
 
-// discard deletes the new folders instead of moving them, because the restore may have filled the disk, leaving no room to write the journal.
-// A keeper that is not root may be unable to delete a container's files, so whatever remains is moved back to the download folder.
+// discard deletes the newly restored folders. Moving them instead could leave no room to write the journal, because the restore may have
+// filled the disk. A non-root keeper may be unable to delete a container's files. Any such files are moved back to the download folder.
 func discard(f folder.Folder, rollout string) (err error) {
 	for _, part := range parts {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(string(f), part)))
@@ -168,7 +168,7 @@ func moveParts(from, to string) error {
 	return errors.Join(atomicfile.SyncDir(to), atomicfile.SyncDir(from))
 }
 
-// Leftovers returns the download folders of all restores except the one that is passed as active. No service has ever used them.
+// Leftovers returns the download folders of all restores other than the active one. No service has ever used these folders.
 func Leftovers(f folder.Folder, active string) (paths []string) {
 	entries, _ := os.ReadDir(f.Restoring()) // A missing folder counts as empty.
 	for _, entry := range entries {

@@ -90,8 +90,8 @@ func (f firewall) explainDrop(n network) Finding {
 		"sudo iptables -I FORWARD -o %[2]s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"+keepRules, cause, n.bridge)
 }
 
-// explainSource names the missing masquerading rule, which a runtime does not write if it is configured to leave the firewall alone.
-// Reverting that setting would be bad advice, because Docker would then open the published ports of other containers to the world.
+// explainSource reports a missing masquerading rule and how to add it. A container runtime omits the rule if it is configured to leave the
+// firewall alone. Undoing that setting would be bad advice, because Docker would then expose other containers' published ports to the world.
 func (f firewall) explainSource(n network) Finding {
 	if hasUplinkRule(f.nat+f.nftables, translates, n) {
 		return Finding{}
@@ -110,9 +110,8 @@ var (
 	onlyKnown  = regexp.MustCompile(`(?i)state (related|established)(,(related|established))?\s`)
 )
 
-// hasUplinkRule reports whether a rule with the given action applies to the container's packets, but only to those that leave through the interface of the
-// default route (the uplink).
-// The probe's packets leave through the test tunnel instead, so a failed probe then proves nothing.
+// hasUplinkRule reports whether a firewall rule with the given action matches the container's packets only on the
+// default route's interface. If so, a failed probe proves nothing, because probes leave through the test tunnel instead.
 func hasUplinkRule(rules string, action *regexp.Regexp, n network) bool {
 	for rule := range strings.Lines(rules) {
 		output, input, source := outputs.FindStringSubmatch(rule), inputs.FindStringSubmatch(rule), sources.FindStringSubmatch(rule)

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hopTimeout is how long a packet may take between a container and the tunnel. The kernel passes it on within microseconds, and
-// poll reports it however late this process runs.
+// hopTimeout is how long a packet may take from a container to the tunnel, or back. It can be short: the
+// kernel delivers the packet within microseconds, and poll still reports it if this process is scheduled late.
 const hopTimeout = 200 * time.Millisecond
 
 // tunnel is a point-to-point device. The kernel removes it when its descriptor is closed, also if the process dies.

@@ -45,7 +45,7 @@ type Container struct {
 type network struct {
 	docker bool
 	bridge string       // bridge is the host's interface that is the container's gateway.
-	subnet netip.Prefix // subnet is the network of that interface.
+	subnet netip.Prefix // subnet is the network of the bridge interface.
 	uplink string       // uplink is the interface of the host's default route.
 }
 
@@ -105,8 +105,8 @@ func (c *Checker) Check(ctx context.Context, container Container) Finding {
 	return Finding{}
 }
 
-// probe connects from a process's network to the tunnel. It returns the source address that has arrived there, and whether the
-// answer has come back.
+// probe connects to c.tunnel from the network namespace of process pid. It returns the source address
+// that the tunnel saw, and whether the reply got back.
 func (c *Checker) probe(pid int) (seen netip.Addr, answered bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -157,8 +157,8 @@ func SourceFor(address netip.Addr) netip.Addr {
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
 }
 
-// InterfaceOf returns the host's interface in whose network an address lies, and that interface's own address. It prefers an
-// interface that has the address itself. The name is "" if there is none.
+// InterfaceOf finds the network interface whose subnet contains the given address, and returns its name and its
+// own address. It prefers an interface that has exactly the given address. The name is "" if there is no match.
 func InterfaceOf(address netip.Addr) (name string, own netip.Prefix) {
 	interfaces, _ := net.Interfaces() // The error is ignored, so in that case no interface is found.
 	for _, i := range interfaces {

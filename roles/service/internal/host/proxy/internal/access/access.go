@@ -41,8 +41,8 @@ type Gate struct {
 	guard atomic.Pointer[guard] // nil if the environment has no rules
 }
 
-// Handler returns the stage that applies the access rule, and then the maintenance. One stage does both, so that a request
-// is judged by one version of the rules.
+// Handler returns middleware that applies the access rule and then maintenance mode. A single handler
+// does both, so that each request sees one consistent version of the rules.
 func (gate *Gate) Handler(host Host, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		x := exchange.Of(w)
@@ -60,7 +60,7 @@ type guard struct {
 
 	// verifying is a semaphore that allows one slow password verification at a time, so that wrong passwords cannot occupy more than one core.
 	verifying chan struct{}
-	// verified is a quick hash of the password, once a visitor has given it. It exists only in memory.
+	// verified caches a fast hash of the password, once a visitor has entered it correctly. It is never written to disk.
 	verified atomic.Pointer[[sha256.Size]byte]
 }
 
@@ -91,7 +91,8 @@ func (gate *Gate) rules() wire.Rules {
 	return wire.Rules{}
 }
 
-// knownGuard waits up to routes.HoldLimit for rules that the keeper is still fetching. It returns nil if there are no rules.
+// knownGuard returns the environment's access rules, or nil if it has none. If the keeper is still
+// fetching them, it waits for up to routes.HoldLimit.
 func (gate *Gate) knownGuard(ctx context.Context) *guard {
 	g := gate.guard.Load()
 	if g != nil && g.Unknown {
@@ -125,7 +126,7 @@ func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor client) b
 		w.Header().Set("Retry-After", strconv.Itoa(int(max(time.Second, m.RetryAfter)/time.Second)))
 		refuse(w, http.StatusServiceUnavailable, "text/html", cmp.Or(m.Page, defaultMaintenancePage))
 	default:
-		// Remove the password from the request here too, because a browser also sends it when its address is on the allow list.
+		// Strip the password here too, because a browser sends it even if its IP address is on the allow list.
 		if a != nil && a.Password != nil {
 			dropBasicCredentials(req.Header)
 		}
@@ -135,7 +136,7 @@ func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor client) b
 	return false
 }
 
-// refuse sends an answer that counts neither as a request nor as an error. It appears only in the request log.
+// refuse sends a response that appears in the request log, but is left out of the request and error counts.
 func refuse(w *exchange.Exchange, status int, contentType, body string) {
 	w.Local = true
 	w.SkipCount()

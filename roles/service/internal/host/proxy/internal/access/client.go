@@ -22,9 +22,9 @@ type Host interface {
 // client is the sender of a request, or the peer of a connection.
 type client struct {
 	address netip.Addr // the zero value if the address cannot be trusted
-	// host is this host's address if the client is a container on it, and has connected to the private port.
+	// host is this host's own address. It is set only if the client is a local container that has connected to the private port.
 	host    netip.Addr
-	private bool // it has connected to the private port
+	private bool // the client has connected to the private port
 }
 
 func newClient(h Host, address netip.Addr, local net.Addr, route *routes.Route) client {
@@ -51,7 +51,7 @@ func (c client) in(list []netip.Prefix) bool {
 	return edge.Contains(list, c.address) || edge.Contains(list, c.host)
 }
 
-// countRefusal records the refusal of a client of the private port, with the address that a rule would have to list.
+// countRefusal records that c was refused on the private port. It records the address that an access rule must list to admit c.
 func (c client) countRefusal(j *journal.Journal) {
 	if c.private && c.address.IsValid() {
 		j.CountRefusal(cmp.Or(c.host, c.address))

@@ -26,7 +26,7 @@ func canonicalOrigin(origin string) string {
 	return strings.TrimSuffix(origin, ":80")
 }
 
-// allowPreflight lets the browser send its request, which still needs the password.
+// allowPreflight approves a CORS preflight request. The actual request that follows still needs the password.
 func allowPreflight(x *exchange.Exchange, req *http.Request) {
 	x.Local = true
 	x.SkipCount()

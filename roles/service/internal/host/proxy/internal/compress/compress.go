@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/exchange"
 )
 
-// Handler returns the stage that compresses the answers of next, if the route asks for that.
+// Handler returns middleware that compresses the responses of next, if the route enables compression.
 func Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		x := exchange.Of(w)
@@ -162,7 +162,8 @@ type compressor struct {
 	encoder  *encoder // nil while the body passes unchanged
 }
 
-// newCompressor changes the request's conditional headers to the ETags that the process knows. The caller must call release.
+// newCompressor returns a compressor for the response to req. It restores the service's original ETags
+// in If-Match and If-None-Match. The caller must call the compressor's release method.
 func newCompressor(w http.ResponseWriter, req *http.Request) *compressor {
 	restoreTags(req.Header, "If-Match")
 	return &compressor{
@@ -222,7 +223,7 @@ func (c *compressor) Write(p []byte) (int, error) {
 	return c.encoder.Write(p)
 }
 
-// FlushError sends what has been written, unless the answer is compressed and its length was known beforehand.
+// FlushError sends the buffered output to the client. It does nothing for a compressed response whose length was known in advance.
 func (c *compressor) FlushError() error {
 	if e := c.encoder; e != nil {
 		if c.sized {

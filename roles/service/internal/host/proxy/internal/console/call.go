@@ -17,7 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// A daemon that does not connect within the timeout quickConnect is tried again after the others, with the longer timeout patientConnect.
+// quickConnect is the timeout for the first attempt to connect to a daemon. A daemon that times out is
+// retried after the others, with the timeout patientConnect.
 const quickConnect, patientConnect = time.Second, 10 * time.Second
 
 // call is one console request that is being forwarded to a daemon.
@@ -70,7 +71,7 @@ func (c *call) RoundTrip(req *http.Request) (*http.Response, error) {
 	return nil, errNoDaemon
 }
 
-// isRead reports whether a request can be repeated although a daemon may have carried it out.
+// isRead reports whether req is a repeatable GET or HEAD. Such a request is safe to retry even if a daemon has already handled it.
 func isRead(req *http.Request, repeatable bool) bool {
 	return repeatable && (req.Method == http.MethodGet || req.Method == http.MethodHead)
 }
@@ -103,8 +104,8 @@ func (c *call) send(req *http.Request, t try) (resp *http.Response, sent bool, e
 	return resp, true, err
 }
 
-// refusalOf reports whether a response says that the daemon cannot serve now, and has done nothing. The response, which may be
-// nil, stays readable.
+// refusalOf reports whether resp says that the daemon is unavailable and did not act on the request.
+// The body remains readable afterwards. resp may be nil.
 func refusalOf(resp *http.Response) (_ access.Problem, didNothing bool) {
 	if resp == nil || resp.StatusCode != http.StatusServiceUnavailable || !strings.HasPrefix(resp.Header.Get("Content-Type"), "application/json") {
 		return access.Problem{}, false

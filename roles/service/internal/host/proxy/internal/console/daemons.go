@@ -100,8 +100,8 @@ func transportFor(daemon wire.Daemon) (*http.Transport, error) {
 	return transport, nil
 }
 
-// connect opens a new connection for one request. The handshake proves that the daemon is alive.
-// A pooled connection would accept the request even for a frozen daemon, and the request could then not be retried on another one.
+// connect opens a new connection for one request, because the handshake proves that the daemon is alive. A pooled connection
+// would accept the request even if the daemon were frozen. The request could then not be retried on another daemon.
 func (t *target) connect(ctx context.Context, limit time.Duration) (*http.ClientConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

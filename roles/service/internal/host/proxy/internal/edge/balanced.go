@@ -47,7 +47,7 @@ type proxiedConn struct {
 	err      error
 }
 
-// readHeader runs before the HTTP server sets any deadline, because the server first asks for the remote address.
+// readHeader reads the PROXY protocol header. It runs before the HTTP server sets any deadline, because the server first asks for the remote address.
 func (c *proxiedConn) readHeader() {
 	const bufferSize = 256 // the longest header of version 1 has 107 bytes
 	c.visitor, c.buffered = c.Conn.RemoteAddr(), bufio.NewReaderSize(c.Conn, bufferSize)
@@ -99,8 +99,8 @@ func (c *proxiedConn) Read(p []byte) (int, error) {
 // CloseWrite passes on a half close.
 func (c *proxiedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
-// checkedConn turns a readiness check at the start of a connection into a request of HTTP/1.0, which needs no Host header.
-// The server would otherwise answer 400 before it calls any handler. It also counts a PROXY header that the server will refuse.
+// checkedConn lets balancers check readiness without a Host header, which the HTTP server would reject with 400 before any handler runs. If the
+// connection starts with a readiness check, it rewrites that request to HTTP/1.0. It also counts PROXY protocol headers that the server will refuse.
 type checkedConn struct {
 	net.Conn
 	host  *Host
@@ -127,7 +127,7 @@ func (c *checkedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// CloseWrite passes on a half close.
+// CloseWrite shuts down the writing side of the underlying connection.
 func (c *checkedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 func closeWrite(conn net.Conn) error {

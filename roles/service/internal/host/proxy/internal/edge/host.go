@@ -35,7 +35,7 @@ func NewHost(pending journal.Pending) *Host {
 	return h
 }
 
-// Apply replaces the state. An open connection keeps the address from its PROXY header.
+// Apply updates the trusted load balancers and the host's readiness. Open connections keep the client address from their PROXY header.
 func (h *Host) Apply(s routes.HostState) error {
 	trust, err := newTrust(s.Balancers)
 	if err != nil {
@@ -51,8 +51,8 @@ func (h *Host) Trust() *Trust { return h.trust.Load() }
 
 func (h *Host) answer() routes.Readiness { return routes.Readiness(h.readiness.Load()) }
 
-// ShedsClients reports whether responses must ask their clients to close the connection. That is needed because a TCP balancer keeps the open connections of a
-// host that it has removed. A host without a balancer does so only when it stops, because its clients would just reconnect to it.
+// ShedsClients reports whether responses must ask clients to close their connections. A TCP load balancer keeps existing connections open even after
+// it has removed the host. Without a balancer, clients would just reconnect to this host, so the result is then true only while the host is stopping.
 func (h *Host) ShedsClients() bool {
 	readiness := h.answer()
 	return readiness == routes.Stopping || readiness != routes.Ready && h.balanced()

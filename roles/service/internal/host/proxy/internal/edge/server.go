@@ -83,7 +83,7 @@ func newServer(listener net.Listener, host *Host, handler http.Handler) *Server 
 	return s
 }
 
-// serve returns when the listener is closed.
+// serve serves HTTP or HTTPS until the listener is closed.
 func (s *Server) serve(listener net.Listener) {
 	defer close(s.served)
 	if s.http.TLSConfig == nil {

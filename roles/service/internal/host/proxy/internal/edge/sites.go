@@ -62,7 +62,7 @@ func (ss *Sites) Replace(list []Site) {
 	ss.names.Store(&all)
 }
 
-// find returns the site of a Host header or a server name, or nil if there is none.
+// find returns the site that matches an HTTP Host header or a TLS server name, or nil if none does.
 func (n names) find(host string) *Site {
 	name, _, _ := strings.Cut(host, ":") // this mangles an IPv6 address, but that matches no domain anyway
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
@@ -130,8 +130,8 @@ func (ss *Sites) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// redirect sends a redirect to host. The target includes a port only if the request did.
-// Otherwise a device in front of this host is assumed to map the standard ports.
+// redirect redirects the request to the given host name. The URL includes a port only if the request's
+// Host header did. Otherwise a load balancer or router is assumed to forward the standard ports.
 func (ss *Sites) redirect(w http.ResponseWriter, req *http.Request, host string, secure bool) {
 	_, port, _ := strings.Cut(req.Host, ":")
 	scheme := "http://"

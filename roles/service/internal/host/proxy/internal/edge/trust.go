@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Trust says which peers are the team's own balancers. The zero value trusts private and loopback addresses,
-// but over TLS only for the visitor's address, and accepts the PROXY protocol from nobody.
+// Trust specifies which peers the proxy trusts as load balancers. The zero value trusts private and loopback addresses,
+// and never accepts the PROXY protocol. On TLS connections, it trusts those peers only to report the visitor's address.
 type Trust struct {
 	explicit   bool // true if an operator has listed the trusted peers
 	notPrivate bool
@@ -53,8 +53,8 @@ func Contains(ranges []netip.Prefix, ip netip.Addr) bool {
 // DropForged removes the headers about a request's origin that a visitor may have written.
 func (t *Trust) DropForged(req *http.Request) {
 	trustAddress := t.fromBalancer(req)
-	// Over TLS, trust the other forwarding headers only from explicitly listed peers.
-	// A TCP balancer has a private address too, but cannot edit encrypted requests, so the visitor wrote those headers.
+	// Over TLS, trust forwarding headers other than the client address only from explicitly listed peers. A TCP load balancer
+	// also has a private address, but it cannot edit encrypted requests, so such headers would come from the visitor.
 	trustRest := trustAddress && (req.TLS == nil || t.explicit)
 	for name := range req.Header {
 		// Checking for capitals is enough, because net/http has capitalized the first letter of each header name.

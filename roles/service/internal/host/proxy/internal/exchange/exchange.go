@@ -46,7 +46,7 @@ type Exchange struct {
 
 // Retry is the state of a request that may be retried once the route changes, for example to a new process.
 type Retry struct {
-	// Wanted is set when the route has changed before anything was written.
+	// Wanted means that the request should be retried, because the route changed before any response was written.
 	Wanted bool
 	// Repeated is set once a process has received the request without answering it.
 	Repeated bool
@@ -54,7 +54,7 @@ type Retry struct {
 	Limit <-chan time.Time
 }
 
-// Begin returns the writer and the request to pass to the chain.
+// Begin starts an Exchange for a request. Pass the returned Exchange, which is a ResponseWriter, and the returned request to the handler chain.
 func Begin(w http.ResponseWriter, req *http.Request, route *routes.Route, j *journal.Journal) (*Exchange, *http.Request) {
 	x := &Exchange{ResponseWriter: w, Journal: j, Began: time.Now(), Route: route, status: statusClientGone}
 	x.http1, x.http10, x.closing = req.ProtoMajor == 1, !req.ProtoAtLeast(1, 1), w.Header()["Connection"] != nil
@@ -68,7 +68,7 @@ func Begin(w http.ResponseWriter, req *http.Request, route *routes.Route, j *jou
 	return x, req
 }
 
-// Unwrap lets httputil flush.
+// Unwrap returns the underlying ResponseWriter, so that httputil.ReverseProxy can flush it.
 func (x *Exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
 // Hijack hands the connection to httputil for a protocol upgrade, such as a WebSocket.
@@ -77,7 +77,7 @@ func (x *Exchange) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return http.NewResponseController(x.ResponseWriter).Hijack()
 }
 
-// Of returns the Exchange behind the ResponseWriter that a stage has received.
+// Of returns w as an Exchange. It must be given the ResponseWriter that the proxy passes to its handlers.
 func Of(w http.ResponseWriter) *Exchange { return w.(*Exchange) }
 
 // Status returns the status of the answer.
@@ -92,7 +92,8 @@ func (x *Exchange) Truncated() bool { return x.written < x.length }
 // Note records a line for the environment's output.
 func (x *Exchange) Note(text string) { x.Journal.Note(x.Route.Version, text) }
 
-// Waited returns how long the process has had the complete request without answering. The parameter sent is when forwarding began.
+// Waited returns how long the service has had the complete request without responding, or 0 while the
+// body is still being uploaded. The first argument is the time at which forwarding began.
 func (x *Exchange) Waited(sent, now time.Time) time.Duration {
 	switch u := x.upload; {
 	case u == nil:
@@ -106,7 +107,7 @@ func (x *Exchange) Waited(sent, now time.Time) time.Duration {
 // SkipCount keeps the request out of the environment's metrics.
 func (x *Exchange) SkipCount() { x.counted = true }
 
-// CountOnce adds the request to the environment's metrics, unless it was counted while it hung.
+// CountOnce adds the request to the environment's metrics, at most once. A hanging request may have been counted already.
 func (x *Exchange) CountOnce(status int) {
 	if !x.counted {
 		x.counted = true
@@ -145,8 +146,8 @@ func (x *Exchange) WriteHeader(status int) {
 	x.ResponseWriter.WriteHeader(status)
 }
 
-// Write flushes each write, because even a response with a Content-Length may be streamed slowly. It does not flush the last bytes of such a response.
-// The handler returns right afterwards and sends them, which saves an HTTP/2 frame.
+// Write flushes after each write, because even a response with a Content-Length may be streamed slowly. The final
+// write of such a response is not flushed. It is sent when the handler returns, which saves an HTTP/2 frame.
 func (x *Exchange) Write(p []byte) (int, error) {
 	n, err := x.ResponseWriter.Write(p)
 	if x.written += int64(n); err == nil && !x.Local && x.written != x.length {
@@ -189,5 +190,5 @@ func (u *upload) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close does nothing. The transport closes the body even if it could not connect, and the next process still needs it.
+// Close does nothing. The HTTP transport closes the request body even if it could not connect, and a retry on another process still needs the body.
 func (*upload) Close() error { return nil }

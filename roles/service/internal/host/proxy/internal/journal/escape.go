@@ -22,8 +22,8 @@ func PathOf(req *http.Request) string {
 	return path
 }
 
-// AppendSafe appends up to limit bytes of a text. It percent-encodes quotes, backslashes and all bytes that are not printable
-// ASCII, so a visitor can put nothing into a log that a terminal or a parser would act on.
+// AppendSafe appends up to limit bytes of a text. It percent-encodes quotes, backslashes and all bytes that are not
+// printable ASCII. So a visitor cannot inject anything into the log that a terminal or a parser would interpret.
 func AppendSafe(to []byte, text string, limit int) []byte {
 	const digits = "0123456789ABCDEF"
 	for i := range min(len(text), limit) {

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// At most notesPerWindow notes are recorded in each noteWindow.
+// These constants limit the rate of the proxy's own messages in an environment's log: at most notesPerWindow in each noteWindow.
 const notesPerWindow, noteWindow = 10, 10 * time.Second
 
 // Pending signals that there is something to send to the keeper. It must have a capacity of one.
@@ -36,10 +36,10 @@ type Journal struct {
 	refused routes.Refusals
 	backlog routes.Backlog
 	window  time.Time // when the current noteWindow began
-	noted   int       // the notes in that window, including the dropped ones
+	noted   int       // the number of Note calls in the current window, including dropped ones
 }
 
-// Count records the status of an answer, and how long its header took.
+// Count records a response's HTTP status, and the latency until its header was sent.
 func (j *Journal) Count(status int, took time.Duration) {
 	t, bounds := wire.Traffic{Requests: 1, Seconds: took.Seconds()}, wire.LatencyBounds()
 	if status >= http.StatusInternalServerError {
@@ -109,7 +109,7 @@ func (j *Journal) TakeTraffic() (t wire.Traffic) {
 	return t
 }
 
-// TakeRecords removes and returns the log lines. The parameter version is the version that serves now.
+// TakeRecords removes and returns the buffered lines of the request log. The caller passes the version of the release that is serving now.
 func (j *Journal) TakeRecords(version string) []routes.Record {
 	j.mu.Lock()
 	defer j.mu.Unlock()

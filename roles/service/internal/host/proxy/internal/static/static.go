@@ -21,10 +21,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Files is the folder that holds all revisions.
+// Files serves static files from the folder that holds all revisions.
 type Files struct{ *os.Root }
 
-// Handler returns the stage that answers from a file of the route's mounts, and otherwise calls next.
+// Handler returns middleware that serves a request from the route's static files, or calls next if no file matches.
 func (files Files) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if x := exchange.Of(w); x.Route.Static != nil {

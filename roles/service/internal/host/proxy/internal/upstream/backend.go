@@ -19,7 +19,7 @@ type backend struct {
 	proxy     httputil.ReverseProxy // a template, which each attempt copies and fills in
 
 	answered, failed atomic.Int64 // counted since the last TakeOutcomes
-	suspects         atomic.Int64 // the change in the number of open requests that may be hanging (waitSuspect), since the last TakeOutcomes
+	suspects         atomic.Int64 // suspects is the change since the last TakeOutcomes call in the number of requests that may be hanging. See waitSuspect.
 
 	started     time.Time
 	lastSuccess atomic.Int64 // nanoseconds from started until the last successful answer

@@ -14,13 +14,13 @@ import (
 const (
 	// slowMemory is how long an endpoint counts as slow after a late answer. The period is short, because a stalled database also causes late answers.
 	slowMemory = 10 * time.Minute
-	// outlierAfter is the number of quick responses in a row after which an endpoint stops counting as slow, even within slowMemory.
-	// A busy endpoint always has a few late responses.
+	// outlierAfter is how many consecutive quick responses clear an endpoint's slow status before
+	// slowMemory has passed. A busy endpoint always has a few slow responses.
 	outlierAfter = 100
 	// quickAfter is how long an endpoint must have answered without delay to count as quick.
 	quickAfter = 5 * time.Minute
-	// mixedMemory is how long a late answer keeps an endpoint from counting as quick.
-	// The period is long, because a long poll also answers at once while it has data to deliver.
+	// mixedMemory is how long one slow response keeps an endpoint from being classed as quick. The period
+	// is long, because a long-polling endpoint looks quick for as long as it has data to deliver.
 	mixedMemory  = 24 * time.Hour
 	maxEndpoints = 4096
 )

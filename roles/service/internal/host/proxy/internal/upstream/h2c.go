@@ -44,7 +44,7 @@ func (t h2cTransport) CloseIdleConnections() { t.streams.CloseIdleConnections() 
 // body and waits for that Read. If the client has nothing to send, the wait would otherwise last forever.
 type interruptible struct {
 	*io.PipeReader
-	start func() // called no earlier than the first Read, so that another process can get the body if this one is unreachable
+	start func() // start is not called until the first Read, so that the body can still be sent to another backend if this one is unreachable.
 }
 
 func newInterruptible(body io.Reader) interruptible {
@@ -81,7 +81,7 @@ func awaitsStatus(res *http.Response) bool {
 	return res.StatusCode == http.StatusOK && strings.HasPrefix(res.Header.Get("Content-Type"), "application/grpc") && res.Header.Get(grpcStatus) == ""
 }
 
-// grpcBody wraps the response body of a gRPC call. It calls the function ended when the body has been read completely, or has failed.
+// grpcBody wraps the response body of a gRPC call. It calls ended() when the body has been read completely, or a read has failed.
 type grpcBody struct {
 	io.ReadCloser
 	res   *http.Response
@@ -97,7 +97,7 @@ func (b *grpcBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// countFailedCall adds a gRPC call that the proxy has passed on, and that has failed, to the environment's errors.
+// countFailedCall counts a proxied gRPC call as one of the environment's errors if the call failed.
 func countFailedCall(w *exchange.Exchange) {
 	if w.Status() != http.StatusOK || w.Route.Protocol != model.ProtocolH2C {
 		return

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// longWait is the shortest wait that can count against the process. A request whose client disconnects sooner is ignored.
+	// longWait is how long a request must have waited before it can count as a failure of the service. A
+	// request whose client disconnects sooner is ignored.
 	longWait = 5 * time.Second
 	// hangAfter is how long an open request to a quick endpoint may wait before it counts as hung.
 	hangAfter = 10 * time.Second
@@ -27,7 +28,7 @@ type wait struct {
 	pace           pace          // the usual speed of the request's endpoint
 	page           bool          // a browser is opening a page, which is never a long poll
 	stream         bool          // the client has announced that it expects to wait
-	othersAnswered bool          // the process has answered another request meanwhile
+	othersAnswered bool          // the process answered another request while this one was waiting
 }
 
 type waitVerdict int
@@ -35,7 +36,7 @@ type waitVerdict int
 const (
 	waitShort    waitVerdict = iota
 	waitIntended             // a long poll or a stream
-	waitSuspect              // undecided until more time has passed
+	waitSuspect              // the request may be hanging, but it is too early to tell
 	waitHangs
 )
 
@@ -44,7 +45,8 @@ func (w wait) verdict() waitVerdict {
 	switch {
 	case w.lasted < longWait, w.lasted < hangAfter && !w.abandoned:
 		return waitShort
-	// It is too early to count this page as hung, but it is no long poll either: an overloaded service is slow first, and hangs later.
+	// It is too early to count this page request as hung. Do not count it as a long poll either, because
+	// an overloaded service is slow first and hangs later.
 	case w.pace == paceSlow && w.page && w.lasted < slowestPage:
 		return waitShort
 	case w.pace == paceSlow && !w.page:
@@ -63,7 +65,8 @@ func opensPage(req *http.Request) bool {
 	return req.Method == http.MethodGet && strings.HasPrefix(req.Header.Get("Accept"), "text/html,application/xhtml+xml")
 }
 
-// announcesWait recognises server-sent events, the preference "wait" of RFC 7240, and gRPC calls without a deadline.
+// announcesWait reports whether a request is expected to stay open for a long time. That is true for
+// server-sent events, for "Prefer: wait" (RFC 7240), and for gRPC calls without a deadline.
 func announcesWait(req *http.Request) bool {
 	h := req.Header
 	endlessCall := strings.HasPrefix(h.Get("Content-Type"), "application/grpc") && h.Get("Grpc-Timeout") == ""

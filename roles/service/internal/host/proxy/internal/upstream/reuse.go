@@ -18,7 +18,7 @@ const (
 	reuseFails
 )
 
-// reusingTransport chooses between used and new connections.
+// reusingTransport decides whether a request reuses a pooled connection or opens a new one.
 type reusingTransport struct {
 	pooled, fresh *http.Transport
 	state         atomic.Int32
@@ -36,7 +36,8 @@ func (t *reusingTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	case state == reuseWorks:
 		res, err := t.pooled.RoundTrip(req)
 		if err != nil && req.Context().Err() == nil && !neverSent(err) && !timedOut(err) {
-			// The cause is unclear: the connection may have been closed, or the request may have killed a worker. So test reuse again.
+			// The cause is unclear: the service may have closed the pooled connection, or the request may have
+			// crashed a worker. So test again whether connections can be reused.
 			t.state.CompareAndSwap(reuseWorks, reuseUntried)
 		}
 		return res, err

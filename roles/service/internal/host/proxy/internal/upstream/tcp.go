@@ -70,7 +70,7 @@ func (u *Upstream) join(client, service net.Conn, b *backend) {
 	}
 }
 
-// notingWriter records that bytes have passed.
+// notingWriter is a writer that sets a flag whenever data is written through it.
 type notingWriter struct {
 	to    io.Writer
 	moved *atomic.Bool

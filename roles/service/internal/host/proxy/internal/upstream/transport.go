@@ -55,7 +55,8 @@ func (u *Upstream) transportFor(route routes.Route) http.RoundTripper {
 	})
 }
 
-// serviceConn is a connection to a process that may answer an upload early, with 413 for example, and close.
+// serviceConn is a connection to a service's process. It handles a process that responds before an
+// upload is complete, for example with 413, and then closes the connection.
 type serviceConn struct {
 	net.Conn
 	closed chan struct{}

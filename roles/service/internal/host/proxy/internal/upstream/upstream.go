@@ -17,7 +17,7 @@ import (
 
 // Host tells an Upstream about the load balancer in front of this host.
 type Host interface {
-	// ShedsClients reports whether answers must ask their clients to close the connection.
+	// ShedsClients reports whether HTTP responses must tell the client to close its connection.
 	ShedsClients() bool
 	// LeftBalancer reports whether the host tells a balancer to use other hosts.
 	LeftBalancer() bool
@@ -33,7 +33,8 @@ type Config struct {
 	Transport http.RoundTripper
 }
 
-// Upstream is the last stage of an environment's chain. It is safe for concurrent use, but only one goroutine may call Set.
+// Upstream is the last HTTP handler in an environment's chain, and forwards requests to the service.
+// It is safe for concurrent use, but only one goroutine may call Set.
 type Upstream struct {
 	cfg       Config
 	route     atomic.Pointer[route]
@@ -106,14 +107,15 @@ func (u *Upstream) Busy() (addresses []string) {
 // TakeOutcomes returns the counts of the current backend, and resets them.
 func (u *Upstream) TakeOutcomes() (o routes.Outcomes) {
 	if b := u.route.Load().backend; b != nil {
-		o.Suspects = b.suspects.Swap(0) // Read the suspects first, so that a request which has just failed is never missing from both counts.
+		// Read b.suspects before b.failed, so that a request that has just failed appears in at least one of the two counts.
+		o.Suspects = b.suspects.Swap(0)
 		o.Backend, o.Answered, o.Failed = b.address, b.answered.Swap(0), b.failed.Swap(0)
 	}
 	return o
 }
 
-// Retrying returns the stage that calls next again if the route changes before a process has answered. The stages between this
-// one and u are repeated too, because the new route may have other static files.
+// Retrying returns middleware that calls next again if the route changes before the service has responded. The
+// retry includes all handlers between this one and u, because the new route may have different static files.
 func (u *Upstream) Retrying(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		x := exchange.Of(w)
@@ -168,8 +170,8 @@ func (u *Upstream) forward(x *exchange.Exchange, req *http.Request, now *route) 
 	}
 }
 
-// hold makes a request wait for the route to change, as when a process restarts. If that does not happen in time, it fails the request with the error that is
-// passed as cause.
+// hold makes a request wait until its route is replaced, for example after a process restart. After
+// routes.HoldLimit, it fails the request with the given error.
 func (u *Upstream) hold(x *exchange.Exchange, req *http.Request, now *route, cause error) {
 	if x.Retry.Limit == nil {
 		x.Retry.Limit = time.After(routes.HoldLimit)
