@@ -52,7 +52,7 @@ func moduleRoot(t *testing.T) string {
 	return dir
 }
 
-// walkModule calls the function see with each file of the module, by its path from the module's root.
+// walkModule calls the callback for each file of the Go module. Paths are relative to the module's root.
 func walkModule(t *testing.T, root string, see func(path string)) {
 	t.Helper()
 	require.NoError(t, fs.WalkDir(os.DirFS(root), ".", func(path string, e fs.DirEntry, err error) error {

@@ -60,7 +60,7 @@ func TestRunnerPackagesImportOnlyInTheAllowedDirections(t *testing.T) {
 	require.Len(t, allowed, checked)
 }
 
-// fileReferences returns, for each file of a package, the other files whose names it uses. Tests do not count.
+// fileReferences maps each file of a package to the other files that declare identifiers which it uses. Test files are ignored.
 func fileReferences(t *testing.T, dir string) map[string]map[string]bool {
 	paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	require.NoError(t, err)
@@ -96,7 +96,7 @@ func reaches(uses map[string]map[string]bool, from, to string, seen map[string]b
 	return false
 }
 
-// A package can be read file by file if at most a tenth of the references between its files are part of a cycle.
+// At most a tenth of the references between a package's files may be part of a cycle, so that the package can be read one file at a time.
 func TestAgentSourceFilesHaveFewCyclicReferences(t *testing.T) {
 	root, total := moduleRoot(t), 0
 	for part := range strings.FieldsSeq("agent attempt images inputs jobcache link outputs registry shipping transfer workspace") {

@@ -37,9 +37,9 @@ func (d declaredTest) compiledWith(t *testing.T, tags ...string) bool {
 	return matches
 }
 
-// declaredTests reads the files directly, so that it shares no mistake with the tools that select tests.
+// declaredTests finds the tests by reading the source files directly, so that it cannot share a bug with the tools that select tests.
 func declaredTests(t *testing.T) (tests []declaredTest) {
-	// This is another module. TestExternalGoClientFollowsALogAcrossAFailover runs its example.
+	// Skip this directory, which is a separate Go module. TestExternalGoClientFollowsALogAcrossAFailover runs its example.
 	const consumer = "testkit/suites/api/consumer"
 	root, signature := moduleRoot(t), regexp.MustCompile(`^func ((?:Test|Fuzz|Example)\w*)\(`)
 	for _, path := range outputLines(t, "git", "ls-files", "--cached", "--others", "--exclude-standard", "*_test.go", ":!"+consumer) {
@@ -80,7 +80,8 @@ func rowsOf(t *testing.T, name string) (rows [][]string) {
 	return rows
 }
 
-// selectedBy returns a function that reports whether go test runs a test when it gets the arguments that .ci/packages prints.
+// selectedBy runs .ci/packages to get the `go test` arguments for a selection. It returns a function
+// that reports whether those arguments select a test.
 func selectedBy(t *testing.T, selection ...string) func(declaredTest) bool {
 	args, names := outputLines(t, ".ci/packages", selection...), regexp.MustCompile("")
 	if pattern, ok := strings.CutPrefix(args[0], "-run="); ok {

@@ -38,7 +38,7 @@ func (f *Fleet) StartAgent(name string, slots int, execute runner.Executor) *Age
 	return f.StartAgentWith(name, slots, execute, nil)
 }
 
-// StartAgentWith is StartAgent with a function that changes the agent's configuration at each start; it may be nil.
+// StartAgentWith is like StartAgent, but takes a function that adjusts the agent's configuration at each start. The function may be nil.
 func (f *Fleet) StartAgentWith(name string, slots int, execute runner.Executor, change func(*runner.AgentConfig)) *Agent {
 	f.t.Helper()
 	a := &Agent{
@@ -129,9 +129,8 @@ func (f *Fleet) stranger(id fsm.NodeID, address string, identity *pki.Identity) 
 	return s
 }
 
-// Redeem tries to join with a token through all daemons, until it is admitted,
-// finally refused, or ctx ends. It runs no daemon afterwards. It may be called
-// from any goroutine.
+// Redeem tries to join the cluster with a token, through all daemons, but does not start a daemon. It retries
+// until the node is admitted or permanently refused, or ctx is done. It may be called from any goroutine.
 func (s *Stranger) Redeem(ctx context.Context, token membership.Token) error {
 	f, incarnation := s.fleet, cluster.NewIncarnationID()
 	endpoint, err := transport.Listen(transport.Config{

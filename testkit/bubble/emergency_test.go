@@ -34,7 +34,7 @@ type commandLine struct {
 	t       *testing.T
 	sockets map[string]*http.Client
 	hangs   func(*http.Request) bool // selects the requests that never get a response
-	hung    []string                 // the methods of those requests
+	hung    []string                 // the HTTP methods of the requests that were left hanging
 }
 
 func withCommandLine(t *testing.T, test func(*testing.T, *commandLine), modules ...daemon.NewModule) {

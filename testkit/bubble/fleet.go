@@ -34,7 +34,7 @@ var born = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // Options configures a fleet.
 type Options struct {
-	Size int       // daemons
+	Size int       // the number of daemons
 	Seed uint64    // seeds the network's random faults
 	Log  io.Writer // where the daemons log; defaults to the test's output
 	// Config changes the configuration of every incarnation; may be nil.
@@ -199,7 +199,7 @@ func (f *Fleet) Await(what string, ok func() bool) {
 	}
 }
 
-// ActiveAbove returns the node on which a role is active under an epoch greater than the parameter above.
+// ActiveAbove returns the node on which a role is active with an epoch greater than the given one.
 func (f *Fleet) ActiveAbove(role fsm.Role, above fsm.Epoch, among ...*Node) (owner *Node, epoch fsm.Epoch) {
 	f.t.Helper()
 	f.Await(fmt.Sprintf("%s active above epoch %d", role, above), func() bool {

@@ -66,8 +66,8 @@ func (n *Node) Start(start daemon.Start) error {
 	}
 	db := n.fleet.Database
 	cfg.Secrets.Keys = []config.SecretRef{{Source: config.FromFile, Name: n.fleet.SecretKeyFile()}}
-	// planOnce makes PostgreSQL plan each statement only once. By default it would do so five times in each of these short
-	// sessions, which takes a tenth of a test's time.
+	// planOnce makes PostgreSQL plan each statement only once. By default it plans a statement five times
+	// per session, and the tests' sessions are so short that this takes a tenth of their time.
 	const planOnce = " plan_cache_mode=force_generic_plan"
 	cfg.Postgres = config.Postgres{Owner: config.InlineDSN(db.Owner), App: config.InlineDSN(db.App + planOnce), Direct: config.InlineDSN(db.Direct + planOnce)}
 	if n.fleet.opts.Config != nil {

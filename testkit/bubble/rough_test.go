@@ -26,7 +26,7 @@ import (
 // hangs is a latency so long that the operation never finishes during a test.
 const hangs = 24 * time.Hour
 
-// latency is a delay that a test can change, also for the operations that are waiting.
+// latency is a delay that a test can change. A change also affects operations that are already waiting.
 type latency struct{ nanoseconds atomic.Int64 }
 
 func (l *latency) set(d time.Duration) { l.nanoseconds.Store(int64(d)) }
@@ -41,7 +41,7 @@ func (l *latency) wait(times int64) {
 	}
 }
 
-// machine holds the latencies of one daemon.
+// machine holds the simulated disk and PostgreSQL latencies of one daemon.
 type machine struct{ fsync, postgres latency }
 
 // syncsPerWrite is the number of fsyncs in one bolt transaction, or in one write of the high-water mark. The store combines the two writes of a vote into one.

@@ -132,7 +132,8 @@ func TestTimeoutsGrowWhileLeadersKeepPausing(t *testing.T) {
 			require.Contains(t, findingOf(n.Status(), health.CodePatient).Evidence, "a leader may now be silent for 2s")
 		}
 
-		// The successor of an isolated leader raises the fence in the database. The old owner must not mistake that for a database that is ahead of Raft.
+		// When the leader is isolated, its successor raises the fence in the database. The old leader must not
+		// conclude from this that the database is ahead of Raft.
 		old := f.Leader()
 		f.Isolate(old)
 		owner, _ := f.ActiveAbove(fsm.SchedulerLeader, patient, f.except(old)...)

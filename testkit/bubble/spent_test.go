@@ -21,7 +21,7 @@ import (
 
 const role = fsm.SchedulerLeader
 
-// TestRoleRecoversAfterLosingItsEpoch goes through the causes on one fleet, with jobs running all the time.
+// TestRoleRecoversAfterLosingItsEpoch makes a role lose its epoch in several ways, one after another on the same fleet. Jobs run throughout.
 func TestRoleRecoversAfterLosingItsEpoch(t *testing.T) {
 	sample.Long(t)
 	db := pgtest.New(t)
@@ -51,7 +51,7 @@ func TestRoleRecoversAfterLosingItsEpoch(t *testing.T) {
 	})
 }
 
-// spend calls do, which makes the role's owner lose its epoch, and checks that the role recovers.
+// spend runs a callback that invalidates the epoch of the role's owner, and checks that the role becomes active again under a higher epoch.
 func (f *Fleet) spend(what string, do func(owner *Node, epoch fsm.Epoch)) {
 	f.t.Helper()
 	owner, before := f.ActiveAbove(role, 0, f.Nodes...)
@@ -117,7 +117,7 @@ func (f *Fleet) node(id fsm.NodeID) *Node {
 	return nil
 }
 
-// moveToFollower makes the leader's node give the role up, so that another gets it.
+// moveToFollower crashes the role's actor on the leader until the role moves to another node.
 func (f *Fleet) moveToFollower() {
 	f.t.Helper()
 	leader := f.leader()

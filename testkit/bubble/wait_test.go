@@ -58,7 +58,7 @@ func (s *starts) requireOnce(t *testing.T) {
 	}
 }
 
-// first is the first event of a kind.
+// first returns the first event of the given kind, and fails the test if there is none.
 func first(t *testing.T, events []trace.Event, kind trace.Kind) trace.Event {
 	t.Helper()
 	i := slices.IndexFunc(events, func(e trace.Event) bool { return e.Kind == kind })

@@ -39,8 +39,8 @@ UNION ALL
 SELECT format('promotion %s does not have exactly one audit record of its publication', p.id) FROM forge.promotions p
  WHERE p.state = 'Published' AND 1 <> (SELECT count(*) FROM coordination.audit a WHERE a.action = 'release.publish' AND a.detail LIKE 'promotion ' || p.id || ':%')`
 
-// Check returns the number of published promotions, and an error for every broken rule. No promotion may be in progress.
-// dir is the directory of the publisher with the given name. No promotion to it may have failed after moving its pointer.
+// Check returns the number of published promotions, and an error for every violated invariant. dir is the named publisher's
+// directory. Check assumes that no promotion is in progress, and that none has failed after moving that publisher's channel pointer.
 func Check(ctx context.Context, c *pgx.Conn, publisher, dir string) (published int, err error) {
 	rows, _ := c.Query(ctx, violationsSQL)
 	violations, err := pgx.CollectRows(rows, pgx.RowTo[string])

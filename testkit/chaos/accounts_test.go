@@ -30,7 +30,7 @@ const (
 	lastLogs         = 2 * time.Minute // how long a log may remain incomplete after its job has finished
 )
 
-// accounts checks the results of a run.
+// accounts checks the results of a chaos test.
 type accounts struct {
 	t    *testing.T
 	w    *scenario.World
@@ -47,8 +47,8 @@ func newAccounts(t *testing.T, w *scenario.World, c *client, n *nemesis) *accoun
 	return &accounts{t: t, w: w, c: c, n: n, conn: conn}
 }
 
-// checkAll first runs a job in every agent slot, and then runs all checks, which cover those jobs too. The parameter
-// others is the number of jobs that were submitted outside the pipelines.
+// checkAll runs a job in every agent slot, and then runs all checks, which cover those jobs too.
+// `others` is the number of jobs that were submitted outside the pipelines.
 func (a *accounts) checkAll(pipelines, others int) {
 	a.t.Helper()
 	others += a.w.FillSlots(a.t)
@@ -66,7 +66,7 @@ func (a *accounts) checkAll(pipelines, others int) {
 	a.checkArtifacts(pipelines)
 }
 
-// facts are queries that count violations and return an example. Each count must be 0.
+// facts are queries that check invariants. Each returns the number of violations, which must be 0, and an example.
 var facts = []struct{ what, sql string }{
 	{"starts that no lease of that agent accounts for", `
 		SELECT count(*), coalesce(min(g.agent || ' ' || g.lease), '') FROM agent_log g

@@ -30,8 +30,8 @@ const (
 	losing  = 8  // the number of agents that lose their leases at once; the same number of others take over
 )
 
-// TestChaosAgents injects faults into agents, with real supervisors, in two concurrent fleets: one with long leases, one with leases of 12
-// s. It ends when each kind of fault has hit its goal of 20 agents, or after FORGEYARD_CHAOS_AGENTS_MINUTES (8).
+// TestChaosAgents injects faults into agents that use real supervisors. It runs two fleets concurrently, one with long leases and
+// one with 12 s leases. It ends once each kind of fault has hit 20 agents, or after FORGEYARD_CHAOS_AGENTS_MINUTES (default 8).
 func TestChaosAgents(t *testing.T) {
 	const suite = "agents"
 	counts := record.Begin(t, suite)

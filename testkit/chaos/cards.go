@@ -4,16 +4,17 @@ package chaos
 
 import "math/rand/v2"
 
-// Deck deals cards in an order determined by its random source: first one of each kind, then whole shuffled decks.
+// Deck draws fault kinds like cards, in an order determined by its random source. It first deals one
+// card of each kind, and then whole shuffled decks.
 type Deck[C any] struct {
 	rand  *rand.Rand
 	all   []C
-	often func(C) int // returns how many cards of a kind one deck has
+	often func(C) int // returns how many copies of a card the deck contains
 	dealt bool
 	cards []C
 }
 
-// NewDeck returns a deck of fault kinds, which has often(kind) cards of each kind.
+// NewDeck returns a deck from which faults are drawn like cards. Each kind of fault appears often(kind) times.
 func NewDeck[C any](r *rand.Rand, all []C, often func(C) int) *Deck[C] {
 	return &Deck[C]{rand: r, all: all, often: often}
 }

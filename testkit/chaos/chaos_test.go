@@ -21,7 +21,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// roundsOfAFleet is the number of faults that a fleet gets before its whole history is checked. leasesOfARound is the minimum number of leases per fault.
+// roundsOfAFleet is the number of faults that are injected into a fleet before its whole history is
+// checked. leasesOfARound is the minimum number of leases per fault.
 const (
 	roundsOfAFleet = 14
 	leasesOfARound = 20

@@ -43,7 +43,7 @@ type client struct {
 
 	mu        sync.Mutex
 	outcomes  map[uuid.UUID]history.Outcome // final outcome, by key
-	runs      map[int]string                // the run's id, by the number of its pipeline
+	runs      map[int]string                // maps a pipeline's number to its run id
 	cancelled []string                      // the ids of the cancelled runs
 	repeats   int                           // submissions that had to be sent again
 }

@@ -14,8 +14,7 @@ type Sample struct {
 	Value float64
 }
 
-// Flat says how much a metric may grow over the measured period and still count as flat. The limit is the fraction Share
-// of its median, or the absolute amount Least, whichever is larger.
+// Flat says how much a metric may grow over the measured period and still count as flat. The limit is max(Share*median, Least).
 type Flat struct {
 	Share, Least float64
 }
@@ -27,8 +26,8 @@ type Trend struct {
 	Allowed             float64
 }
 
-// Of computes the trend of the samples after the warm-up, which is the first quarter of the time, and returns an error if it is not
-// flat. The slope is the median of the slopes between all pairs of samples, so that outliers do not affect it.
+// Of computes the trend of the samples, and returns an error if it is not flat. It skips the first quarter of the time
+// as warm-up. The slope is the median of the slopes between all pairs of samples, so that outliers do not affect it.
 func (f Flat) Of(all []Sample) (Trend, error) {
 	if len(all) < 2 {
 		return Trend{}, fmt.Errorf("%d samples are too few to compute a trend", len(all))

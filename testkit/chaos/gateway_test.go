@@ -35,7 +35,7 @@ type gateway struct {
 	proc              *fleet.Process
 }
 
-// newGateway builds versitygw unless FORGEYARD_VERSITYGW names it, and starts it.
+// newGateway starts versitygw. It builds the binary first, unless FORGEYARD_VERSITYGW is set to one.
 func newGateway(t *testing.T) *gateway {
 	t.Helper()
 	g := &gateway{binary: os.Getenv("FORGEYARD_VERSITYGW"), dir: t.TempDir()}

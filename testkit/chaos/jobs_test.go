@@ -29,10 +29,9 @@ const (
 // drained is the timeout for finishing the remaining work after the faults have stopped.
 const drained = 25 * time.Minute
 
-// TestChaosJobs submits FORGEYARD_CHAOS_JOBS jobs (10,000) to a fleet with a durable PostgreSQL while faults continue for
-// FORGEYARD_CHAOS_JOBS_MINUTES (10): daemons, agents and PostgreSQL, each broken every few seconds. Then it checks the
-// tables, the agents' own journals, what clients were told, logs and outputs against each other. It fails too when a
-// kind of fault did not happen often enough.
+// TestChaosJobs submits FORGEYARD_CHAOS_JOBS jobs (default 10,000) to a fleet with a durable PostgreSQL. For FORGEYARD_CHAOS_JOBS_MINUTES
+// minutes (default 10), it injects faults into the daemons, the agents and PostgreSQL every few seconds. It then checks that the tables, the
+// agents' journals, the responses to clients, the logs and the outputs agree. It also fails if some kind of fault did not happen often enough.
 func TestChaosJobs(t *testing.T) {
 	counts := record.Begin(t, "jobs")
 	jobs := int(number(t, "FORGEYARD_CHAOS_JOBS", 10_000))
@@ -82,7 +81,7 @@ func upload(t *testing.T, f *fleet.Fleet) string {
 	return digest
 }
 
-// number reads an environment variable.
+// number reads a number from an environment variable.
 func number(t *testing.T, name string, otherwise float64) float64 {
 	t.Helper()
 	text := os.Getenv(name)

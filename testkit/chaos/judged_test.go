@@ -201,7 +201,7 @@ func called(e ast.Expr) string {
 	return ""
 }
 
-// judges reports whether e itself is the final check of a fleet.
+// judges reports whether e is a direct call of a fleet's final check, Settle or Judge.
 func (c *code) judges(e ast.Expr) bool {
 	names, of := []string(nil), false
 	if call, ok := e.(*ast.CallExpr); ok {
@@ -210,7 +210,7 @@ func (c *code) judges(e ast.Expr) bool {
 	return of && len(names) == 1 && (names[0] == "Settle" || names[0] == "Judge")
 }
 
-// works reports whether the expression itself uses a fleet.
+// works reports whether e is a call that directly uses a fleet.
 func (c *code) works(e ast.Expr) bool {
 	call, ok := e.(*ast.CallExpr)
 	if !ok {
@@ -266,7 +266,8 @@ func (c *code) late() (late []string) {
 	return late
 }
 
-// after returns the first use of a fleet that follows its final check, up to the end of the function that owns the fleet, or "" if there is none.
+// after finds code that uses a fleet after the fleet's final check. It searches to the end of the
+// function that owns the fleet, and returns the first such use, or "" if there is none.
 func (c *code) after(judgement *ast.CallExpr, around []ast.Node) (did string) {
 	whose := root(judgement.Fun)
 	if i := slices.IndexFunc(judgement.Args, c.isWorld); i >= 0 {

@@ -33,7 +33,7 @@ func threads() figure     { return figure{"threads", Flat{Share: 0.10, Least: 3}
 func descriptors() figure { return figure{"file descriptors", Flat{Share: 0.05, Least: 6}} }
 func connections() figure { return figure{"database connections", Flat{Least: 3}} } // measured for all daemons together
 
-// part returns a figure for one component of the preceding sum. It has no limit of its own, and only shows which component grew.
+// part returns a figure that breaks down the total listed before it. It has no growth limit, and only shows which part of the total grew.
 func part(name string) figure { return figure{"  of them " + name, Flat{Least: math.Inf(1)}} }
 
 // series holds the samples of one resource for one process, or for all daemons together.
@@ -43,7 +43,7 @@ type series struct {
 	samples []Sample
 }
 
-// measures holds all series of a fleet.
+// measures holds all time series that a test measures on a fleet.
 type measures struct {
 	w     *scenario.World
 	start time.Time

@@ -26,8 +26,8 @@ const (
 // surviving is the attempt limit of every job. It lets a job survive up to nine attempts that are lost to faults.
 const surviving = runner.MaxAttemptLimit
 
-// Pipeline returns the specification of the i-th run. It has a build whose output is carried through two jobs, jobs that write long logs, one
-// that fails at first, one that always fails and one that must therefore be skipped, and many that only take a moment.
+// Pipeline returns the specification of the i-th run. The run has a build job whose output passes through two more jobs. It also has
+// jobs with long logs, a job that fails at first, a job that always fails, a job that is skipped as a result, and many short jobs.
 func Pipeline(i int, source string) runner.RunSpec {
 	built := Built(i)
 	spec := runner.RunSpec{Name: fmt.Sprintf("pipeline-%04d", i), Queue: fmt.Sprintf("queue-%d", i%4), Source: source}

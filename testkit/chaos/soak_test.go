@@ -26,8 +26,8 @@ const (
 	leastRate    = 2.0 // minimum finished jobs per second; fewer would prove nothing
 )
 
-// soakFaults returns faults that break a connection, session or link, which must leak nothing. They kill no process,
-// because that would hide its leaks.
+// soakFaults returns faults that break a connection, session or link, to check that nothing leaks.
+// None of them kills a process, because that would hide its leaks.
 func soakFaults(w *scenario.World) []struct {
 	name string
 	hit  func(*testing.T, int)
@@ -76,9 +76,9 @@ func dropped(t *testing.T, w *scenario.World) uint64 {
 	return n
 }
 
-// TestSoak runs for FORGEYARD_SOAK_MINUTES (60) with a fault a minute. The file descriptors of each process, the memory and threads of each
-// agent, and the memory, goroutines and database connections of all daemons together must be flat after the first quarter, enough jobs must have
-// ended, no process may have been replaced, and the fleet's history is checked as in the other chaos tests.
+// TestSoak injects one fault a minute for FORGEYARD_SOAK_MINUTES (default 60). After the first quarter of that time, resource use must stay
+// flat. That covers each process's file descriptors, each agent's memory and threads, and the daemons' total memory, goroutines and database
+// connections. Enough jobs must finish, and no process may be replaced. The fleet's history is checked as in the other chaos tests.
 func TestSoak(t *testing.T) {
 	counts := record.Begin(t, "soak")
 	minutes := number(t, "FORGEYARD_SOAK_MINUTES", 60)

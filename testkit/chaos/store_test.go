@@ -32,8 +32,8 @@ const (
 	killStore      = "the artifact store killed"
 )
 
-// TestChaosStore runs jobs against an S3 server that is killed FORGEYARD_CHAOS_STORE_KILLS times (4), every other time
-// together with a daemon, once with the one that schedules.
+// TestChaosStore runs jobs while it repeatedly kills the S3 server. FORGEYARD_CHAOS_STORE_KILLS sets the number of
+// kills, by default 4. Every second kill also kills a daemon, and one of those is the daemon that runs the scheduler.
 func TestChaosStore(t *testing.T) {
 	counts := record.Begin(t, "store")
 	kills := int(number(t, "FORGEYARD_CHAOS_STORE_KILLS", 4))
@@ -85,9 +85,9 @@ func waitForAgents(t *testing.T, w *scenario.World) {
 	}
 }
 
-// withoutStore kills the store and submits jobs. A job that does not need the store must finish, unless waiting jobs
-// occupy every slot. A job with an output must wait, report the reason, and succeed once the store is back. It returns
-// the number of submitted jobs, and whether the first job finished during the outage.
+// withoutStore kills the artifact store's server and submits jobs. A job that does not need the store must finish,
+// unless waiting jobs occupy every slot. A job with an output must wait, report why, and succeed once the store is
+// back. The results are the number of jobs submitted, and whether the first one finished during the outage.
 func withoutStore(t *testing.T, w *scenario.World, g *gateway, b Blow, i int) (jobs int, without bool) {
 	t.Helper()
 	ctx, done := context.WithTimeout(t.Context(), storeBound)
@@ -127,8 +127,7 @@ func withoutStore(t *testing.T, w *scenario.World, g *gateway, b Blow, i int) (j
 	return 2, without
 }
 
-// endsOrNoSlotIsFree waits until the run has succeeded, or until every slot is held by a
-// job that says that it waits for the store.
+// endsOrNoSlotIsFree waits until the run has succeeded, or until all agent slots hold jobs that report waiting for the artifact store.
 func endsOrNoSlotIsFree(ctx context.Context, t *testing.T, w *scenario.World, run string) (ended bool) {
 	t.Helper()
 	for {

@@ -19,8 +19,8 @@ import (
 // waitTimeout is the timeout of every wait, for both clustered and standalone engines.
 const waitTimeout = 15 * time.Second
 
-// Backend runs the suite. The function open returns a running engine of a new cluster whose only voter is this node,
-// Active; the suite closes it, and open may register a clean-up of its own that closes it again.
+// Backend runs the conformance suite. The function "open" must return a running backend of a new cluster, in which this node is
+// the only voter and is Active. The suite closes the backend. It is fine if "open" registers a cleanup that closes it again.
 func Backend(t *testing.T, open func(t *testing.T) cluster.Backend) {
 	for name, run := range map[string]func(*fixture){
 		"identity and first view":              (*fixture).firstView,

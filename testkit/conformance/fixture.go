@@ -20,7 +20,7 @@ type fixture struct {
 	leaks goleak.Option
 }
 
-// lead waits until the engine leads and commits the leadership.
+// lead waits until the engine is the leader, and then commits a leader epoch for its term.
 func (f *fixture) lead() fsm.LeaderEpoch {
 	f.Helper()
 	term := f.awaitTerm()

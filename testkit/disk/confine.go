@@ -65,8 +65,8 @@ func Confine() error {
 	return errors.Join(unix.Close(int(listener)), unix.Close(socketFD))
 }
 
-// Become confines this process and executes the program args[0], which needs no support for that. It returns only on
-// failure.
+// Become calls Confine, and then replaces this process with the program args[0]. The program needs no
+// changes to run confined. Become returns only on failure.
 func Become(args []string) error {
 	if err := Confine(); err != nil {
 		return err

@@ -16,7 +16,7 @@ func Flip(b []byte, rng *rand.Rand) (damaged []byte, what string) {
 	return damaged, fmt.Sprintf("bit %d of byte %d of %d flipped", bit, at, len(b))
 }
 
-// Shorten truncates b. It divides the range from 0 to len(b)-1 into the given number of lengths, and uses the n-th.
+// Shorten returns a truncated copy of b. It spreads the given number of lengths evenly from 0 to len(b)-1, and truncates to the n-th.
 func Shorten(b []byte, n, lengths int) (damaged []byte, what string) {
 	length := 0
 	if lengths > 1 {

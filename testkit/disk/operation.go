@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// operation is a decoded system call. Its function run executes it in this process, on the supervised process's open file.
+// operation is a decoded system call of the supervised process. Calling run performs it in this process, on the same open file.
 type operation struct {
 	event   Event
 	run     func() (int64, unix.Errno)

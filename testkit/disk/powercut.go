@@ -16,7 +16,7 @@ import (
 // Loss selects what happens to unsynced operations.
 type Loss uint8
 
-// The kinds of loss.
+// These are the ways in which a simulated power cut can lose unsynced data.
 const (
 	Drop  Loss = iota // no unsynced operation survives
 	Cut               // for each file and directory, the first few unsynced operations survive
@@ -29,8 +29,9 @@ func (l Loss) String() string { return [...]string{"drop", "cut", "tear"}[l] }
 // sector is the unit that a disk writes whole.
 const sector = 512
 
-// PowerCut simulates a power cut after the events and writes the surviving files into the directory to. It returns how many operations were lost, in
-// whole or in part. File names are durable only once their directory was synced, as POSIX says; a file's own sync is not enough.
+// PowerCut simulates a power cut after the given events, and writes the surviving files into the
+// destination directory. It returns how many operations were lost, in whole or in part. As in POSIX, a
+// file's name is durable only after its directory was synced. Syncing the file is not enough.
 func PowerCut(to string, events []Event, loss Loss, rng *rand.Rand) (lost int, err error) {
 	root := newDirectory()
 	for _, e := range events {
@@ -69,7 +70,7 @@ func (n *node) find(path string) (*node, error) {
 	return n, nil
 }
 
-// alter changes names in the directory of a path.
+// alter sets the directory entry for path to the given node.
 func (n *node) alter(path string, to *node) error {
 	dir, err := n.find(filepath.Dir(path))
 	if err != nil {
@@ -165,7 +166,7 @@ type powerCut struct {
 	lost int
 }
 
-// kept randomly chooses how many of n operations survive.
+// kept returns how many of n unsynced operations survive the power cut. The number is random, or 0 in Drop mode.
 func (c *powerCut) kept(n int) int {
 	k := 0
 	if c.loss != Drop {

@@ -31,8 +31,8 @@ type Process struct {
 	failed     error // the loop's error; read it only after the loop has exited
 }
 
-// Start starts cmd, which must call Confine or Become first, and supervises what it does below
-// dir. The caller must call Wait.
+// Start starts cmd and supervises its file operations below dir. The child process must begin by
+// calling Confine or Become. The caller must call Wait.
 func Start(cmd *exec.Cmd, dir string, faults ...Fault) (*Process, error) {
 	resolved, err := filepath.EvalSymlinks(dir) // the kernel reports paths with symbolic links resolved
 	if err != nil {
@@ -124,7 +124,7 @@ func (p *Process) Ended() bool {
 	return err == nil && n > 0
 }
 
-// Wait waits for the end of the process and of the supervision. Its error is the process' own.
+// Wait waits until the process has exited and its supervisor has stopped. It returns the process's error, joined with any errors of the supervisor.
 func (p *Process) Wait() error {
 	err := p.cmd.Wait()
 	close(p.ended)
@@ -201,7 +201,7 @@ func (p *Process) serve() {
 	}
 }
 
-// handle decides one operation and answers it.
+// handle processes one intercepted system call, and replies to its seccomp notification.
 func (p *Process) handle(n notification) {
 	op, err := p.decode(n)
 	if err != nil {

@@ -74,7 +74,7 @@ type dogfood struct {
 	binary, version string
 }
 
-// cli shows and runs each command.
+// cli prints and runs each of the given forgeyard commands.
 func (d dogfood) cli(ctx context.Context, commands ...[]string) error {
 	var endpoints []string
 	for _, n := range d.Nodes() {

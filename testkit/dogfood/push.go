@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// shareGoSettings returns a PATH for the agents whose go command uses this user's caches, flags and module proxy.
-// A job has an empty home and none of its agent's variables, so it would otherwise download and compile everything.
+// shareGoSettings returns a PATH for the agents. The go command on that PATH uses this user's caches, flags and module proxy.
+// Without it, a job would download and compile everything, because it has an empty home directory and none of its agent's variables.
 func shareGoSettings(ctx context.Context, dir string) (string, error) {
 	tool, err := exec.LookPath("go")
 	if err != nil {

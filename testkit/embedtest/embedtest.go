@@ -26,8 +26,8 @@ type Fleet struct {
 	t testing.TB
 }
 
-// Start builds the main package in the test's directory, unless FORGEYARD_EMBEDDER_BIN names its binary, and runs a fleet
-// of that program until the test ends. The fleet's logs are kept if the test fails.
+// Start runs a fleet of the embedding program until the test ends. It builds that program from the main package in
+// the test's directory, unless FORGEYARD_EMBEDDER_BIN names a binary. The fleet's logs are kept if the test fails.
 func Start(t testing.TB) *Fleet {
 	t.Helper()
 	// Do not use t.TempDir. Socket paths must be short, and under root PostgreSQL runs as another user, who must be able to reach its folder.

@@ -16,7 +16,7 @@ const (
 	// CheckMark refuses a job offer whose epoch is below the highest seen (the watermark). RaiseMark stores the offer's epoch as the watermark.
 	CheckMark AgentOp = iota
 	RaiseMark
-	// CheckStarts refuses a lease that is already recorded as started, which also answers the job offer. NoteStart records the lease.
+	// CheckStarts rejects a job offer if its lease is already recorded as started. NoteStart records the lease as started.
 	CheckStarts
 	NoteStart
 	// Accept tells the daemon that the job offer is accepted.
@@ -32,7 +32,7 @@ func (o AgentOp) String() string { return agentOpNames[o] }
 // silent reports whether a step changes no state. Such a step is executed together with the one before it.
 func (o AgentOp) silent() bool { return o == CheckMark || o == CheckStarts }
 
-// RightAgent returns the steps that the product's agent takes.
+// RightAgent returns the correct sequence of steps for an agent, which is the one that Forgeyard's agent follows.
 func RightAgent() []AgentOp {
 	return []AgentOp{CheckMark, RaiseMark, CheckStarts, Accept, NoteStart, Run}
 }

@@ -43,9 +43,9 @@ func (r Result) String() string {
 	return b.String()
 }
 
-// Explore visits every state that the protocol can reach within the bounds, and stops at the first violation. The violations are: a mutation of an older epoch
-// commits after a newer epoch was raised; the fence goes down; an owner was told that a mutation committed, but it is rolled back; the agent accepts or starts
-// a lease with an epoch below one that it has seen, or starts a lease twice; or no move is possible although an owner has not finished.
+// Explore visits every state that the protocol can reach within the bounds, and stops at the first violation of these rules. No write of an older
+// epoch commits after the fence was raised. The fence never decreases. A write that was reported as committed is never rolled back. The agent never
+// accepts or starts a lease with an epoch below one it has seen, and never starts a lease twice. There is no deadlock while an owner has work left.
 func Explore(p Protocol, b Bounds) Result {
 	m := machine{protocol: p, bounds: b}
 	var start world

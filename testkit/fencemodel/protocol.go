@@ -16,8 +16,8 @@ const (
 	Latest
 	// Check reads the fence row from the transaction's snapshot, and fails the transaction with FENCED unless the row has this owner's epoch.
 	Check
-	// CheckUp is the check in raise_fence. A higher epoch in the row fails the transaction with FENCED, and an equal
-	// one finishes it without a change.
+	// CheckUp models the check in the SQL function raise_fence. If the fence row has a higher epoch than
+	// the owner, the transaction fails with FENCED. If the epochs are equal, it finishes without a change.
 	CheckUp
 	// LockShared and LockExclusive wait for the role's advisory lock. Whoever waits
 	// for the exclusive one may end the sessions that hold the shared one.
@@ -61,7 +61,7 @@ type Protocol struct {
 	Agent  []AgentOp
 }
 
-// Right returns the fencing protocol that the product uses.
+// Right returns the correct fencing protocol, which is the one that Forgeyard uses.
 func Right() Protocol {
 	return Protocol{
 		Name:   "shared lock, then the fence in a statement of its own",

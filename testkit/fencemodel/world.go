@@ -6,7 +6,7 @@ import "fmt"
 
 const (
 	maxOwners = 3
-	perOwner  = 2 // sessions per owner: the current one, and one that still runs after its owner lost the connection
+	perOwner  = 2 // database sessions per role owner: the current one, and an old one that still runs after the owner lost its connection
 )
 
 // task is the kind of transaction that a modelled session runs.
@@ -24,10 +24,10 @@ type session struct {
 	pc     uint8 // the next step
 	snap   uint8 // the fence's value in the session's snapshot
 	lock   Op    // the lock that the session holds; Snap means none
-	heard  bool  // its owner is still connected and waits for the result
+	heard  bool  // the session's client is still connected and waits for the result
 	fence  bool  // has written the fence row
 	wrote  bool  // has written leader-owned rows
-	told   bool  // its owner treats the mutation as committed
+	told   bool  // the role owner that uses this session believes that the write has committed
 	placed bool  // its writes are committed
 }
 
@@ -207,7 +207,8 @@ func (m machine) ownerMoves(w *world, i int, add func(*move)) {
 		mv.next.losses--
 		s.heard = false
 		mv.next.sessions[i][0], mv.next.sessions[i][1] = session{}, s
-		// An interrupted raise of the fence is retried on another session. An interrupted mutation has an unknown outcome, so the owner must give up its epoch.
+		// If the owner was writing its epoch to the fence, it retries on another session. If it was writing
+		// data, the outcome is unknown, so it must give up its epoch.
 		mv.next.owners[i].gone = s.task == mutating
 		add(&mv)
 	}
@@ -300,7 +301,7 @@ func (m machine) step(mv *move, i, j int) {
 	}
 }
 
-// commit makes the writes of a session visible and notes which property that breaks.
+// commit makes a database session's writes visible, and records any invariant that they violate.
 func (mv *move) commit(s *session, epoch uint8) {
 	w := &mv.next
 	if s.fence {

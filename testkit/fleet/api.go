@@ -138,7 +138,7 @@ func (f *Fleet) Leader(ctx context.Context) (*Node, error) {
 	}
 }
 
-// RoleOwner returns the daemon on which a role is active now, and its epoch. It waits for an epoch greater than the parameter above.
+// RoleOwner waits until a role is active under an epoch greater than the given one. It returns the owning daemon and the epoch.
 func (f *Fleet) RoleOwner(ctx context.Context, role fsm.Role, above fsm.Epoch) (*Node, fsm.Epoch, error) {
 	for {
 		for _, n := range f.Nodes() {

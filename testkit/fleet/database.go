@@ -59,9 +59,8 @@ func (f *Fleet) PausePostgres() error {
 // ResumePostgres wakes a paused server.
 func (f *Fleet) ResumePostgres() error { return f.Postgres().Resume() }
 
-// KillPostgres ends the server with kill -9, as a crash of it would. Only a
-// server with Options.Fsync keeps what it acknowledged. It returns once the
-// server's own processes are gone, so that it can be started again.
+// KillPostgres simulates a crash of PostgreSQL with kill -9. Acknowledged commits are certain to survive only with
+// Options.Fsync. It returns once all of the server's processes are gone, so that the server can be started again.
 func (f *Fleet) KillPostgres(ctx context.Context) error {
 	srv := f.Postgres()
 	backends, err := srv.Backends()
@@ -83,7 +82,7 @@ func (f *Fleet) KillPostgres(ctx context.Context) error {
 	return nil
 }
 
-// alive reports whether a process runs: it exists and does not merely wait to be reaped.
+// alive reports whether a process exists and is not a zombie.
 func alive(pid int) bool {
 	state, err := procState(pid)
 	return err == nil && state != 'Z'

@@ -16,7 +16,7 @@ import (
 type Failover struct {
 	Node                    string
 	PID                     int
-	FinishedBefore          int // jobs that were terminal at the kill
+	FinishedBefore          int // the number of jobs that had finished when the daemon was killed
 	EpochBefore, EpochAfter fsm.Epoch
 	Took                    time.Duration // from the kill to the first lease of the new epoch, by PostgreSQL's clock
 }

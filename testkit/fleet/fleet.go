@@ -29,12 +29,12 @@ type Options struct {
 	Ports  Ports    // zero: free ports
 	Fsync  bool     // whether PostgreSQL runs with fsync; tests and `forgeyard dev` leave it off
 	Trace  bool     // daemons write a trace
-	Env    []string // further environment of daemons and agents
+	Env    []string // additional environment variables for daemons and agents
 	Timers string   // raft timers as config text; empty: shipped defaults
 	CAS    string   // URL of the artifact store; empty: a directory of the fleet
 
 	Downloads bool // give the daemons a directory publisher named downloads
-	Modules   bool // allow admission.* and hook.* modules, and give the hook push a secret
+	Modules   bool // allow the policy modules admission.* and hook.*, and configure a secret for the hook named "push"
 	Rolling   bool // the fleet acts as the provider that restarts daemons during a rolling deployment
 	Git       bool // give the daemons a forge named local, of kind Git, in the folder GitDir
 	Secrets   bool // give the daemons a key for secrets, and add a trusted agent
@@ -54,10 +54,10 @@ type Options struct {
 
 	// Namespaces gives each daemon its own network namespace, if this process has the privileges for that.
 	Namespaces bool
-	// Unrelayed lets daemons, agents and hosts reach each other directly, so no partition can be injected. It is for measuring
-	// throughput: the relay costs more than the daemons do. It excludes Namespaces.
+	// Unrelayed connects daemons, agents and hosts directly instead of through the UDP relay, so no partition can be injected.
+	// It is for throughput benchmarks, where the relay would cost more than the daemons. It cannot be combined with Namespaces.
 	Unrelayed bool
-	// DaemonsAt is the address at which the agents and hosts of an unrelayed fleet reach the daemons, if it is not their own.
+	// DaemonsAt, if set, is the address that agents and hosts dial instead of the daemons' own address. It applies only with Unrelayed.
 	DaemonsAt netip.Addr
 	// DataSpace limits each daemon's data directory to this many bytes, on an in-memory file system. It needs a
 	// privileged process. Zero means no limit.

@@ -9,7 +9,7 @@ import (
 	"slices"
 )
 
-// GitDir is the folder of the forge named local, in which NAME.git is the repository NAME; "" without Options.Git.
+// GitDir returns the folder of the forge "local", which stores each repository as NAME.git. It returns "" unless Options.Git is set.
 func (f *Fleet) GitDir() string {
 	if !f.opts.Git {
 		return ""

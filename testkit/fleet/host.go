@@ -111,7 +111,7 @@ func (h *Host) IsCut() bool {
 	return !slices.ContainsFunc(h.fleet.Nodes(), func(n *Node) bool { return !h.fleet.relay.cutBetween(n.Name, h.Name) })
 }
 
-// Kill ends both processes, and so the services, as a power cut would.
+// Kill kills the host's link and keeper processes, and with them its services, as a power cut would.
 func (h *Host) Kill() error { return errors.Join(h.Link.Kill(), h.Keeper.Kill()) }
 
 // Pause stops both processes.

@@ -44,7 +44,7 @@ func (f *Fleet) WaitHealthy(ctx context.Context) error {
 	return nil
 }
 
-// CheckChannels is channels.Check for the publisher of Options.Downloads.
+// CheckChannels runs channels.Check on the publisher that Options.Downloads enables.
 func (f *Fleet) CheckChannels(ctx context.Context) (published int, err error) {
 	c, err := f.connect(ctx)
 	if err != nil {

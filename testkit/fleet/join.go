@@ -19,7 +19,7 @@ import (
 // notReady is the error code with which a daemon refuses to promote a node that is not ready to vote yet.
 const notReady = "FY-MEMBER-002"
 
-// readyTimeout is how long each step of the start may take.
+// readyTimeout is the timeout for each step of starting the fleet.
 const readyTimeout = 60 * time.Second
 
 func (f *Fleet) startFirstNode(ctx context.Context) error {

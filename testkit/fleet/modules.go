@@ -8,7 +8,8 @@ import (
 	"os"
 )
 
-// HookSecretFile holds the HMAC secret of the hook push, without a final newline; "" without Options.Modules.
+// HookSecretFile returns the path of the file with the HMAC secret for the hook named "push". The file
+// has no final newline. The path is "" unless Options.Modules is set.
 func (f *Fleet) HookSecretFile() string {
 	if !f.opts.Modules {
 		return ""

@@ -27,8 +27,7 @@ var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 // could give a daemon's port to another socket while the daemon is not running.
 const firstFree, lastFree = 10000, 32767
 
-// FreeAddress returns a loopback address of the network "udp" or "tcp" for a process that is yet to listen there.
-// It fails when fifty ports in a row are taken.
+// FreeAddress returns an unused loopback address for "udp" or "tcp", on which a process can later listen. It fails if fifty ports in a row are taken.
 func FreeAddress(network string) (netip.AddrPort, error) { return addressNear(network, 0, 0) }
 
 // addressNear returns the port want when it is free, else the next free one in steps of step; for want 0, any free one.

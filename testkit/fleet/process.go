@@ -96,7 +96,7 @@ func (p *Process) ExitCode() int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// Signal sends a signal to the child alone.
+// Signal sends a signal to the child process only, and not to its descendants.
 func (p *Process) Signal(sig syscall.Signal) error {
 	if !p.Running() {
 		return fmt.Errorf("%s: %w", p.name, os.ErrProcessDone)

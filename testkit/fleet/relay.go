@@ -13,11 +13,11 @@ import (
 // maxDatagram is larger than any QUIC datagram on loopback.
 const maxDatagram = 64 << 10
 
-// Relay forwards UDP datagrams between a fleet's daemons, agents and hosts (the parties), and drops those that cross a partition. It identifies a
-// party by its socket address. A sender that was never announced, such as an agent, gets the name in Serve's parameter unknown.
+// Relay forwards UDP datagrams between a fleet's daemons, agents and hosts, which it calls parties. It drops datagrams that cross a partition.
+// It identifies a party by its socket address. An unregistered sender, such as an agent, gets the name passed to Serve as `unknown`.
 type Relay struct {
 	mu      sync.Mutex
-	names   map[netip.AddrPort]string // own socket address → party
+	names   map[netip.AddrPort]string // maps a party's own socket address to its name
 	dials   map[netip.AddrPort]func(network, addr string) (net.Conn, error)
 	cut     map[link]bool
 	dropped map[link]uint64
@@ -57,8 +57,8 @@ func (r *Relay) dialer(back netip.AddrPort) func(network, addr string) (net.Conn
 	return net.Dial
 }
 
-// Serve forwards the datagrams that arrive at the address front to the party's socket at the address back, and returns the
-// replies to their senders. Senders that were never announced get the name in the parameter unknown.
+// Serve forwards datagrams from the front address to the named party's socket at the back address. It returns
+// the replies to their senders. The last argument is the name to use for senders that the relay does not know.
 func (r *Relay) Serve(front netip.AddrPort, party string, back netip.AddrPort, unknown string) error {
 	_, err := r.serve(front, party, back, unknown)
 	return err
@@ -85,8 +85,7 @@ func (r *Relay) serve(front netip.AddrPort, party string, back netip.AddrPort, u
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort(), nil
 }
 
-// forward is the loop of one front port. Each sender gets an upstream socket of
-// its own, so that the party's answers find the way back.
+// forward relays the datagrams that arrive at one listening port. Each sender gets its own upstream socket, so that replies can be routed back to it.
 func (r *Relay) forward(front *net.UDPConn, party string, back netip.AddrPort, unknown string) {
 	defer r.wg.Done()
 	upstream := map[netip.AddrPort]net.Conn{}
@@ -112,12 +111,12 @@ func (r *Relay) forward(front *net.UDPConn, party string, back netip.AddrPort, u
 			go r.answer(up, front, from, party, sender)
 		}
 		if r.passes(link{sender, party}) {
-			_, _ = up.Write(buf[:n]) // The error is ignored: if the party is dead, the sender sees only silence, as on a real network.
+			_, _ = up.Write(buf[:n]) // The error is ignored. If the recipient is dead, the sender just gets no reply, as on a real network.
 		}
 	}
 }
 
-// answer carries datagrams of the party back to one sender.
+// answer forwards the reply datagrams from the connection "up" back to the original sender.
 func (r *Relay) answer(up net.Conn, front *net.UDPConn, to netip.AddrPort, party, sender string) {
 	defer r.wg.Done()
 	buf := make([]byte, maxDatagram)
@@ -174,7 +173,7 @@ func (r *Relay) CutOneWay(from, to string) { r.set(true, link{from, to}) }
 // Heal restores both directions between two parties.
 func (r *Relay) Heal(a, b string) { r.set(false, link{a, b}, link{b, a}) }
 
-// cutBetween reports whether anything between two parties is dropped.
+// cutBetween reports whether traffic between a and b is dropped in either direction.
 func (r *Relay) cutBetween(a, b string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -61,7 +61,7 @@ func hasBoundPort(table string, port uint16) bool {
 	return false
 }
 
-// reserve starts a daemon that reads its configuration from the returned pipe, and waits until it does.
+// reserve starts a spare daemon process, and waits until it is blocked on reading its configuration from the returned pipe.
 func (n *Node) reserve(ctx context.Context) (*Process, *os.File, error) {
 	path := filepath.Join(n.dir, "reserve.ron")
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -143,7 +143,7 @@ func (r *router) apply(lines []string) error {
 	return r.hub.ip(lines...)
 }
 
-// rule returns the ip(8) command for one direction of a link.
+// rule returns the ip(8) command for the routing rule that blocks one direction of a network link.
 func rule(verb string, how Cutting, from, to int) string {
 	action := map[Cutting]string{Drop: fmt.Sprintf("lookup %d", voidTable), Refuse: "type unreachable", Forbid: "type prohibit"}[how]
 	return fmt.Sprintf("rule %s from %s to %s %s pref %d", verb, address(from), address(to), action, 100+16*from+to)

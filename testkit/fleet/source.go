@@ -12,8 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// Upload packs a directory, gives it to the first running daemon and returns
-// the digest under which a run names it.
+// Upload packs a directory and uploads it to the first running daemon. It returns the digest by which a run can refer to the archive.
 func (f *Fleet) Upload(ctx context.Context, dir string) (digest string, err error) {
 	for _, n := range f.Nodes() {
 		if n.State() == "running" {

@@ -33,7 +33,7 @@ type supervisor struct {
 	images map[*Process]string
 }
 
-// providerSetting is deploy.provider of the daemons.
+// providerSetting returns the value of the daemons' deploy.provider setting.
 func (f *Fleet) providerSetting() string {
 	if !f.opts.Rolling {
 		return ""
@@ -61,7 +61,7 @@ func (f *Fleet) startSupervisor(context.Context) error {
 	return nil
 }
 
-// close returns once no daemon can be started any more.
+// close shuts the supervisor down. After it returns, the supervisor starts no more daemons.
 func (s *supervisor) close() error {
 	if s == nil {
 		return nil

@@ -18,7 +18,7 @@ type Verdict struct {
 	Terminal     int // jobs in a terminal state
 	Succeeded    int
 	Ran          int // jobs that ended with a result of their own: succeeded or failed
-	Starts       int // starts in the agents' logs
+	Starts       int // the number of job starts recorded in the agents' logs
 	Duplicates   int // (job, attempt) pairs started more than once
 	Overlaps     int // pairs of leases of one job whose spans overlap
 	MaxAttempt   int
@@ -58,7 +58,7 @@ func (f *Fleet) Query(ctx context.Context, sql string, args []any, dest ...any) 
 	return c.QueryRow(ctx, sql, args...).Scan(dest...)
 }
 
-// Check reads the verdict. It changes nothing.
+// Check computes a Verdict from the fleet's recorded jobs and leases. It changes nothing.
 func (f *Fleet) Check(ctx context.Context) (Verdict, error) {
 	var v Verdict
 	err := f.Query(ctx, `

@@ -62,7 +62,7 @@ func (w *wire) up(server io.Writer, client *bufio.Reader) error {
 	return err
 }
 
-// sent notes one message of the client.
+// sent records one message that the client sent to PostgreSQL.
 func (w *wire) sent(m []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,8 +80,8 @@ func (w *wire) sent(m []byte) {
 	}
 }
 
-// down forwards the server's messages. It buffers a reply that may be dropped until the server reports the end of the
-// transaction.
+// down forwards PostgreSQL's messages to the client. If a reply may have to be dropped, down buffers
+// it until the server reports the end of the transaction.
 func (w *wire) down(client net.Conn, server *bufio.Reader) error {
 	var held []byte
 	failed := false
@@ -205,8 +205,8 @@ func (p *Proxy) matches(round []string) bool {
 	return false
 }
 
-// loses decides whether to drop a complete reply. Each Loss applies once, and never to a transaction that was rolled
-// back.
+// loses decides whether the proxy drops a complete reply from the database. A configured Loss drops
+// only one reply, and never that of a rolled-back transaction.
 func (p *Proxy) loses(round []string, failed bool) (Loss, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -70,7 +70,8 @@ type Report struct {
 	Violations map[string]string // the first row of each violated invariant, by the name of its view
 }
 
-// Err returns nil if no invariant is violated and at least the given traffic was recorded, because checking an empty history proves nothing.
+// Err returns an error if an invariant is violated, or if a count of recorded events is below its
+// minimum in atLeast. The minimums exist because an empty history proves nothing.
 func (r Report) Err(atLeast map[string]int) error {
 	var problems []string
 	for view, row := range r.Violations {

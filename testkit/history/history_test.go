@@ -172,9 +172,9 @@ func TestDatabaseTriggersRecordOnlyWatchedChanges(t *testing.T) {
 	require.ErrorContains(t, report.Err(map[string]int{"write active": 3}), "too little traffic")
 }
 
-// planted lists violations to add to the correct history. Some necessarily break a second invariant. A falling epoch is
-// also a non-increasing grant or a write after a takeover, and an epoch with two owners was either granted twice or
-// used without a grant.
+// planted lists invariant violations to inject into a correct history. Some unavoidably break a second
+// invariant, named in the field "also". For example, a decreasing epoch is also a non-increasing grant or
+// a write after a takeover. An epoch with two owners was either granted twice or used without a grant.
 var planted = []struct {
 	view  string
 	also  []string

@@ -39,9 +39,9 @@ func Raises(events []trace.Event) []Grant {
 	return history
 }
 
-// Journals extracts lease operations from the agents' journals. A lease was taken between its dispatch and its start.
-// done reports whether the database has a lease as completed, in which case it was completed between the end of the job
-// and the daemon's acknowledgement. Any other lease expired at some later time.
+// Journals extracts lease operations from the agents' journals, each with the interval in which it took effect. A lease was
+// taken between its dispatch and its start. The callback "done" reports whether the database shows a lease as completed. If
+// so, it was completed between the end of the job and the daemon's acknowledgement. Otherwise it expired at some later time.
 func Journals(journals map[string][]runner.Entry, done func(lease string) bool) []Lease {
 	var history []Lease
 	for agent, entries := range journals {
@@ -77,9 +77,9 @@ func Journals(journals map[string][]runner.Entry, done func(lease string) bool) 
 	return history
 }
 
-// Recorded reads the rows that the triggers of testkit/history wrote. The rows of one role or job are in commit order,
-// because each was numbered under its writer's lock, so no operations overlap. Consecutive writes of one owner become
-// one observation. Writes of jobs and dispatches count only as observations.
+// Recorded reads the grants and leases that the SQL triggers of testkit/history logged. Each row was numbered under its
+// writer's lock, so the rows of one role or job are in commit order and no operations overlap. A write of a job or a
+// dispatch counts only as an observation of the role's owner. Consecutive writes by one owner become one observation.
 func Recorded(ctx context.Context, conn *pgx.Conn) (grants []Grant, leases []Lease, err error) {
 	rows, err := conn.Query(ctx, `SELECT seq, kind, coalesce(substr(role, 6), '0')::int, generation, coalesce(epoch, 0), coalesce(node || '/' || inc, ''),
  coalesce(subject, ''), coalesce(attempt, 0), coalesce(state, '') FROM public.hist WHERE kind IN ('acquire', 'write', 'complete') ORDER BY seq`)

@@ -36,7 +36,7 @@ type Grant struct {
 	Interval
 	Kind       GrantKind
 	Role       fsm.Role
-	Owner      string // a unique name from Process, or a node for Remove
+	Owner      string // a unique process name as returned by Process; for the kind Remove, a node
 	Generation fsm.Generation
 	Expected   fsm.Epoch // set for Assign and Renew
 	Epoch      fsm.Epoch // the new epoch; 0 if it is unknown because the response was lost
@@ -78,7 +78,7 @@ func (h held) String() string {
 	return fmt.Sprintf("%s epoch %d of generation %d, owner %q", at, h.epoch, h.generation, h.owner)
 }
 
-// at reports whether the state may be at exactly this epoch.
+// at reports whether h's epoch could be e. If h.above is set, h.epoch is only a lower bound.
 func (h held) at(e fsm.Epoch) bool { return h.epoch == e || h.above && h.epoch < e }
 
 // gone reports whether a process belongs to a removed node.

@@ -22,22 +22,22 @@ type Recorder struct {
 	incarnations map[fsm.NodeID]fsm.IncarnationID // the newest watched incarnation of each node
 }
 
-// asked is one recorded request. All of its attempts count as one operation, or as one for each role that it affects.
+// asked is one recorded request. Its attempts together count as one operation. A request that affects several roles counts as one operation per role.
 type asked struct {
 	first, n int // the range of its operations in ops
 	attempts int
 }
 
-// Grants is what was recorded so far. What is still unanswered has an unknown outcome.
+// Grants returns the operations recorded so far. Those without a response have an unknown outcome.
 func (r *Recorder) Grants() []Grant {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.ops)
 }
 
-// Watch wraps an engine so that its proposals about roles and its linearizable reads are recorded. A replaced process is recorded as
-// a Vacate of every role, and a removed member as a Remove. The engine announces a new process by itself at some later time, if
-// ever. So Watch also starts a Vacate of the node's previous process, with an unknown outcome.
+// Watch wraps b to record its role proposals and linearizable reads. The replacement of a node's process is recorded as
+// a Vacate of every role, and the removal of a member as a Remove. After a restart, b announces its new process by
+// itself, at an unknown time or never. So Watch also records a Vacate of the previous process, with an unknown outcome.
 func (r *Recorder) Watch(b cluster.Backend) cluster.Backend {
 	self := b.Self()
 	r.mu.Lock()

@@ -21,8 +21,8 @@ type process struct {
 
 func (p process) Self() cluster.Identity { return p.self }
 
-// A new incarnation may end its predecessor's grants at any time, because the engine announces it without a recorded
-// call.
+// The recorder must allow a restarted node to revoke the grants of its previous process at any time.
+// The engine announces the restart by itself, so no call is recorded for it.
 func TestRecorderAcceptsRoleRevocationByARestart(t *testing.T) {
 	var rec linear.Recorder
 	node, first, second := fsm.NodeID{15: 1}, fsm.IncarnationID{15: 1}, fsm.IncarnationID{15: 2}

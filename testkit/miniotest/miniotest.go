@@ -49,8 +49,8 @@ type Bucket struct {
 	Client *minio.Client
 }
 
-// New makes a bucket. The proxy refuses a put without a checksum, as AWS does under Object Lock, and lets the function
-// modify, if it is not nil, change the responses. Without MinIO the test is skipped; see programs.Find.
+// New creates a bucket behind a proxy. The proxy refuses a PUT without a checksum, as AWS does under Object Lock. If the
+// callback is not nil, it can modify the responses. The test is skipped if MinIO is not installed; see programs.Find.
 func New(t testing.TB, modify func(*http.Response) error) Bucket {
 	t.Helper()
 	transport := &http.Transport{DisableKeepAlives: true} // Do not reuse connections, because MinIO may close one after it has refused a PUT.

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// endThreads ends the threads that are free for goroutines. The runtime discards a thread whose goroutine returns while
-// locked to it, as happens in package fleet whenever a process exits.
+// endThreads makes the Go runtime's idle OS threads exit. It locks goroutines to them and returns without
+// unlocking, so the runtime discards the threads. The same happens in package fleet whenever a process exits.
 func endThreads() {
 	for range 10 {
 		var locked, returned sync.WaitGroup

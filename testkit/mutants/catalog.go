@@ -137,7 +137,7 @@ func Catalog() []Case {
 	}
 }
 
-// Quick returns the part of the catalog that every change must pass. Each of its cases needs only the tests of a small package, and no server.
+// Quick returns the cases of the catalog that are run for every code change. Each needs only the tests of a small package, and no server.
 func Quick() []Case {
 	var quick []Case
 	for _, c := range Catalog() {

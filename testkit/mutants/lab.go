@@ -96,8 +96,8 @@ func (l *Lab) Try(ctx context.Context, c Case) (t Trial, err error) {
 	return t, t.verdict()
 }
 
-// run runs a case's test; a test that fails is no error. If the test starts real daemons, run first builds the product
-// into dir, with the given flags.
+// run runs the test of a Case. A failing test is not reported as an error. If the test starts real
+// daemons, run first compiles forgeyard into dir with the given flags.
 func (l *Lab) run(ctx context.Context, binary string, c Case, dir string, buildFlags ...string) (Run, error) {
 	cmd := exec.CommandContext(ctx, binary, "-test.run="+c.Test.Run, "-test.v", "-test.count=1", "-test.timeout="+testTimeout.String())
 	cmd.Dir = filepath.Join(l.root, c.Test.Package)

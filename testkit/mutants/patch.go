@@ -23,7 +23,7 @@ import (
 // edit is one replacement of a patch.
 type edit struct {
 	in       string
-	old, new []string // lines
+	old, new []string // the lines to replace, and their replacement
 }
 
 func parsePatch(patch string) (edits []edit, err error) {

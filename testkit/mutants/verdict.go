@@ -18,7 +18,7 @@ type Run struct {
 	Took   time.Duration
 }
 
-// Trial is a test's run without a fault and with it.
+// Trial holds the results of running one test twice: on the original code, and with a planted bug.
 type Trial struct{ Clean, Planted Run }
 
 // ErrSurvived means that a test passed although its fault was planted.
@@ -61,7 +61,8 @@ func (t Trial) Finding() string {
 	return clip(strings.Join(says, ": "), 150)
 }
 
-// plainFinding extracts the failure message of a test that failed through t.Error. That looks like the output of t.Log, so it takes the last message.
+// plainFinding extracts the failure message of a test that failed through t.Error. The output of
+// t.Error looks like that of t.Log, so plainFinding takes the last message.
 func plainFinding(output string) string {
 	lines := logLine.FindAllString(output, -1)
 	if lines == nil || !strings.Contains(output, "--- FAIL: ") || strings.Contains(output, "\npanic: ") {

@@ -20,8 +20,8 @@ type dialled struct {
 	refused bool // a "connection refused" error is waiting to be returned to the caller
 }
 
-// Dial opens a connected socket. If nobody listens at the destination, its packets are refused, as a kernel would do,
-// unless refusals are dropped (see LoseRefusals) or there is a partition.
+// Dial opens a connected socket. As with a real kernel, sending to an address with no listener gives
+// "connection refused". A partition or LoseRefusals suppresses that error.
 func (n *Network) Dial(from, to string) net.Conn {
 	return &dialled{packetConn: n.Listen(from).(*packetConn), to: parse(to)}
 }
@@ -84,7 +84,7 @@ func (n *Network) loses() bool { return n.bad.Loss > 0 && n.rnd.Float64() < n.ba
 // RemoteAddr is the address that the socket talks to.
 func (c *dialled) RemoteAddr() net.Addr { return net.UDPAddrFromAddrPort(c.to) }
 
-// Write sends one packet. It fails if a refusal has not been reported yet.
+// Write sends one packet. Like a connected UDP socket, it fails if an earlier packet was refused and no call has returned that error yet.
 func (c *dialled) Write(b []byte) (int, error) {
 	if err := c.pending("write"); err != nil {
 		return 0, err
@@ -131,7 +131,7 @@ func (c *dialled) Read(b []byte) (int, error) {
 	}
 }
 
-// pending returns a refusal that has not been reported yet.
+// pending returns ECONNREFUSED if a packet has been refused since the last call, and otherwise nil.
 func (c *dialled) pending(op string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -20,7 +20,7 @@ const (
 	addrB = "10.0.0.2:1"
 )
 
-// pair runs a test in a bubble with two sockets.
+// pair runs f in a synctest bubble, with two sockets on a simulated network.
 func pair(t *testing.T, seed uint64, f func(t *testing.T, n *netsim.Network, a, b net.PacketConn)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

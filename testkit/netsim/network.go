@@ -10,9 +10,8 @@ import (
 	"time"
 )
 
-// Network carries packets between the connections made by Listen. Faults are
-// drawn from the seed, so one seed and one order of writes give one run. All
-// methods are safe for concurrent use.
+// Network carries packets between the connections made by Listen. Its random faults are reproducible: the
+// same seed and the same order of writes give the same result. All methods are safe for concurrent use.
 type Network struct {
 	mu    sync.Mutex
 	rnd   *rand.Rand
@@ -35,10 +34,10 @@ type Network struct {
 	loseRefusals bool
 	rejected     map[netip.AddrPort]bool           // the addresses at which packets from connected sockets are refused
 	behind       map[netip.AddrPort]netip.AddrPort // maps a socket from DialAs to the address whose faults it shares
-	further      uint16                            // number of such sockets so far
+	further      uint16                            // the number of sockets that DialAs has created
 }
 
-// bufferTime is how much data a rate-limited link queues before it drops packets, as a router does.
+// bufferTime is the queue size of a rate-limited link, measured in transmission time. Like a router, the link drops packets when the queue is full.
 const bufferTime = 100 * time.Millisecond
 
 // link is one direction between two addresses.
@@ -48,7 +47,7 @@ type link struct{ from, to netip.AddrPort }
 type Weather struct {
 	Loss      float64       // this share of the packets is dropped, 0 to 1
 	Duplicate float64       // this share arrives twice
-	Reorder   float64       // this share is held back by up to HoldBack, so that later ones overtake it
+	Reorder   float64       // Reorder is the fraction of packets that are delayed by up to HoldBack, so that later packets overtake them.
 	HoldBack  time.Duration // maximum delay of a reordered packet
 	Slow      time.Duration // maximum extra delay of every packet
 }
@@ -85,8 +84,8 @@ func New(seed uint64) *Network {
 	}
 }
 
-// Listen opens a socket at an ip:port. It panics when the text is no ip:port or
-// the address is taken: both are mistakes of the test. A closed socket's address is free again.
+// Listen opens a socket at an ip:port. It panics if the address is malformed or in use, because both
+// are bugs in the test. Closing a socket frees its address.
 func (n *Network) Listen(addr string) net.PacketConn {
 	at := parse(addr)
 	n.mu.Lock()

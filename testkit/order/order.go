@@ -54,8 +54,8 @@ func Require(t testing.TB, events []trace.Event) {
 	}
 }
 
-// Revocation checks how one epoch of a role ended, and returns the cause. The events inactive, cancel and invalidate must
-// each occur once, after all events that need a guard and before any that stop the role instance.
+// Revocation checks how one epoch of a role ended, and returns the cause. The events "inactive", "cancel" and "invalidate"
+// must each occur once. They must follow all events that need a guard, and precede any that stop the role instance.
 func Revocation(t testing.TB, events []trace.Event) (cause string) {
 	t.Helper()
 	var steps []trace.Kind

@@ -91,7 +91,7 @@ func nothingToDo(context.Context, runner.Task, io.Writer) runner.Exit {
 	return runner.Exit{Code: &code}
 }
 
-// whole runs real agents in this process. The function how connects each of them to the daemon.
+// whole runs n real agents in this process. The callback returns the dialer and address with which each agent reaches the daemon.
 func (p *plane) whole(b *testing.B, n, slots int, how func(id string) (runner.Dialer, string)) (stop func()) {
 	b.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fyagents")
@@ -119,7 +119,7 @@ func (p *plane) whole(b *testing.B, n, slots int, how func(id string) (runner.Di
 	}
 }
 
-// inMemory runs real agents that are connected in memory, like the minimal ones of bare.
+// inMemory runs n real agents that connect over an in-memory network.
 func (p *plane) inMemory(b *testing.B, n, slots int) (stop func()) {
 	net := p.network()
 	quit := p.whole(b, n, slots, func(id string) (runner.Dialer, string) { return net.Dialer(id), "daemon" })

@@ -26,7 +26,7 @@ func (c cost) perJob(jobs int) string {
 	return fmt.Sprintf("%.0f µs in PostgreSQL, %.0f µs in Go, %.0f bytes of WAL", c.server.Seconds()*1e6/n, c.client.Seconds()*1e6/n, float64(c.wal)/n)
 }
 
-// add runs work and adds what it used.
+// add calls work, and adds the CPU time and WAL bytes that it consumed to c.
 func (c *cost) add(b *testing.B, srv *postgres.Server, super *pgxpool.Pool, work func()) {
 	b.Helper()
 	position := func() (lsn int64) {

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// historySQL stores $1 finished jobs with the rows that real ones leave: a run for each 1,000, a lease, a dispatch and
-// three events. Their ids sort before those of new rows, as older ids do.
+// historySQL inserts $1 finished jobs. Like real jobs, each has a lease, a dispatch and three events,
+// and there is one run per 1,000 jobs. Their ids sort before those of new rows.
 var historySQL = []string{
 	`INSERT INTO forge.runs (id, name, request_digest) SELECT lpad(i::text, 26, '0'), 'old', sha256('') FROM generate_series(0, ($1::int - 1) / 1000) i`,
 	`INSERT INTO forge.jobs (id, run_id, name, steps, timeout_ms, state, attempt, finished_at)

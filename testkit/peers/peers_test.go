@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	rounds = 5 // per side, alternating, so that background load affects both
+	rounds = 5 // rounds is the number of measurements of each compared system. The systems alternate, so that background load affects both.
 	many   = 10
-	few    = 2 // thousands of jobs for the rounds with real agents; few, because those sync their journal twice per job
-	// atOnce is the limit on concurrent jobs for both sides.
+	few    = 2 // the number of jobs, in thousands, in a round with real agents; it is small because they sync their journal twice per job
+	// atOnce is the limit on concurrent jobs for both of the compared systems.
 	atOnce = 1000
 )
 
-// durable starts the PostgreSQL that both sides use, with fsync.
+// durable starts a PostgreSQL server with fsync on. Both of the systems being compared use this setup.
 func durable(b *testing.B, settings ...string) *postgres.Server {
 	b.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fypeers")
@@ -38,8 +38,8 @@ func durable(b *testing.B, settings ...string) *postgres.Server {
 	return srv
 }
 
-// BenchmarkLeaseAndComplete runs thousands of queued jobs: River with no-op workers, the product with minimal agents, with
-// real ones, and with real ones over QUIC. Inserting the jobs is not timed.
+// BenchmarkLeaseAndComplete runs thousands of queued jobs in four setups: River with no-op workers, and Forgeyard
+// with minimal agents, with real agents, and with real agents over QUIC. Inserting the jobs is not timed.
 func BenchmarkLeaseAndComplete(b *testing.B) {
 	for _, way := range []struct {
 		name      string

@@ -28,7 +28,7 @@ type worker struct {
 
 func (worker) Work(context.Context, *river.Job[nothing]) error { return nil }
 
-// rivers is a River client on a database of its own on the server.
+// rivers is a client of the River job queue, with its own PostgreSQL database.
 type rivers struct {
 	pool   *pgxpool.Pool
 	client *river.Client[pgx.Tx]

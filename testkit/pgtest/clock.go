@@ -10,9 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// ShiftClock makes coordination.clock() of this database run ahead of the real
-// clock by d (negative: behind), for every session at once. It replaces the
-// function, so production code has no knob that could shift its clock.
+// ShiftClock adds the offset d, which may be negative, to coordination.clock() in all sessions of this
+// database. It replaces the SQL function, so that production code needs no setting that could shift its clock.
 func (d *Database) ShiftClock(ctx context.Context, by time.Duration) error {
 	conn, err := pgx.Connect(ctx, d.Owner)
 	if err != nil {

@@ -20,7 +20,7 @@ type Database struct {
 	Name   string
 	Owner  string // DSN of forgeyard_owner, for migrations
 	App    string // DSN of forgeyard_app, for the connection pool
-	Direct string // DSN of forgeyard_app without a pooler: fence work, LISTEN, locks
+	Direct string // DSN of forgeyard_app that bypasses any pooler, for fence operations, LISTEN and locks
 	Super  string // DSN of the superuser, for faults that a test injects
 	Host   string // directory of the server's socket
 	Port   int    // number in the socket's name
@@ -84,7 +84,7 @@ func (d *Database) Refuse(t testing.TB) {
 	}
 }
 
-// server is where the databases of this run live.
+// server is the PostgreSQL server that holds this test run's databases.
 type server struct {
 	host string
 	port int

@@ -18,8 +18,8 @@ import (
 // templateLock serialises the making of the template between test processes.
 const templateLock = 0x46590004
 
-// template returns the name of the migrated template for this binary's
-// migrations; the hash in its name keeps differing binaries apart.
+// template returns the name of a template database to which this binary's migrations have been
+// applied. The name includes a hash, so binaries with different migrations get different templates.
 func (s server) template(ctx context.Context) (string, error) {
 	sum, err := fingerprint()
 	if err != nil {

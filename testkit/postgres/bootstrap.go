@@ -25,7 +25,7 @@ func (s *Server) Bootstrap(ctx context.Context, db string) error {
 // bootstrapLock is the key of the advisory lock that serialises Bootstrap between processes. Its first two bytes spell "FY".
 const bootstrapLock = 0x46590003
 
-// Bootstrap does the work of (*Server).Bootstrap over a superuser's connection to the database postgres.
+// Bootstrap is like (*Server).Bootstrap, but uses a given superuser connection to the database "postgres".
 func Bootstrap(ctx context.Context, conn *pgx.Conn, db string) error {
 	if _, err := conn.Exec(ctx, "SELECT pg_advisory_lock($1)", bootstrapLock); err != nil {
 		return fmt.Errorf("bootstrap: %w", err)

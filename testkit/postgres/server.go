@@ -29,16 +29,18 @@ const socketPort = 5432
 // maxSocketDir keeps the socket's path below the 107 bytes the kernel accepts.
 const maxSocketDir = 107 - len("/.s.PGSQL.65535")
 
-// startTimeout bounds initdb and the first answer; a loaded machine is slow.
+// startTimeout limits the wait for initdb and for the server's first response. It is generous, because a loaded machine is slow.
 const startTimeout = 60 * time.Second
 
 // Options says how to run a server.
 type Options struct {
-	Dir     string   // absolute; holds data, socket and log; made when missing, reused when it holds a database cluster
+	// Dir is the absolute path of the directory for the data, the socket and the log. It is created if it
+	// is missing, and reused if it already holds a database cluster.
+	Dir     string
 	Port    int      // TCP port on 127.0.0.1; 0 = unix socket only
 	Fsync   bool     // durable commits; off makes tests fast
 	LogFile string   // defaults to Dir/postgres.log
-	Remove  bool     // remove Dir when the server ends, also when this process is killed
+	Remove  bool     // remove Dir when the server exits, even if this process is killed
 	Extra   []string // further settings, "name=value"
 }
 
@@ -227,7 +229,7 @@ func (s *Server) Backends() ([]int, error) { return childrenOf(s.cmd.Process.Pid
 // DSN names a database of this server over its unix socket.
 func (s *Server) DSN(user, db string) string { return DSN(s.host, s.port, user, db) }
 
-// DSN names a database; host is an address or the directory of a unix socket.
+// DSN returns a connection string. The host may be an address or the directory of a Unix socket.
 func DSN(host string, port int, user, db string) string {
 	return fmt.Sprintf("host=%s port=%d user=%s dbname=%s sslmode=disable", host, port, user, db)
 }
@@ -278,7 +280,7 @@ func (s *Server) Stop(ctx context.Context) error {
 	}
 }
 
-// Kill ends the postmaster with kill -9, as a crash would; its backends follow by themselves.
+// Kill simulates a crash by sending SIGKILL to the postmaster. Its backends then exit by themselves.
 func (s *Server) Kill() error { return s.end(syscall.SIGKILL) }
 
 func (s *Server) end(sig syscall.Signal) error {

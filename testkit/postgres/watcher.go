@@ -13,10 +13,10 @@ import (
 	"syscall"
 )
 
-// watchScript is a shell script that blocks on its standard input, whose other end only this process holds. The line "done" means that the
-// server was shut down cleanly. End of file means that this process died, and the script then sends SIGQUIT to the postmaster, which it
-// finds through the pid file because it may only just have started. In both cases it removes the directories in $@. Pdeathsig would not
-// do, because it fires when the forking thread exits, and the Go runtime ends threads.
+// watchScript is a shell script that cleans up if this process dies. It blocks reading a pipe from this process. The line "done"
+// means that the server was shut down cleanly. End of file means that this process died, so the script sends SIGQUIT to the
+// postmaster. It uses the pid file for that, because the postmaster may only just have started. In both cases it removes the
+// directories in $@. Pdeathsig cannot replace it: that fires when the forking thread exits, and the Go runtime may end threads.
 const watchScript = `trap '' INT TERM HUP
 data=$1; shift
 read -r word

@@ -57,7 +57,7 @@ func git(ctx context.Context, args ...string) ([]string, error) {
 	return strings.Fields(string(text)), nil
 }
 
-// insideRepository looks for the repository itself, because git reports a missing and a broken one in the same way.
+// insideRepository looks for the Git repository without asking git, which gives the same error for a missing repository and a broken one.
 func insideRepository() (bool, error) {
 	dir, err := os.Getwd()
 	for ; err == nil; dir = filepath.Dir(dir) {

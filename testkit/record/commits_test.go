@@ -40,7 +40,7 @@ func TestCommitRangeIncludesItsStart(t *testing.T) {
 	}
 }
 
-// Ignoring a mistyped commit would make every run count.
+// If a mistyped commit were ignored, the test runs of all commits would be counted.
 func TestCommitRangeRejectsAnInvalidStart(t *testing.T) {
 	all := repository(t)
 	recorded := recorded(t)

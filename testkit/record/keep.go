@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// realProcesses is the shared suite name under which all suites record the time spent injecting faults into real
-// processes. The target is one hour in total.
+// realProcesses is a pseudo suite name. Under it, all suites record the time that they spend injecting
+// faults into real processes. The target is one hour in total.
 const (
 	realProcesses  = "real processes"
 	secondsOfThese = "seconds of scenarios that break them"
@@ -30,10 +30,9 @@ type Suite struct {
 
 type span struct{ from, to time.Time }
 
-// Begin starts a run of a suite. When t, its subtests and its cleanups have finished, the counts are appended to the
-// file named by FileEnv, and printed with the totals. Nothing is recorded after a failure, so the record holds only
-// runs without violations. Call Begin first in the suite's top-level test, so that all other cleanups run before the
-// counts are saved.
+// Begin starts recording one execution of a test suite. Call it first in the suite's top-level test, so that its cleanup runs
+// last. Once t, its subtests and its other cleanups have finished, the counts are appended to the file named by FileEnv, and
+// printed with the totals. Nothing is recorded if the test fails, so the file holds only executions without violations.
 func Begin(t testing.TB, name string) *Suite {
 	t.Helper()
 	if strings.Contains(t.Name(), "/") {
@@ -94,7 +93,7 @@ func (s *Suite) Broken(from, to time.Time) {
 	s.broken = append(s.broken, span{from, to})
 }
 
-// all returns the counts in the form in which they are recorded.
+// all returns the suite's fault counts, stamped with the commit and the current time.
 func (s *Suite) all(commit string) Counts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,7 +108,7 @@ func (s *Suite) all(commit string) Counts {
 	return run
 }
 
-// union is how long at least one of the spans lasted.
+// union returns the total time that is covered by at least one of the spans.
 func union(spans []span) (total time.Duration) {
 	var end time.Time
 	for _, s := range slices.SortedFunc(slices.Values(spans), func(a, b span) int { return a.from.Compare(b.from) }) {
@@ -130,7 +129,7 @@ func printed(t testing.TB, what string, counts Counts) {
 	}
 }
 
-// of returns the counts of those suites to which the given run has added.
+// of returns the counts in t whose suite also appears in the given test run.
 func (t Counts) of(run Counts) (kept Counts) {
 	for _, c := range t {
 		if slices.ContainsFunc(run, func(r Count) bool { return r.Suite == c.Suite }) {

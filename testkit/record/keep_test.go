@@ -50,7 +50,7 @@ func (r *run) end() {
 	}
 }
 
-// recorded points FileEnv to an empty record, and returns a function that reads it.
+// recorded sets the environment variable FileEnv to a new temporary file, and returns a function that reads the counts from that file.
 func recorded(t *testing.T) func() Counts {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "record.jsonl")

@@ -2,8 +2,8 @@
 
 package record
 
-// Owed lists, for every kind of fault, how often it must be injected over all chaos runs. Each entry's count is 0. The table of totals starts from this list,
-// so it includes faults that never ran or never passed. A suite may count more than is listed here.
+// Owed returns the required number of injections for each kind of fault, summed over all chaos runs. The actual counts in the result are 0. The
+// table of totals starts from this list, so it also shows faults that never ran or never passed. A suite may count more than is listed here.
 func Owed() (all Counts) {
 	owe := func(suite string, times int, faults ...string) {
 		for _, f := range faults {
@@ -55,7 +55,7 @@ func Owed() (all Counts) {
 		"token raced for", "token expired", "hand-over", "hand-over cut", "daemon paused", "links slow", "all disks slow",
 		"takeover", "fenced refusal", "unknown outcome", "election", "leader elected early", "snapshot taken", "snapshot installed",
 		"hand-over failed", "task run", "notification delivered")
-	// These targets are in seconds, and count only if each daemon has its own network.
+	// The target counts of these faults are in seconds. Time counts only if each daemon has its own network.
 	for _, line := range []string{
 		"probes are refused while QUIC passes", "ICMP is dropped, followers die", "ICMP is dropped, leaders die",
 		"a follower is paused for 10 s", "a learner is present", "the leader is back on its port at once", "all cores are busy",

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A run reports the target count of each fault that it adds, and also the other targets of its suite.
+// A suite records how often it injected each fault, together with the required count for that fault, if there is one.
 func TestSuiteRecordsActualAndTargetFaultCounts(t *testing.T) {
 	all := recorded(t)
 	r := &run{TB: t}
@@ -28,7 +28,8 @@ func TestSuiteRecordsActualAndTargetFaultCounts(t *testing.T) {
 	require.Equal(t, []int{20, 0}, []int{all()[0].Owed, all()[1].Owed})
 }
 
-// A target count for a fault that no suite injects could never be reached. Each name must be a string literal in the module, or two of them joined.
+// If no suite injects a fault, its target count can never be reached. So each fault's name must appear
+// in the Go source, as one string literal or as two concatenated ones.
 func TestTargetCountsExistOnlyForInjectedFaults(t *testing.T) {
 	literals := map[string]bool{}
 	require.NoError(t, filepath.WalkDir("../..", func(path string, e fs.DirEntry, err error) error {

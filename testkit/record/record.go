@@ -28,10 +28,10 @@ type Count struct {
 	Suite  string    `json:"suite"`
 	Fault  string    `json:"fault"`
 	Count  int       `json:"count"`
-	Owed   int       `json:"owed"` // the target over all runs at the time of counting, or 0 for none
+	Owed   int       `json:"owed"` // the required total of this fault over all test runs, as of this count; 0 if there is no target
 }
 
-// Counts is a list of Count values.
+// Counts records how often each fault was injected.
 type Counts []Count
 
 // Append adds the counts of a run to the record.
@@ -50,7 +50,7 @@ func (t Counts) Append(file string) error {
 	return errors.Join(err, out.Close())
 }
 
-// Read reads a record; one that does not exist is empty.
+// Read reads the fault counts recorded in a file. A missing file counts as empty.
 func Read(file string) (t Counts, err error) {
 	in, err := os.Open(file)
 	if errors.Is(err, os.ErrNotExist) {
@@ -71,8 +71,8 @@ func Read(file string) (t Counts, err error) {
 	return t, lines.Err()
 }
 
-// Sum adds up the runs, by suite and fault in the order in which they first appear. The current targets in Owed replace
-// the recorded ones.
+// Sum adds up the counts of all test runs for each suite and fault, in order of first appearance. It
+// sets Owed to the current target count, and ignores the recorded one.
 func (t Counts) Sum() (sums Counts) {
 	at := map[[2]string]int{}
 	for _, c := range t {

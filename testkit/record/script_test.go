@@ -22,7 +22,7 @@ func TestRelativeRecordFilePathIsRefused(t *testing.T) {
 	require.NoDirExists(t, "bin")
 }
 
-// The scripts that run the suites make the path absolute. A fake go command records what it receives.
+// The chaos and soak scripts must make the record file's path absolute. A fake go command captures the path that they pass on.
 func TestChaosScriptsMakeTheRecordFilePathAbsolute(t *testing.T) {
 	here, err := os.Getwd()
 	require.NoError(t, err)

@@ -19,7 +19,7 @@ import (
 
 const bucket = "releases"
 
-// Interceptor answers a request in place of the server, which it may call.
+// Interceptor handles a request instead of the fake S3 server. It may pass the request on to the server.
 type Interceptor func(w http.ResponseWriter, r *http.Request, server http.Handler)
 
 // Server is an S3 server with one bucket.

@@ -4,12 +4,12 @@ package sample
 
 import "pgregory.net/rapid"
 
-// mostRounds limits how many rounds of random inputs the function Reaching tries. A case that occurs in one round of three is missed in about one of 10^17
-// runs.
+// mostRounds limits how many rounds of random inputs [Reaching] tries. If a case occurs in one round
+// out of three, the chance of missing it is about 1 in 10^17.
 const mostRounds = 100
 
-// Reaching checks a property with new random inputs until the function missing returns no cases, because any fixed number of inputs
-// could miss a case by chance. The test fails at the property's first failure, or if a case is never reached.
+// Reaching repeatedly checks a property with new random inputs, until the callback `missing` reports that all cases are covered. A
+// fixed number of inputs could miss a case by chance. The test fails at the property's first failure, or if a case is never covered.
 func Reaching(t rapid.TB, property func(*rapid.T), missing func() []string) {
 	t.Helper()
 	for range mostRounds {
@@ -20,7 +20,7 @@ func Reaching(t rapid.TB, property func(*rapid.T), missing func() []string) {
 	t.Fatalf("%d rounds of draws never reached %q", mostRounds, missing())
 }
 
-// Uncounted returns a function for Reaching's parameter missing. It lists the cases whose count is still zero.
+// Uncounted returns a function that lists the cases whose count is still zero. Pass it to Reaching as the parameter "missing".
 func Uncounted(counts map[string]int, cases ...string) func() []string {
 	return func() (missing []string) {
 		for _, name := range cases {

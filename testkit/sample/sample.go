@@ -25,8 +25,8 @@ func Long(t *testing.T) {
 	}
 }
 
-// Costly marks a long test that make race skips too, because the race detector triples its cost. Use it for a scenario whose
-// goroutines other tests already exercise under the detector, and for a computation that has only one goroutine.
+// Costly marks a long test that `make race` also skips, because the race detector triples its cost. Use it
+// if other tests already run the same goroutines under the detector, or if the test has only one goroutine.
 func Costly(t *testing.T) {
 	if current := currentTier(); current == tier.Test || current == tier.Race {
 		t.Skip("a costly test; make costly runs it")
@@ -51,7 +51,7 @@ func Of[T any](cases ...T) []T {
 	return cases
 }
 
-// Count returns the parameter all, or the parameter some under -short.
+// Count returns its first argument under `go test -short`, and its second otherwise.
 func Count(some, all int) int {
 	if testing.Short() {
 		return some

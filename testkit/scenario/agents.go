@@ -58,8 +58,8 @@ func CutAgent(t testing.TB, w *World, agent string) *CutOff {
 	return c
 }
 
-// Mend lets the job finish while its agent is disconnected, and heals the partition once it has lasted for span. The span must be shorter
-// than a lease. Mend asserts that the job had one attempt, whose completion and log were accepted afterwards.
+// Mend lets the job finish while its agent is disconnected. It heals the partition once that has lasted for the given duration, which
+// must be shorter than a lease. It then asserts that the job had one attempt, and that the attempt's result and log were accepted.
 func (c *CutOff) Mend(t testing.TB, span time.Duration) {
 	c.goOn.open(t)
 	elapse(t, span-time.Since(c.since))

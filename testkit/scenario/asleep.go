@@ -68,7 +68,7 @@ func (w *World) pausePostgres(t testing.TB, away time.Duration) (stayed bool) {
 	return same(before, during)
 }
 
-// submittedWithin submits a run and reports whether that was acknowledged within a span.
+// submittedWithin submits a run, and reports whether the submission was acknowledged within the given time.
 func (w *World) submittedWithin(t testing.TB, n *fleet.Node, span time.Duration) bool {
 	ctx, done := context.WithTimeout(bounded(t), span)
 	defer done()

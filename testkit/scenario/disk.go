@@ -130,7 +130,7 @@ func (w *World) failDisk(t testing.TB, victim *fleet.Node, p *disk.Process, faul
 		within(t, 5*time.Second, died, step(t, successor, after, trace.Active).Mono, "active on "+successor.Name+" after the disk of "+victim.Name+" failed")
 	}
 	w.moreLeases(t, 10)
-	stop() // Do not wait for new acknowledgements. There may be none, because the victim keeps any exclusive scope that it held until it is back.
+	stop() // Do not wait for new acknowledgements. There may be none, because the failed node still holds its exclusive operations until it restarts.
 	require.NoError(t, victim.Resume(ctx))
 	w.waitAllHealthy(t, victim)
 	w.agree(t, seen())

@@ -79,7 +79,7 @@ func (l *Listener) run(ctx context.Context) {
 	}
 }
 
-// stream reads until the stream breaks. last is the id to resume from.
+// stream reads events until the connection breaks. The "last" argument is the id of the event after which to resume.
 func (l *Listener) stream(ctx context.Context, endpoint string, last *string) (opened bool) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/v1/events", nil)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// follower shows the log of one job, or of all jobs of a run.
+// follower is a CLI process that streams the log of one job, or of all jobs of a run.
 type follower struct {
 	out  string // path of the output file
 	proc *fleet.Process

@@ -24,10 +24,10 @@ const DataSpace = 48 << 20
 // exitStorage is the exit status of a daemon that can no longer write its log.
 const exitStorage = 74
 
-// FillDisk fills the disk of the leader, which owns the role, under load, and commits entries until its log cannot be
-// written. Another daemon must then lead and own the role under a higher epoch. The old leader must log the reason, and
-// either keep running passively or exit with the status for storage failures. Once it has space again, and has been
-// restarted if necessary, it must be a healthy voter with all entries. The fleet needs Options.DataSpace.
+// FillDisk fills the leader's disk under load, and commits entries until the leader cannot write its Raft log.
+// Another daemon must then take over the leadership and the role, under a higher epoch. The old leader must log
+// the reason, and either keep running passively or exit with the status for storage failures. After space is freed
+// (and a restart, if it exited), it must be a healthy voter with all entries. The fleet needs Options.DataSpace.
 func FillDisk(t testing.TB, w *World) {
 	w.moreLeases(t, 20)
 	ctx := bounded(t)
@@ -77,8 +77,8 @@ type acknowledged struct {
 	epoch fsm.Epoch
 }
 
-// entries keeps committing Raft entries until stop is called. It does so by requesting garbage collections, each of which acquires
-// and releases an exclusive scope under a new epoch. The function seen returns the acknowledgements so far.
+// entries keeps committing Raft entries until stop is called. It does so by requesting garbage collections, each of which
+// takes and releases a cluster-wide lock under a new epoch. Calling seen returns what the daemons have acknowledged so far.
 func (w *World) entries(t testing.TB) (seen func() acknowledged, stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -125,7 +125,7 @@ func (w *World) ownerOtherThan(t testing.TB, n *fleet.Node, above fsm.Epoch) (*f
 	}
 }
 
-// waitHealthyOrDead waits until the daemon in the parameter witness reports n as healthy, or n has exited.
+// waitHealthyOrDead waits until the witness daemon reports n as healthy, or n has exited.
 func waitHealthyOrDead(t testing.TB, w *World, witness, n *fleet.Node) {
 	t.Helper()
 	eventually(t, n.Name+" recovers or ends", func() bool {

@@ -23,8 +23,8 @@ type jobSet struct {
 	goOn   map[string]gate   // job → the gate that lets it finish; nil if first attempts hang
 }
 
-// startJobSet starts count jobs, each on its own agent. If held is true, the jobs wait until their gates open. Otherwise
-// they hang in their first attempt, and end at once in the second.
+// startJobSet starts count jobs, each on its own agent. If held is true, each job blocks until the test
+// lets it continue. Otherwise each job hangs in its first attempt, and exits at once in the second.
 func startJobSet(t testing.TB, w *World, name string, count int, held bool) *jobSet {
 	t.Helper()
 	mark := fmt.Sprintf("%s-%d", name, now())
@@ -174,10 +174,9 @@ func CutFault() AgentFault {
 	}
 }
 
-// LoseLeases applies a fault to count agents, for at least span and until their leases have expired and their jobs have
-// finished elsewhere. Each job must be retried once, on another agent, after the first lease has expired. Late reports
-// from the affected agents must change nothing, and those agents must run jobs again. The fleet needs LeaseEnv and
-// 2*count agents. LoseLeases returns the number of affected agents.
+// LoseLeases applies a fault to count agents, and returns the number of affected agents. The fault lasts for at least span, and until their
+// leases have expired and their jobs have finished elsewhere. Each job must be retried once, on another agent, after its first lease has expired.
+// Late reports from the affected agents must change nothing, and those agents must run jobs again. The fleet needs LeaseEnv and 2*count agents.
 func LoseLeases(t testing.TB, w *World, count int, span time.Duration, fault AgentFault) int {
 	h := startJobSet(t, w, "lost", count, false)
 	since := time.Now()

@@ -50,7 +50,7 @@ func StopOnHungStore(t testing.TB, w *World) {
 	}
 }
 
-// attract moves agents to the first daemon by killing and restarting the others. It keeps calling the function work until the function shows returns true.
+// attract moves agents to the first daemon by killing and restarting the other daemons. It calls work() repeatedly until shows() returns true.
 func (w *World) attract(t testing.TB, shows func() bool, work func()) {
 	t.Helper()
 	for i := range 4 * tries {

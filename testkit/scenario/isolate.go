@@ -30,9 +30,9 @@ func stopBound(t testing.TB, n *fleet.Node) time.Duration {
 	return stopsWithin
 }
 
-// IsolateOwner partitions the leader, which owns the role, from all other daemons under load, but not from PostgreSQL. The leader must
-// stop its role by itself, and the majority must take the role over. A late write with the old epoch, sent through the isolated
-// daemon's proxy, must be refused as FENCED. After the partition heals, the daemon must be a follower.
+// IsolateOwner tests a partition under load. It cuts off the leader, which owns the role, from the other daemons but not from
+// PostgreSQL. The leader must stop the role by itself, and the majority must take it over. A late write with the old epoch, sent
+// through the isolated daemon's proxy, must be refused as FENCED. After the partition heals, the old leader must be a follower.
 func IsolateOwner(t testing.TB, w *World) {
 	w.moreLeases(t, 20)
 	dropped := w.dropped(t)

@@ -29,7 +29,7 @@ func (w *World) place(t testing.TB, name string) string {
 	return filepath.Join(dir, name)
 }
 
-// gate returns a closed gate, even if an earlier scenario opened one of the same name.
+// gate returns a file-based barrier for jobs to wait at. It starts closed, even if an earlier scenario opened one with the same name.
 func (w *World) gate(t testing.TB, name string) gate {
 	t.Helper()
 	path := w.place(t, name)

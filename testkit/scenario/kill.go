@@ -13,9 +13,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// KillOwner kills the role's owner under load once the given number of further leases has been granted. The role is
-// active elsewhere under a higher epoch, the killed incarnation never acts again, and the daemon, started again under
-// load, rejoins as a new incarnation that inherits no role.
+// KillOwner waits for the given number of new leases, and then kills the role's owner under load. It checks
+// that the role becomes active elsewhere under a higher epoch, and that the killed process never acts again.
+// It then restarts the daemon, still under load, and checks that the new incarnation inherits no role.
 func KillOwner(t testing.TB, w *World, leases int) {
 	w.moreLeases(t, leases)
 	ctx := bounded(t)

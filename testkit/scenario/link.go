@@ -14,9 +14,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// CutOwnersLeaderLink partitions the follower that owns the role from the leader for at least 1 s. The owner's guard must be
-// revoked, and exactly one committed command must end its epoch: the owner's renewal or release, or the leader's release of a
-// silent owner. The role must then become active again under a higher epoch, without intervention.
+// CutOwnersLeaderLink cuts the network between the leader and the follower that owns the role, for at least 1 s. The
+// owner's guard must be revoked. Exactly one committed command must end its epoch: the owner renews the role or gives it
+// up, or the leader takes it away. The role must then become active again under a higher epoch, without intervention.
 func CutOwnersLeaderLink(t testing.TB, w *World) {
 	ctx := bounded(t)
 	var leader *fleet.Node

@@ -37,10 +37,10 @@ sha256sum out/program out/data | tee out/sums
 `,
 }
 
-// pipelineJobs are the names of its jobs, each of which needs the one before.
+// pipelineJobs returns the names of the pipeline's jobs. Each job depends on the previous one.
 func pipelineJobs() []string { return []string{"check", "build", "test"} }
 
-// Pipeline is a running pipeline. Each job waits half-way until it is released.
+// Pipeline is a test run in which each job pauses half-way, until the test lets it continue.
 type Pipeline struct {
 	w         *World
 	run       string
@@ -102,7 +102,7 @@ func (p *Pipeline) half(t testing.TB, job string) {
 	p.followers[job].shows(t, fmt.Sprintf("%s line %d", job, printedLines/2))
 }
 
-// KillLeaderAt kills the leader while a job runs, lets the job end without it, and starts it again.
+// KillLeaderAt kills the leader while a job runs, waits for the job to finish, and then restarts the killed daemon.
 func (p *Pipeline) KillLeaderAt(t testing.TB, job string) {
 	p.half(t, job)
 	leader, err := p.w.Leader(bounded(t))
@@ -125,7 +125,7 @@ func (p *Pipeline) KillDaemonOfAgentAt(t testing.TB, job string) {
 	require.Fail(t, "the agent is linked to no daemon of the fleet", id)
 }
 
-// without kills a daemon, and restarts it after another daemon has accepted the job's completion.
+// without lets a job finish while daemon n is down. It kills n, waits until another daemon has recorded the job's completion, and restarts n.
 func (p *Pipeline) without(t testing.TB, n *fleet.Node, job string) {
 	t.Helper()
 	t.Logf("%s is killed while %s runs", n.Name, job)
@@ -136,15 +136,14 @@ func (p *Pipeline) without(t testing.TB, n *fleet.Node, job string) {
 	p.w.waitAllHealthy(t, n)
 }
 
-// Let releases a job without injecting a fault.
+// Let allows a paused job to continue, without injecting a fault.
 func (p *Pipeline) Let(t testing.TB, job string) {
 	p.half(t, job)
 	p.gates[job].open(t)
 }
 
-// Check asserts that the run succeeded and that each job had one attempt, which started once. The followers must have
-// printed each line once, exactly as the daemons serve it, and every daemon must serve the artifact that build
-// produced.
+// Check asserts that the run succeeded, and that each job had one attempt, which started once. The commands that streamed the logs
+// must have printed each line once, exactly as the daemons serve it. Every daemon must serve the artifact of the "build" job.
 func (p *Pipeline) Check(t testing.TB) {
 	ctx := bounded(t)
 	run := p.w.ended(t, p.run, runner.RunSucceeded)

@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// StopPostgres stops the server under load and restarts it after the duration away. The daemons and Raft must keep running, the role must stop
-// without flapping between daemons, and work must resume by itself. Settle later checks that nothing was lost or ran twice.
+// StopPostgres stops PostgreSQL under load, and restarts it after the given duration. The daemons and Raft must keep running. The role
+// must stop without flapping between daemons, and work must resume automatically. Settle later checks that nothing was lost or ran twice.
 func StopPostgres(t testing.TB, w *World, away time.Duration) {
 	w.moreLeases(t, 20)
 	ctx := bounded(t)
@@ -47,8 +47,8 @@ func StopPostgres(t testing.TB, w *World, away time.Duration) {
 	w.moreLeases(t, 20)
 }
 
-// StopIdlePostgres stops the server while the fleet is idle, so no lost reply can end the owner's epoch. The role must
-// still stop, and jobs must run when the server is back. There must be no other traffic.
+// StopIdlePostgres stops PostgreSQL while the fleet is idle. The role's owner must give up the role, even though no write is in
+// flight whose lost reply would force that. Jobs must run again when PostgreSQL is back. The caller must generate no other traffic.
 func StopIdlePostgres(t testing.TB, w *World) {
 	ctx := bounded(t)
 	b := w.injectFault(t, w.anyOwner(t),
@@ -70,8 +70,8 @@ func windows(span time.Duration) (n int) {
 	return n
 }
 
-// CutOwnerFromPostgres disconnects only the leader from PostgreSQL while it owns the role. It must give the role up within 10 s, and
-// another daemon must have it active within 12 s. The role must stay on that follower when the connection is restored.
+// CutOwnerFromPostgres disconnects the leader, which owns the role, from PostgreSQL. The leader must give up the role within
+// 10 s, and the role must be active on another daemon within 12 s. The role must stay there when the connection is restored.
 func CutOwnerFromPostgres(t testing.TB, w *World) {
 	w.moreLeases(t, 20)
 	var resets uint64 // the number of the owner's connections that had been reset before the fault

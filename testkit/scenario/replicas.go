@@ -29,8 +29,8 @@ func (w *World) checkReplicas(t testing.TB) {
 	require.Greater(t, compared, 10, "too few states were compared")
 }
 
-// sameStates returns how many states of one daemon were compared with another
-// one's, and an error that names the first pair that differs.
+// sameStates checks that all daemons had the same state at each applied log index. It returns the
+// number of comparisons, and an error for the first mismatch.
 func sameStates(traces map[string][]trace.Event) (compared int, err error) {
 	type told struct{ by, hash string }
 	states := map[uint64]told{}

@@ -19,16 +19,16 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// Parts of the statements whose replies are lost.
+// These substrings identify the SQL statements whose replies the scenarios drop.
 const (
 	leaseStatement    = "INSERT INTO forge.leases"
 	completeStatement = "UPDATE forge.leases l SET state = 'done'"
 	submitStatement   = "INSERT INTO forge.runs"
 )
 
-// LoseLeaseReply drops the reply to a batch of leases under load, or only its final message if tail is set. The owner
-// cannot know the outcome, so it must give up its epoch. The role must continue under a higher one, and the committed
-// leases must be neither granted again nor started twice.
+// LoseLeaseReply drops PostgreSQL's reply to a transaction that grants leases, under load. If tail is true, it
+// drops only the reply's final message. The role's owner cannot know the outcome, so it must give up its epoch, and
+// the role must continue under a higher one. The committed leases must be neither granted again nor started twice.
 func LoseLeaseReply(t testing.TB, w *World, tail bool) {
 	for range tries {
 		if w.loseLeaseReply(t, tail) {
@@ -38,8 +38,8 @@ func LoseLeaseReply(t testing.TB, w *World, tail bool) {
 	require.FailNow(t, "nothing was committed before a reply was lost")
 }
 
-// loseLeaseReply drops one reply and reports whether its batch granted leases. A batch whose whole plan was outdated
-// grants none.
+// loseLeaseReply drops the reply to one of the scheduler's batches, and reports whether that batch
+// granted leases. A batch grants none if all its planned assignments were outdated.
 func (w *World) loseLeaseReply(t testing.TB, tail bool) bool {
 	t.Helper()
 	w.moreLeases(t, 20)
@@ -64,8 +64,8 @@ func (w *World) loseLeaseReply(t testing.TB, tail bool) bool {
 	return made > 0
 }
 
-// loseOwnersReply keeps telling the PostgreSQL proxy of the role's current owner to drop a reply, until one is dropped. It
-// returns that daemon and the event that ended its epoch.
+// loseOwnersReply makes the role's current owner lose one reply from PostgreSQL, retrying until its
+// proxy has dropped one. It returns that daemon, and the event that revoked its epoch.
 func (w *World) loseOwnersReply(t testing.TB, tail bool) (*fleet.Node, trace.Event) {
 	t.Helper()
 	for range tries {
@@ -116,7 +116,7 @@ func (w *World) loseReply(t testing.TB, sql string) (*fleet.Node, uint64) {
 	return found, before
 }
 
-// waitReplyLost waits until the reply has been dropped. It needs ongoing work.
+// waitReplyLost waits until the daemon's PostgreSQL proxy has dropped a reply. It keeps submitting jobs, so that there are replies to drop.
 func (w *World) waitReplyLost(t testing.TB, n *fleet.Node, before uint64) {
 	t.Helper()
 	for i := 0; ; i++ { // The daemon's agents may have moved, so give short jobs to every agent in order to reach those that remain.
@@ -128,8 +128,8 @@ func (w *World) waitReplyLost(t testing.TB, n *fleet.Node, before uint64) {
 	}
 }
 
-// LoseSubmissionReply loses the reply to a submission. Its client sends it again
-// under the same key through another daemon, and there is one run. Nobody else may submit.
+// LoseSubmissionReply drops the reply to a submission. The client retries through another daemon with the same
+// idempotency key, and exactly one run must result. No other client may submit runs during this scenario.
 func LoseSubmissionReply(t testing.TB, w *World) {
 	nodes, key := w.Nodes(), fmt.Sprintf("lost-%d", now())
 	runs := func() int { return w.count(t, `SELECT count(*) FROM forge.runs WHERE idempotency_key = $1`, key) }
@@ -153,7 +153,7 @@ func LoseSubmissionReply(t testing.TB, w *World) {
 	t.Logf("a submission's reply was lost: status %d, and %d when it was sent again", status, again)
 }
 
-// post submits under a key through one daemon and returns its status and the run.
+// post submits a run with an idempotency key through one daemon. It returns the HTTP status and the run.
 func (w *World) post(t testing.TB, n *fleet.Node, key string, spec runner.RunSpec) (status int, run string) {
 	t.Helper()
 	body, err := json.Marshal(spec)

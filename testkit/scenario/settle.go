@@ -68,8 +68,8 @@ func (w *World) Judge(t testing.TB, others map[uuid.UUID]history.Outcome, atLeas
 	w.checkReplicas(t)
 }
 
-// FillSlots requires that the agents run as many jobs at once as they have slots, which shows that no fault has leaked
-// an agent or a slot. It returns how many leases that took. Nothing else may be queued.
+// FillSlots checks that no fault has leaked an agent or a job slot, by making all slots run a job at
+// once. It returns the number of leases used. No other jobs may be queued.
 func (w *World) FillSlots(t testing.TB) (slots int) {
 	t.Helper()
 	require.Zero(t, w.count(t, `SELECT count(*) FROM forge.agents WHERE quarantined_at IS NOT NULL OR drain_requested_at IS NOT NULL`), "agents that are given nothing")

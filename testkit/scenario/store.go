@@ -55,8 +55,8 @@ func StoreAway(t testing.TB, w *World) {
 	t.Logf("meanwhile: %s", note)
 }
 
-// Canary asserts that the given word, which marks user input and job output, is in no daemon's Raft files. As a control,
-// it also searches for a string that must be there.
+// Canary asserts that no daemon's Raft files contain the given word, which tests put into user input
+// and job output. To check that the search works, it also looks for a string that must be present.
 func Canary(t testing.TB, w *World, word string) {
 	require.Positive(t, w.count(t, `SELECT count(*) FROM forge.runs WHERE name LIKE $1 || '%'`, word))
 	for _, n := range w.Nodes() {

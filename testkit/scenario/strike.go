@@ -23,8 +23,8 @@ type injectedFault struct {
 	ended trace.Event
 }
 
-// injectFault injects a fault into the owner that the function pick returns, and waits until the guard is revoked. On an
-// overloaded machine the role may move just before the fault, which is then undone and repeated.
+// injectFault injects a fault into the role owner chosen by pick, and waits until that owner's guard is revoked. On an
+// overloaded machine, the role may move just before the fault. In that case injectFault undoes the fault and tries again.
 func (w *World) injectFault(t testing.TB, pick func() (*fleet.Node, fsm.Epoch), fault, undo func(*fleet.Node)) injectedFault {
 	t.Helper()
 	for range tries {
@@ -48,8 +48,8 @@ func (w *World) anyOwner(t testing.TB) func() (*fleet.Node, fsm.Epoch) {
 	return func() (*fleet.Node, fsm.Epoch) { return w.owner(t, 0) }
 }
 
-// leadingOwner returns a function that picks a role owner which is also the leader. After some faults a follower keeps the
-// role, so it may have to change the leader, which gives all roles to the new one.
+// leadingOwner returns a function that picks a daemon that is both the leader and a role's owner. After some faults
+// a follower keeps the role. The function may then force a change of leader, which moves all roles to the new one.
 func (w *World) leadingOwner(t testing.TB) func() (*fleet.Node, fsm.Epoch) {
 	return func() (*fleet.Node, fsm.Epoch) {
 		t.Helper()
@@ -71,8 +71,8 @@ func (w *World) leadingOwner(t testing.TB) func() (*fleet.Node, fsm.Epoch) {
 	}
 }
 
-// followingOwner finds an owner that is a follower. If the leader owns the role, it is disconnected from PostgreSQL so
-// that the role moves. healPostgres undoes that.
+// followingOwner returns the role's owner, and makes sure that it is a Raft follower. If the leader owns the
+// role, the leader is disconnected from PostgreSQL so that the role moves. Call healPostgres to reconnect it.
 func (w *World) followingOwner(t testing.TB) (owner, leader *fleet.Node, epoch fsm.Epoch) {
 	t.Helper()
 	for range tries {

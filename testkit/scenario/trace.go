@@ -81,8 +81,8 @@ func (w *World) moves(t testing.TB, from, to int64) (moves, grants int) {
 	return moves, grants
 }
 
-// checkOrder checks every epoch in every trace. Only one process may have had it. It must have ended in the order inactive, cancel, invalidate. Its
-// loops must have ended before its role instance did, and the next epoch in the same process must have begun after that.
+// checkOrder checks every epoch in the daemons' traces. An epoch must be granted to only one process. Its revocation must take the steps "inactive",
+// "cancel" and "invalidate" in that order. Its loops must stop before its role instance does. Only then may the same process begin the next epoch.
 func (w *World) checkOrder(t testing.TB) {
 	t.Helper()
 	had := map[fsm.Epoch]fsm.IncarnationID{}

@@ -40,7 +40,7 @@ type World struct {
 	exe string // path of the forgeyard binary
 
 	mu    sync.Mutex
-	acked []string                      // runs of the traffic that a daemon acknowledged
+	acked []string                      // the runs whose submission a daemon has acknowledged
 	told  map[uuid.UUID]history.Outcome // the outcome that the client of each submission received
 }
 

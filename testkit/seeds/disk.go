@@ -25,7 +25,7 @@ type disk struct {
 	rnd  *rand.Rand
 	slow time.Duration // maximum extra delay of a write
 	fail float64       // this share of the writes fails
-	hang chan struct{} // writes wait until it closes; nil when they do not
+	hang chan struct{} // if not nil, writes block until this channel is closed
 	over time.Time     // when the last hang finished
 
 	slowed, failed, hung int // numbers of affected writes
@@ -152,7 +152,7 @@ func (d *disk) set(change func(*disk)) {
 	change(d)
 }
 
-// startHanging makes every later write wait until release.
+// startHanging blocks all later writes until the release method is called.
 func (d *disk) startHanging() {
 	d.set(func(d *disk) {
 		if d.hang == nil {

@@ -10,12 +10,12 @@ import (
 	"sync"
 )
 
-// The effects. They are counted beside the faults, over all seeds of a run.
+// These kinds are observed effects, not injected faults. Like the faults, they are counted over all seeds of a test run.
 const (
 	Takeover       Kind = "takeover"             // a new owner took the scheduler role over, and wrote its epoch to the database
 	Refusal        Kind = "fenced refusal"       // a write was refused as FENCED, because its guard's epoch was over
 	UnknownOutcome Kind = "unknown outcome"      // a proposal whose outcome its caller did not learn
-	Election       Kind = "election"             // the leader's term changed during a seed
+	Election       Kind = "election"             // the leader's Raft term changed during the test run
 	LedEarly       Kind = "leader elected early" // elected before the election timeout
 	Compacted      Kind = "snapshot taken"
 	Installed      Kind = "snapshot installed" // A follower or a new node has installed a snapshot.
@@ -24,12 +24,12 @@ const (
 	Notified       Kind = "notification delivered"
 )
 
-// commonEffects lists the effects that occur even in five short seeds.
+// commonEffects lists the events, such as elections, that are frequent enough to occur within five short simulation runs.
 func commonEffects() []Kind {
 	return []Kind{Takeover, Refusal, UnknownOutcome, Election, LedEarly, Compacted, TaskRun, Notified}
 }
 
-// Effects lists all effects.
+// Effects lists the kinds of event that a simulation run can cause, including the rare ones.
 func Effects() []Kind { return append(commonEffects(), Installed, Interrupted) }
 
 // These are the exact log messages that indicate effects.
@@ -40,7 +40,7 @@ const (
 	saysInstalled = "Installed remote snapshot"
 )
 
-// listener reads the log of one incarnation and counts effects.
+// listener reads the log output of one daemon process, and counts events such as early elections.
 type listener struct {
 	tally *Tally
 
@@ -48,7 +48,7 @@ type listener struct {
 	campaign uint64 // the term in which the daemon last started an early election
 }
 
-// hear processes one log record. attr returns a numeric attribute by name.
+// hear processes one log record. The attr callback returns the record's numeric attribute with the given name.
 func (l *listener) hear(message string, attr func(name string) uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -56,7 +56,7 @@ func (l *listener) hear(message string, attr func(name string) uint64) {
 	case saysCampaign:
 		l.campaign = attr("term")
 	case saysLeads:
-		if l.campaign > 0 && attr("term") == l.campaign+1 { // The term shows whether the daemon has won its early election, or a later one.
+		if l.campaign > 0 && attr("term") == l.campaign+1 { // Compare the terms to check that the daemon won its early election, and not a later one.
 			l.tally.Add(LedEarly, 1)
 		}
 	case saysCompacted:

@@ -25,7 +25,7 @@ const (
 	traceFile      = "trace.jsonl"
 	tablesFile     = "tables.jsonl"     // the database rows, each with its table's name
 	operationsFile = "operations.jsonl" // requests and responses for grants, exclusive operations and runs
-	replicasFile   = "replicas.jsonl"   // the hash after each entry, and the processes that reported it
+	replicasFile   = "replicas.jsonl"   // the state's hash after each Raft log entry, and the processes that reported it
 	filesDir       = "fleet"            // the directories of all daemons and agents, with the agents' journals
 )
 

@@ -16,13 +16,13 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 )
 
-// These are the exclusive scope that the administrator uses, which any member may acquire, and the pause between two steps.
+// lockScope is the scope of the test's exclusive operations; any member may acquire it. lockPause is the pause between two steps.
 const (
 	lockScope = fsm.TrustRootRotation
 	lockPause = 250 * time.Millisecond
 )
 
-// taken is an exclusive operation that certainly started.
+// taken records an exclusive operation that is known to have started.
 type taken struct {
 	call, answer int64 // the times of the request and the response, on the traces' clock
 	epoch        fsm.Epoch
@@ -101,7 +101,7 @@ func (l *locks) halt() {
 	l.work.Wait()
 }
 
-// verdict checks that an operation that began after another one was answered has a higher epoch.
+// verdict checks that epochs rise in real-time order: an operation that began after another was answered must have a higher epoch.
 func (l *locks) verdict() (count int, err error) {
 	history := l.taken()
 	for _, a := range history {

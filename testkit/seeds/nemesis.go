@@ -100,9 +100,8 @@ func (n *nemesis) after(d time.Duration, do func()) {
 	n.undos = append(n.undos, undo{time.Now().Add(d), do})
 }
 
-// end undoes everything that is still in force, whether it was due or not, and
-// waits for token races, removals and promotions. Daemons that end meanwhile are
-// started again.
+// end undoes all active faults at once, and waits for background work: token races, removals and
+// promotions. It restarts any daemon that exits meanwhile.
 func (n *nemesis) end() {
 	for i := range n.undos {
 		n.undos[i].at = time.Time{}
@@ -273,8 +272,7 @@ func (n *nemesis) killAgent(s Step) {
 	})
 }
 
-// injectDiskFault makes what a daemon stores (log, term and vote, snapshots) slow, failing or
-// hanging for a time.
+// injectDiskFault temporarily makes a daemon's Raft storage slow, fail or hang. The storage holds the log, the term and vote, and the snapshots.
 func (n *nemesis) injectDiskFault(s Step) {
 	node := n.victim(s)
 	if node == nil {

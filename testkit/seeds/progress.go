@@ -9,8 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 )
 
-// progressBound is the longest allowed time between two job starts, as long as two voters can write to disk and reach each other, and an agent can reach them.
-// Slow disks, slow or lossy links, pauses and one hung disk do not extend it. A fault that can depose the leader resets the timer.
+// progressBound is the longest allowed time between two job starts. It applies while two voters can write to disk and reach each other, and an agent
+// can reach them. It holds despite slow disks, slow or lossy links, pauses and one hung disk. A fault that can depose the leader resets the timer.
 const progressBound = 45 * time.Second
 
 // progress is the state of the check that jobs keep starting.
@@ -22,7 +22,8 @@ type progress struct {
 
 func (p *progress) excuse() { p.since = time.Now() }
 
-// checkProgress runs at every poll of the nemesis, while clients submit jobs.
+// checkProgress reports a problem if no job starts for progressBound although the fleet is able to
+// work. The fault injector calls it at every poll while clients submit jobs.
 func (n *nemesis) checkProgress() {
 	p := &n.progress
 	if started, _ := n.w.work.twice(); started != p.started || !n.canWork() {

@@ -20,8 +20,8 @@ import (
 // memberTimeout is the timeout for removing the old node, and again for promoting the new one.
 const memberTimeout = 4 * time.Minute
 
-// replace puts a new node in the place of one whose disk was lost. The lost one is removed and the new one promoted in
-// the background, as soon as the fleet can.
+// replace starts a new node to replace one whose disk was lost. In the background, it removes the old
+// node and makes the new one a voter as soon as the cluster allows.
 func (w *world) replace(gone *bubble.Node) {
 	n := w.fleet.Replace(gone)
 	w.side.Go(func() {
@@ -60,7 +60,7 @@ func (w *world) recordRemoved(ctx context.Context, gone fsm.NodeID) error {
 	return history.AddRemoved(ctx, c, gone.String())
 }
 
-// until calls the function act with each daemon in turn, until it succeeds.
+// until calls act with each daemon in turn, until a call succeeds.
 func (w *world) until(what string, act func(ctx context.Context, i int) error) bool {
 	ctx, cancel := context.WithTimeout(w.ctx, memberTimeout)
 	defer cancel()

@@ -44,7 +44,7 @@ func (r *replicas) heard(process string, index uint64, hash [32]byte) {
 	}
 }
 
-// story lists the state after every entry and the processes that reported it, followed by the differences.
+// story returns diagnostic records. They give the state hash after each Raft entry and the processes that reported it, and then any mismatches.
 func (r *replicas) story() (lines []any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -69,7 +69,7 @@ func (r *replicas) reached(process string) uint64 {
 	return r.last[process]
 }
 
-// verdict returns how many entries more than one process has reported, and what differs.
+// verdict returns the number of log entries that were compared between processes, and the differences found.
 func (r *replicas) verdict() (compared int, differ []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

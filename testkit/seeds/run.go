@@ -54,8 +54,8 @@ const (
 	// roundEvery is the pause between two rounds of the application workload. Each round stores a secret, adds a domain, runs a task and promotes a release.
 	roundEvery = 4 * time.Second
 
-	// These are the numbers of log entries between snapshots and kept after one. They are small, so that a node that is
-	// new or was down for a few seconds needs a snapshot.
+	// These constants set how many Raft log entries are written between snapshots, and how many are kept after
+	// a snapshot. They are small, so that a new node, or one that was down for a few seconds, needs a snapshot.
 	compactAfter = 24
 	compactKeeps = 8
 )
@@ -210,7 +210,7 @@ func (w *world) configure(cfg *config.Config) {
 	w.app.Configure(cfg)
 }
 
-// outside connects a new incarnation's external dependencies to the harness.
+// outside connects a starting daemon's disk, logger and other external dependencies to the test harness.
 func (w *world) outside(n *bubble.Node, out *daemon.Outside) {
 	w.starts[n.Name]++
 	process := w.process(n)

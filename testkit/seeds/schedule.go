@@ -112,8 +112,8 @@ func Kinds() []Kind {
 	return all
 }
 
-// half is the probability that a schedule includes a kind. A schedule with all kinds would mask bugs that one kind
-// alone reveals.
+// half is the probability that a schedule includes each kind of fault. Always including every kind
+// would hide bugs that appear only when one kind occurs alone.
 const half = 0.5
 
 // Draw generates the fault schedule of a seed.
@@ -154,7 +154,7 @@ func draw(rnd *rand.Rand, k faultLimits, length time.Duration) Step {
 // lag is the delay of slowLinks in each direction: up to 150 ms.
 func (s Step) lag() time.Duration { return s.By / 10 }
 
-// Drawn returns the number of steps of each kind, and 1 for each network condition in the schedule.
+// Drawn counts the schedule's faults by kind. Each step counts once, and so does each enabled network condition, such as packet loss.
 func (s Schedule) Drawn() map[Kind]int {
 	drawn := map[Kind]int{}
 	for kind, there := range map[Kind]bool{

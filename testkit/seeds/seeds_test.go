@@ -35,7 +35,8 @@ func TestFixedSeedsProduceTheirFaultsAndEffects(t *testing.T) {
 	if testing.Short() { // Skip this check under -short, because a single seed does not draw every kind of fault.
 		return
 	}
-	// Among other faults, a timeout may trigger an election as quickly as an early election would. So also test killing the leader with no other fault.
+	// Also kill the leader with no other fault active. With other faults, an election timeout may fire as
+	// soon as the early election would, and so hide it.
 	t.Run("only-the-leader-is-killed", func(t *testing.T) {
 		Run(t, Schedule{Seed: 1, Length: shortFaultPhase, Steps: []Step{{At: 2 * time.Second, Kind: Kill, Who: Leader, Lasts: 3 * time.Second}}}, total)
 	})
@@ -54,8 +55,8 @@ func TestSimulatorRestartsAStoppedDaemonDespiteAHungLog(t *testing.T) {
 	}}, NewTally())
 }
 
-// drawRough draws a schedule that is longer than progressBound, and in which a majority can always write to disk and communicate. All
-// disks are slow, and the leader is killed or partitioned, or its disk hangs. Pauses and slow links are added.
+// drawRough generates a fault schedule that lasts longer than progressBound. All disks are slow, and the leader is killed, partitioned
+// or given a hung disk. There are also pauses and slow links. A majority of the nodes can always write to disk and communicate.
 func drawRough(seed uint64) Schedule {
 	const length = progressBound + 10*time.Second
 	s := Draw(seed, length)

@@ -39,8 +39,8 @@ func (w *world) token(ctx context.Context, node string, id membership.AddRequest
 	return ""
 }
 
-// raceForToken lets two processes with different certificates for the same new node, and a third with another node's
-// certificate, redeem one join token at the same time. One of the first two may win, but never the third.
+// raceForToken lets three processes redeem one join token concurrently. Two have different certificates for
+// the intended node, and one of them may win. The third has another node's certificate, and must never win.
 func (w *world) raceForToken(ctx context.Context, twins [2]*bubble.Stranger, thief *bubble.Stranger) {
 	token := w.token(ctx, "twins", membership.AddRequest{Node: twins[0].ID})
 	if token == "" {
@@ -66,7 +66,7 @@ func (w *world) raceForToken(ctx context.Context, twins [2]*bubble.Stranger, thi
 	}
 }
 
-// decided reports whether a node was admitted, or was refused because the other certificate had used the token.
+// decided reports whether a join attempt has a final result: the node was admitted, or another node had already used the token.
 func decided(err error) bool { return err == nil || errors.Is(err, store.ErrTokenUsed) }
 
 // redeemExpired redeems an expired token.
@@ -89,7 +89,8 @@ func (w *world) redeemExpired(ctx context.Context, late *bubble.Stranger) {
 	}
 }
 
-// stranger returns a process that only tries to join. It has a new node ID, or that of the given stranger.
+// stranger returns a non-member process that only tries to join the cluster. It gets a new node ID,
+// unless another Stranger is passed whose ID it should reuse.
 func (w *world) stranger(id ...*bubble.Stranger) *bubble.Stranger {
 	w.strangers++
 	node := cluster.NewNodeID()
@@ -111,8 +112,8 @@ func (w *world) problem(format string, args ...any) {
 	w.problems = append(w.problems, text)
 }
 
-// removeStrangers removes the winners of token races, as an operator would. They were admitted and never
-// started, and a member that does not answer blocks every deployment.
+// removeStrangers removes the members that the test added by racing for a join token, as an operator
+// would. They were admitted but never started, and a member that does not answer blocks every deployment.
 func (w *world) removeStrangers() {
 	for _, n := range w.fleet.Nodes {
 		for _, m := range n.Coordination().View().Members {

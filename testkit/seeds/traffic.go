@@ -53,8 +53,7 @@ type traffic struct {
 	problems []string
 }
 
-// startTraffic submits runs until halt; submissions in progress continue until they
-// are answered or ctx ends.
+// startTraffic submits runs until the method halt is called. Submissions in progress then continue until they are answered or ctx is done.
 func startTraffic(ctx context.Context, seed uint64, node func(i int) *bubble.Node, log *slog.Logger) *traffic {
 	tr := &traffic{
 		node: node, log: log, rnd: rand.New(rand.NewPCG(seed, 0x7472)), outcomes: map[uuid.UUID]history.Outcome{}, room: make(chan struct{}, clientsMax),
@@ -70,7 +69,7 @@ func startTraffic(ctx context.Context, seed uint64, node func(i int) *bubble.Nod
 	return tr
 }
 
-// begin starts one client, when there is room for one more.
+// begin starts a client that submits one run. It blocks while the maximum number of clients is running.
 func (tr *traffic) begin(ctx, until context.Context, i int) {
 	select {
 	case tr.room <- struct{}{}:
@@ -84,7 +83,7 @@ func (tr *traffic) begin(ctx, until context.Context, i int) {
 	})
 }
 
-// halt ends the submitting of new runs and returns once every client has its answer.
+// halt stops submitting new runs, and returns once every client has received its response.
 func (tr *traffic) halt() {
 	tr.stop()
 	tr.work.Wait()
@@ -200,7 +199,7 @@ func (w *work) filling() int {
 	return w.fill
 }
 
-// Run takes as long as the job's argument says, in milliseconds.
+// Run simulates a job. The job's argument gives its duration in milliseconds.
 func (w *work) Run(ctx context.Context, task runner.Task, output io.Writer) runner.Exit {
 	argv := task.Steps[0].Argv
 	fill := 0

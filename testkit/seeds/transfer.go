@@ -14,14 +14,14 @@ import (
 const (
 	// transferTimeout is the timeout of the request. The engine has its own timeouts too.
 	transferTimeout = 5 * time.Second
-	// cutWithin is the longest delay between the request and the partition. A transfer takes a few round trips.
+	// cutWithin is the maximum delay between requesting a leadership transfer and partitioning the network. A transfer takes a few round trips.
 	cutWithin = 8 * time.Millisecond
 	// atOnce is a delay shorter than the first round trip of a leadership transfer.
 	atOnce = time.Millisecond
 )
 
-// handOver asks the leader to step down, as a daemon that stops asks its engine.
-// For CutTransfer the leader is isolated a moment later, if it has not answered yet.
+// handOver asks the leader to step down, as a daemon does at shutdown. For the fault CutTransfer it
+// then isolates the leader a moment later, unless the leader has already answered.
 func (n *nemesis) handOver(s Step) {
 	s.Who = Leader
 	node := n.victim(s)
@@ -55,8 +55,8 @@ func (n *nemesis) handOver(s Step) {
 	})
 }
 
-// handedOver returns the kinds to count for the result of a transfer. The parameter amid means that the leader was partitioned
-// before it responded. No transfer begins on a node that is not the leader, is closed, or has a hung disk.
+// handedOver returns the event kinds to count for a leadership transfer that returned err. `amid` is true if the leader was partitioned
+// before it responded. The result is nil if the transfer never began, because the node was not the leader, was closed, or had a hung disk.
 func handedOver(err error, amid bool) (kinds []Kind) {
 	for _, none := range []error{cluster.ErrNotLeader, cluster.ErrEngineClosed, raftnode.ErrStoreStalled} {
 		if errors.Is(err, none) {

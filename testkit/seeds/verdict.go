@@ -29,7 +29,7 @@ const (
 	fillFor   = 20 * time.Second // duration of the jobs that show that no slot has leaked
 )
 
-// This is the minimum traffic per ten seconds of faults. Less would prove nothing.
+// These are the minimum amounts of traffic for every ten seconds of faults. A test with less would prove nothing.
 const (
 	leastRuns       = 3
 	leastLeases     = 4
@@ -38,7 +38,7 @@ const (
 	leastTakeover   = 1 // the minimum number of exclusive operations that the simulated administrator has started
 )
 
-// These count the runs and leases that the method recover itself adds.
+// These are the numbers of extra runs and leases that world.recover creates.
 const (
 	ownRuns   = daemons + 1    // one run through each daemon, plus the run that fills all agent slots
 	ownLeases = agents * slots // leases of the run that fills all slots
@@ -131,8 +131,7 @@ func (w *world) open() (count int) {
 // query runs f on the harness's own connection.
 func (w *world) query(f func(context.Context, *pgx.Conn)) { f(context.Background(), w.super) }
 
-// judge stops the fleet, which checks the order of every trace, and then checks the recorded history against all
-// invariants.
+// judge stops the fleet, and checks the recorded history against all invariants. Stopping also verifies the order of events in each daemon's trace.
 func (w *world) judge() {
 	w.fleet.Stop()
 	tens := int(w.schedule.Length/(10*time.Second)) + 1
@@ -187,7 +186,7 @@ func (w *world) judge() {
 		w.schedule.Seed, len(w.traffic.runs), w.traffic.jobs, started, compared, taken)
 }
 
-// reached counts the effects of the faults.
+// reached counts the effects that the faults caused, such as takeovers and refused guard checks.
 func (w *world) reached(events []trace.Event, grants []linear.Grant) {
 	w.tally.Add(Takeover, -1) // Subtract the first grant of the role, which is not a takeover.
 	for _, e := range events {

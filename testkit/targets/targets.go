@@ -20,13 +20,13 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Pace of the traffic, in virtual time.
+// These constants set the pace of the traffic, in virtual time.
 const (
 	poll           = 400 * time.Millisecond
 	requestTimeout = 10 * time.Second
 )
 
-// Configure lets a daemon load the modules of the traffic. It also needs an artifact store.
+// Configure allows a daemon to load the policy modules that Traffic deploys. The daemon also needs an artifact store.
 func Configure(cfg *config.Config) { cfg.Deploy.Allow = deploytest.Allow() }
 
 // Traffic deploys versions 1, 2, 3 and so on, and meanwhile asks one daemon after the other which version it runs.
@@ -128,7 +128,7 @@ func (t *Traffic) watch(until context.Context) {
 	}
 }
 
-// Stop asks for one last deployment. It reports whether that is live and all daemons run it.
+// Stop tells the traffic to end with one last deployment. It reports whether that deployment is live and all daemons run it.
 func (t *Traffic) Stop(daemons int) bool {
 	t.stop()
 	t.mu.Lock()

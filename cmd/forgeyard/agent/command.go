@@ -137,7 +137,7 @@ func Command(build string) *cobra.Command {
 	return cmd
 }
 
-// withSetupHint adds advice to the error of an agent that lacks its files: which ones it needs, and which command writes them.
+// withSetupHint adds a hint to the error about an agent's missing files. The hint lists the files, and the command that writes them.
 func withSetupHint(err error) error {
 	var unread *pki.Error
 	if !errors.As(err, &unread) || !errors.Is(err, fs.ErrNotExist) {

@@ -23,8 +23,8 @@ func supervise() *cobra.Command {
 	}
 }
 
-// onSignals calls the function shutDown at the first SIGINT or SIGTERM, and the function hurry at the second. It handles the first signal
-// itself because an embedding program's context may ignore signals. The third signal is not caught, and ends the process.
+// onSignals calls shutDown at the first SIGINT or SIGTERM, and hurry at the second. A third signal is not caught, and
+// kills the process. It catches even the first signal itself, because an embedding program's context may ignore signals.
 func onSignals(shutDown, hurry func()) (stop func()) {
 	signals, quit, ended := make(chan os.Signal, 2), make(chan struct{}), make(chan struct{})
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)

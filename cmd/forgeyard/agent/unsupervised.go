@@ -12,9 +12,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// unsupervisedEnv, set to 1, lets an agent run steps as its own children. A supervisor costs several milliseconds of CPU for each job, which a fleet that is
-// tested with thousands of leases on two cores cannot spare. It is only for test harnesses, whose jobs are known: without a supervisor, a process that leaves
-// its job's process group cannot be found and stopped.
+// unsupervisedEnv is an environment variable for test harnesses. If it is 1, an agent runs steps as its own children, without a
+// supervisor. That saves several milliseconds of CPU per job, which matters when testing thousands of leases on two cores. It
+// is safe only for known jobs: without a supervisor, a process that leaves its job's process group cannot be found and stopped.
 const unsupervisedEnv = "FORGEYARD_UNSUPERVISED"
 
 func unsupervised(ctx context.Context, t runner.Task, output io.Writer) runner.Exit {

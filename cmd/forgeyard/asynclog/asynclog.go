@@ -28,8 +28,8 @@ type line struct {
 	last bool
 }
 
-// New starts a Writer for out. If lines were dropped, it passes their number to the callback lost once out accepts writes
-// again. That callback may write to the log.
+// New starts a Writer that writes to out. If lines are dropped, it calls `lost` with their number once
+// out accepts writes again. The callback may itself write to the log.
 func New(out io.Writer, lost func(lines uint64)) *Writer {
 	w := &Writer{out: out, lines: make(chan line, queued), said: lost}
 	go w.run()

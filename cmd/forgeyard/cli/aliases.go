@@ -7,7 +7,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-// Types that the internal packages define and document.
+// These types are defined and documented in the internal packages.
 type (
 	Event           = runcmd.Event
 	Fetched         = runcmd.Fetched

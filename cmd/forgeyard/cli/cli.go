@@ -33,7 +33,7 @@ type Deps struct {
 	HostUser *cobra.Command
 	// HostAddress changes the private address of a running keeper.
 	HostAddress *cobra.Command
-	// Version is the build's version. When it is empty, see BuildVersion.
+	// Version is the version of this binary. For the default, see BuildVersion.
 	Version string
 	// Transport carries the calls of the API in place of the network, and handles TLS and credentials itself. It may be
 	// nil.

@@ -78,7 +78,7 @@ func (a *app) refuseTakenConsoleName(ctx context.Context, folder setup.Fleet, na
 	return nil
 }
 
-// domainsOf lists the domains of the fleet that the folder describes, even if the shell's variables select another fleet.
+// domainsOf lists the domains of the fleet in the given folder, even if environment variables select another fleet.
 func (a *app) domainsOf(ctx context.Context, folder setup.Fleet) (model.DomainList, error) {
 	api, err := installer.Connect(folder, folder.Hosts)
 	if err != nil {

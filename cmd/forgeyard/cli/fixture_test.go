@@ -49,7 +49,7 @@ func at(width int) func(*screen) {
 	return func(s *screen) { s.OutTTY, s.InTTY, s.Width = true, true, width }
 }
 
-// fleet serves documents and errors by "METHOD /path".
+// fleet is a fake API that serves fixed documents and errors, keyed by "METHOD /path".
 type fleet map[string]any
 
 // serve starts a fake daemon and returns its address. A map value that is a func is called as the handler, an error is

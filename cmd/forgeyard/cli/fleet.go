@@ -24,7 +24,7 @@ import (
 
 const useThisFolderFlag = "use-this-folder"
 
-// fleetApp has the flags that the commands of the group share.
+// fleetApp holds the flags that the `forgeyard fleet` subcommands share.
 type fleetApp struct {
 	*app
 	dir           string
@@ -137,7 +137,7 @@ func (f *fleetApp) onThisFleet(command string) string {
 	return command
 }
 
-// confirm asks a question about machines. With --yes it still shows the consequences, which may have several lines.
+// confirm asks the user to confirm a change to machines. With --yes it does not ask, but still prints each line of the consequences.
 func (f *fleetApp) confirm(ctx context.Context, yes bool, consequences, question string) error {
 	if yes {
 		for line := range strings.SplitSeq(consequences, "\n") {
@@ -244,7 +244,8 @@ func (f *fleetApp) applyCommand() *cobra.Command {
 	})
 }
 
-// apply updates the named machines from the folder. It first adds the machines in the parameter more, and gives the labels to their deploy hosts.
+// apply updates the named machines from the fleet's folder. It first adds the machines in `more` to
+// the fleet, and gives the labels to those that run services.
 func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet, labels []string) error {
 	in, hosts, err := f.open(named)
 	if err != nil {

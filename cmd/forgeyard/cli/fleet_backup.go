@@ -96,8 +96,8 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 	return c
 }
 
-// changeRepository updates the backup repository's address or access keys in a recovery file, if they are given. The file keeps its password and region. If
-// the secrets file contains a password, that password is returned but not saved, because it may belong to an application.
+// changeRepository updates the backup repository's address and access keys in r, if new ones are given. The password and
+// region stay unchanged. A password in secretsFile is returned but not saved, because it may belong to an application.
 func (f *fleetApp) changeRepository(ctx context.Context, r *setup.Recovery, address, secretsFile string) (givenPassword string, err error) {
 	password := cmp.Or(r.Password(), rand.Text())
 	if secretsFile != "" {
@@ -157,7 +157,7 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	if !s.keepAllGiven {
 		s.keepAll = state.KeepAll
 	}
-	// Only --init uses a password from the user. If that password does not open the fleet's current repository, the saved one is kept.
+	// Only --init accepts a password from the user. Try that password first. If the restic repository is unchanged, fall back to the saved password.
 	candidates := []setup.Recovery{r}
 	if s.repository != "" && givenPassword != "" && givenPassword != r.Password() {
 		if candidates[0] = r.WithPassword(givenPassword); r.Address == saved.Address {
@@ -174,7 +174,8 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	}
 	if r.Password() == givenPassword {
 		f.Note(sharedPasswordWarning, s.secrets)
-	} else if s.repository != "" && !generatedPassword.MatchString(r.Password()) { // A user's password may also have been saved by a failed --init.
+	} else if s.repository != "" && !generatedPassword.MatchString(r.Password()) {
+		// The password was not generated, so an earlier --init must have saved the user's own, even if that command failed.
 		f.Note(sharedPasswordWarning, "an earlier --init")
 	}
 	if givenPassword != "" && givenPassword != r.Password() {
@@ -254,8 +255,8 @@ func (f *fleetApp) listBackups(ctx context.Context, backups installer.Backups) e
 	}})
 }
 
-// backUpFolderAfter makes a command and its subcommands upload the fleet's folder to the daemons for backup when they finish,
-// unless the command was refused. The folder's path is the value of the named flag, joined with relative.
+// backUpFolderAfter makes c and its subcommands upload the fleet's folder for backup when they finish, unless
+// the command was refused. To find the folder, it appends the path "relative" to the value of the named flag.
 func (a *app) backUpFolderAfter(c *cobra.Command, flag, relative string) {
 	for _, sub := range c.Commands() {
 		a.backUpFolderAfter(sub, flag, relative)
@@ -282,8 +283,8 @@ func (f *fleetApp) folderVersion() setup.Version {
 	return versions.Current()
 }
 
-// backUpFolder uploads the fleet's folder for backup. A failure is only a warning, because the command's own work is done. If
-// the folder has no recovery file, it contacts the fleet only after a command that has just reached it.
+// backUpFolder uploads the fleet's folder for backup. A failure is only a warning, because the command's own work is
+// done. If the folder has no recovery file, the upload is tried only after a successful command that called the fleet.
 func (f *fleetApp) backUpFolder(ctx context.Context, succeeded, callsFleet bool) {
 	if in, err := f.installer(); err != nil || !in.Folder.Backup().HasRecoveryFile() && !(succeeded && callsFleet) {
 		return

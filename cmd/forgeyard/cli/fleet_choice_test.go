@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// writeFleet writes the folder of a fleet that is not installed, and returns the variables of its file env.
+// writeFleet writes the folder of a fleet that is not installed, and returns the variables in the folder's "env" file.
 func writeFleet(t *testing.T, dir, host string) []string {
 	ca, err := pki.NewAuthority(filepath.Join(dir, "pki"), pki.AuthorityOptions{})
 	require.NoError(t, err)

@@ -147,8 +147,8 @@ func (a *app) writeServer(ctx context.Context, f setup.Init) (written setup.Resu
 	return written, setupError(err)
 }
 
-// withAdmin calls the function do. If the database administrator is setup.LocalPostgres, it creates a temporary
-// administrator for the duration of the call, and puts its URL into d.
+// withAdmin runs the callback with a database administrator available. For setup.LocalPostgres, it
+// creates a temporary administrator for the duration of the call, and puts its URL into d.
 func (a *app) withAdmin(ctx context.Context, d *setup.Database, do func() error) error {
 	if d.Admin != setup.LocalPostgres {
 		return do()

@@ -186,7 +186,7 @@ func stubs() Deps {
 		HostUser: host.UserCommand(), HostAddress: host.AddressCommand()}
 }
 
-// Whatever a help text, a hint, a message or the catalogue tells people to type must exist.
+// Every command that is suggested in a help text, a hint, a message or the error catalogue must exist.
 func TestHelpAndErrorTextsMentionOnlyExistingCommands(t *testing.T) {
 	root := New(stubs())
 	var texts []string

@@ -34,8 +34,8 @@ func folderOfAuthority(dir string) string {
 	return ""
 }
 
-// checkCluster returns an error if the called fleet is not the one that issued the certificates. The wrong fleet would
-// accept a revocation, but it would have no effect.
+// checkCluster returns an error if the daemons that this command calls do not have the given cluster
+// id. A fleet would accept the revocation of another fleet's certificate, but it would have no effect.
 func (a *app) checkCluster(ctx context.Context, want fsm.ClusterID) error {
 	status, err := shell.Call(ctx, a.App, (*client.Client).ClusterStatus)
 	if err == nil && !status.ClusterID.IsZero() && status.ClusterID != want {
@@ -46,8 +46,8 @@ func (a *app) checkCluster(ctx context.Context, want fsm.ClusterID) error {
 	return err
 }
 
-// unconfirmed lists the known hosts and agents that are not connected with a certificate of the new authority. The daemons' own
-// check sees only those that are connected.
+// unconfirmed lists the known hosts and agents that are disconnected, or that do not use a certificate
+// from the new authority. It is needed because the daemons' own check sees only the connected ones.
 func (a *app) unconfirmed(ctx context.Context, authority fsm.CertificateID) (hosts, agents []string, err error) {
 	certificates, err := shell.Call(ctx, a.App, (*client.Client).Certificates)
 	if err != nil {
@@ -79,14 +79,14 @@ func (a *app) unconfirmed(ctx context.Context, authority fsm.CertificateID) (hos
 	return hosts, agents, err
 }
 
-// lacksFeature reports whether the fleet is too old for a request.
+// lacksFeature reports whether err means that the fleet's Forgeyard version or feature version is too old for the request.
 func lacksFeature(err error) bool {
 	refusal, ok := errors.AsType[*client.Error](err)
 	return ok && (refusal.Status == http.StatusNotFound || refusal.Problem.Code == cluster.ErrFeature.Code)
 }
 
-// checkHosts refuses to retire the old CA while a host may still need it, because that host would stop its services that have volumes.
-// An agent without the new certificate is only reported, because it loses no data and may be gone permanently.
+// checkHosts refuses to retire the old CA while a host may still need it, because that host would stop every service with
+// volumes. An agent without a new certificate only causes a warning, because it loses no data and may be gone permanently.
 func (a *app) checkHosts(ctx context.Context, req admin.RotateRequest) error {
 	hosts, agents, err := a.unconfirmed(ctx, req.Rotation.To)
 	switch {
@@ -128,7 +128,8 @@ func (a *app) checkRotation(ctx context.Context, dir string, req admin.RotateReq
 	}
 }
 
-// adviseFleetCommand replaces the advice of a refused step, which is written for a fleet that was set up by hand.
+// adviseFleetCommand returns the error for a refused CA rotation step, with a hint that names a
+// `forgeyard fleet` command. The daemon's own hint assumes a fleet that was set up by hand.
 func (a *app) adviseFleetCommand(ctx context.Context, problem access.Problem, req admin.RotateRequest) error {
 	refusal := admin.ErrRotation.Because("%s", problem.Message)
 	if req.Retire == 0 {

@@ -150,7 +150,7 @@ func (a *app) pkiExtendCommand() *cobra.Command {
 	return c
 }
 
-// extension is the output of pki extend.
+// extension is the output of `forgeyard pki extend`.
 type extension struct {
 	APIVersion string    `json:"apiVersion"`
 	Kind       string    `json:"kind"`

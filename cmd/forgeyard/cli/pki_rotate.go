@@ -238,7 +238,7 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 	})
 }
 
-// printRotation shows one step. done is a format that takes the old and the new authority.
+// printRotation prints the result of one step of a CA rotation. The argument "done" is a format string that takes the old and the new authority.
 func (a *app) printRotation(doc admin.Rotated, done, dir string, next nextSteps) error {
 	return a.Print(shell.Result{Doc: doc, Names: []string{"authority/" + doc.Rotation.To.String()}, Draw: func(p *shell.Painter) {
 		if doc.DryRun {

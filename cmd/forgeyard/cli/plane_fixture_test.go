@@ -114,8 +114,8 @@ func serveLog(w http.ResponseWriter, r *http.Request, text string, end int) {
 	_, _ = strings.NewReader(text[offset:max(offset, end)]).WriteTo(w)
 }
 
-// serveEvents serves a run's events after the requested cursor, where cN follows the Nth event. It disconnects after
-// cut bytes.
+// serveEvents serves a run's events that follow the requested cursor. The cursor cN means after the
+// Nth event. It disconnects after writing `cut` bytes.
 func serveEvents(w http.ResponseWriter, r *http.Request, events, cut int) {
 	after, _ := strconv.Atoi(strings.TrimPrefix(r.Header.Get("Last-Event-ID"), "c"))
 	var b strings.Builder

@@ -86,7 +86,7 @@ func packed(t *testing.T) []byte {
 	return b.Bytes()
 }
 
-// left returns a fake fleet that has one artifact, whose download the given handler serves.
+// left returns a fake fleet with one job output, whose content is b. The given handler serves its download.
 func left(b []byte, serve func(http.ResponseWriter, *http.Request)) fleet {
 	f := plane()
 	x := artifacts()
@@ -243,7 +243,6 @@ func TestShellCompletionQueriesTheDaemon(t *testing.T) {
 	require.Equal(t, ":4\n", out, "nothing is offered and nothing said")
 }
 
-// The global flags are listed only once.
 func TestGlobalFlagsAreListedOnce(t *testing.T) {
 	root := New(stubs())
 	require.Contains(t, root.UsageString(), "--endpoint")

@@ -50,7 +50,7 @@ func TestProseFitsTheTerminal(t *testing.T) {
 	require.Contains(t, failed.err.String(), "\n  now: is a daemon running? name one with --endpoint or\n       FORGEYARD_ENDPOINTS")
 }
 
-// A long reason does not push the facts of an outage out of the table.
+// A long reason for an outage must not push the other columns out of the table.
 func TestLongReasonDoesNotHideTheColumnsOfAnUnreachableMember(t *testing.T) {
 	rows := memberRows()
 	rows[2].Reason = "dial 10.0.0.13:7443: timeout: no recent network activity, last reached 42 s ago"

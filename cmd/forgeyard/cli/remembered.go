@@ -38,8 +38,8 @@ func (a *app) serverFolder(name string) string {
 	return shell.DefaultFolder
 }
 
-// withChosenFolder makes the commands of forgeyard fleet choose their folder before they run.
-// The remembered folder's fleet includes this machine, so sudo gets a chance to ask for its password.
+// withChosenFolder makes each `forgeyard fleet` subcommand choose the fleet's folder before it runs. If that is
+// the remembered folder, this machine is part of the fleet, so sudo is first allowed to prompt for a password.
 func (a *app) withChosenFolder(fleet *cobra.Command) *cobra.Command {
 	dir := fleet.PersistentFlags().Lookup("dir")
 	dir.Usage += "; without it, also that of the shell's variables or of init --server"
@@ -73,7 +73,7 @@ func (a *app) withChosenFolder(fleet *cobra.Command) *cobra.Command {
 	return fleet
 }
 
-// chooseFolder sets the flag --dir to the chosen folder.
+// chooseFolder selects the fleet's folder, and stores its path in the flag --dir.
 func (a *app) chooseFolder(flag *pflag.Flag) error {
 	var given string
 	if flag.Changed {

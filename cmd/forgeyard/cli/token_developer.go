@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// developerPermissions returns what daily work on a project needs. It leaves out env.manage, which could open a private site
-// or turn its backups off.
+// developerPermissions returns the permissions for daily work on a project. It omits env.manage,
+// because that would allow making a private site public or turning off its backups.
 func developerPermissions(project string) ([]string, error) {
 	if model.CheckName(project+"/production") != nil {
 		return nil, shell.Usagef("give the part before the slash, as in --developer shop; see: forgeyard env list",
@@ -45,7 +45,8 @@ func (a *app) warnOfUnknownProjects(ctx context.Context, projects []string) {
 	}
 }
 
-// colleagueAdvice returns instructions on how the new token's holder connects to the fleet. file is where the token was written, or "".
+// colleagueAdvice returns instructions for connecting to the fleet with a new token. The parameter
+// file is the path to which the token was written, or "".
 func (a *app) colleagueAdvice(ctx context.Context, file string) (text, command string) {
 	flags := ""
 	if file != "" {

@@ -32,8 +32,8 @@ func (a *app) versionCommand(version string) *cobra.Command {
 	}
 }
 
-// BuildVersion describes this binary. A version set by the linker may end in "+COMMIT". Without one it is the
-// module's tag, or else the number of this release with the commit that `go install` or `go build` has recorded.
+// BuildVersion describes this binary. The argument is the version set by the linker, and may end in "+COMMIT". If the linker set none, the
+// Go module's tag is used. Without a tag, it uses Forgeyard's own version number and the commit recorded by `go install` or `go build`.
 func BuildVersion(version string) server.Version {
 	info, _ := debug.ReadBuildInfo()
 	return describeBuild(version, info)

@@ -29,7 +29,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// callerKinds returns the columns of the table.
+// callerKinds returns the kinds of caller, which are the columns of the authorization table.
 func callerKinds() []string {
 	return []string{"none", "read", "submit", "cancel", "manage", "admin", "agent", "node"}
 }
@@ -177,7 +177,7 @@ func TestEveryRouteAdmitsOnlyTheCallersInTheAuthorizationTable(t *testing.T) {
 	require.Equal(t, reviewed(t), got, "testdata/authorization.txt is written by hand: decide who may, then add the row")
 }
 
-// reviewed reads the reviewed table, ignoring comments and the amount of white space.
+// reviewed reads the expected authorization table from testdata, ignoring comments and the amount of white space.
 func reviewed(t *testing.T) []string {
 	t.Helper()
 	files, err := filepath.Glob("testdata/authorization*.txt")

@@ -62,8 +62,8 @@ type builtins struct {
 	lastBackup     func() time.Time
 }
 
-// moduleBuilder creates the built-in modules. Some of their names contain a hyphen, which an embedder may not use, so
-// that they cannot collide with the name of an embedder's module.
+// moduleBuilder creates the built-in modules. Some have a hyphen in their name, which avoids
+// collisions because an embedder's module names may not contain one.
 type moduleBuilder struct {
 	moduleInputs
 	set      moduleSet

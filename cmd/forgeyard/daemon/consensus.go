@@ -108,8 +108,7 @@ func openRaft(ctx context.Context, p *process, db *database, start Start) (*cons
 	// it is registered.
 	admission.Bind(node, nodes)
 	if node.Fresh() && !start.Bootstrap {
-		// Trust the members that the reply to the join request lists, because they may connect before this node's own
-		// log includes them.
+		// Trust the members listed in the join response, because they may connect before they appear in this node's Raft log.
 		join(p, joiner, node, start, func(v fsm.View) {
 			directory.Learn(v)
 			admission.Trust(v)
@@ -155,8 +154,8 @@ func openNode(p *process, nodes *transport.Endpoint, directory *membership.Direc
 	return node, nil
 }
 
-// join redeems the join token, if there is one, and then asks to be sent the log until it arrives. An observer never
-// has a log, so it calls join at every start and fetches the view instead.
+// join redeems the join token, if there is one, and then keeps requesting the Raft log until it
+// arrives. An observer never has a log, so it calls join at every start and fetches the view instead.
 func join(p *process, joiner *membership.Joiner, node *raftnode.Node, start Start, trust func(fsm.View)) {
 	var observing atomic.Bool
 	admitted := func(v fsm.View) {

@@ -19,23 +19,21 @@ import (
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
 
-// laterConsensus resolves the cycle between the nodes' endpoint and consensus. Raft and the boot witness, which detects
-// a restored data directory, use the endpoint, and the endpoint's handshakes consult both of them. A peer may connect
-// while these fields are still nil.
+// laterConsensus breaks an initialization cycle. Raft and the boot witness need the node-to-node endpoint, and the endpoint's handshakes
+// consult both of them. (The boot witness detects a restored data directory.) A peer may connect while these fields are still nil.
 type laterConsensus struct {
 	backend atomic.Pointer[cluster.Backend]
 	boots   atomic.Pointer[bootwitness.Witness] // always nil in standalone mode
 }
 
-// laterParts resolves the two cycles between the modules and the parts that are built from them.
+// laterParts holds two components that the modules need, but that can be created only after the modules.
 type laterParts struct {
-	// Authority breaks a cycle: the fleet's status is built from the modules' roles, but modules need the status to
-	// explain why a run waits. This field is set before any role starts or any route is served.
+	// Authority breaks a dependency cycle. The fleet's status is built from the modules' roles, but the modules need
+	// that status to explain why a run is waiting. The field is set before any role starts or any route is served.
 	scheduler.Authority
 
-	// api breaks a cycle: the API is built from the modules' routes, but the console calls the API, and draining a node
-	// waits for the API's requests. This field is set before any route is served, but roles and peers may still find it
-	// nil.
+	// api is set late, to break a dependency cycle. The API is built from the modules' routes, but the console and the draining of
+	// a node both need the API. The field is set before any route is served, but roles and calls from peers may still find it nil.
 	api atomic.Pointer[apiServer]
 }
 

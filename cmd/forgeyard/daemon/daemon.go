@@ -22,8 +22,7 @@ type Daemon struct {
 	out   Outside
 	life  *lifetime
 
-	// These are the parts that the exported methods need. Each is zero until Start has built it. No part refers to the
-	// Daemon.
+	// The following components are used by the exported methods. Each is zero until Start has created it. None of them refers back to the Daemon.
 	engine  cluster.Backend
 	modules builtins
 	roles   *roleRuntime
@@ -52,8 +51,8 @@ func (d *Daemon) Start(ctx context.Context) error {
 	return nil
 }
 
-// build creates the daemon's parts in order, and calls the function begin with each part's name first. cycles.go lists the
-// references from a part to later ones.
+// build creates the daemon's components in order, and calls begin() with each one's name before
+// creating it. References to components that are created later are listed in cycles.go.
 func (d *Daemon) build(ctx context.Context, begin func(part string)) error {
 	begin("identity")
 	p, err := newProcess(d.cfg, d.out, d.life)

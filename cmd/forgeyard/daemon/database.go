@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// firstTry is how long the start waits for PostgreSQL. Later attempts are retryEvery apart and time out after laterTry,
-// so that a server which accepts connections but never replies cannot block the following attempts.
+// firstTry is how long the daemon waits for PostgreSQL at startup. It then retries at intervals of
+// retryEvery. Each retry times out after laterTry, in case the server accepts connections but never replies.
 const (
 	firstTry   = 2 * time.Second
 	retryEvery = time.Second
@@ -29,7 +29,7 @@ type database struct {
 	store     *store.Store
 	witness   *commitwitness.Witness
 	reached   atomic.Bool // whether a readiness check has ever found PostgreSQL writable
-	migrating atomic.Bool // whether the schema may still lack migrations of this build
+	migrating atomic.Bool // whether some of this binary's migrations may not have been applied yet
 }
 
 // openDatabase opens the connection pools and migrates the schema. If the server is down, it retries in the background.
@@ -78,8 +78,8 @@ func (db *database) migrate(ctx context.Context) error {
 		return nil // This daemon has no owner credentials, so another one migrates. The pools check the schema's owner on every new connection.
 	}
 	err := db.store.Migrate(ctx)
-	// If the schema's owner cannot log in, this daemon will never migrate. Do not report a pending migration then,
-	// because another daemon may have applied it.
+	// If this daemon cannot log in as the schema's owner, it will never migrate. In that case do not
+	// report a pending migration, because another daemon may have applied it.
 	db.migrating.Store(err != nil && !errors.Is(err, store.ErrDSN))
 	if err != nil && !isPermanent(err) {
 		db.log.Warn("PostgreSQL is not ready; this daemon runs no roles until then", "error", err)

@@ -94,7 +94,7 @@ func (e *endpoints) serveNodes(admission *membership.Admission, directory *membe
 		if err := admission.Admit(peer, family, method); err != nil || family != transport.FamilyRaft {
 			return err
 		}
-		// The pointer boots is not nil here, because admission refuses every peer until it has been set.
+		// e.later.boots is not nil here, because admission.Admit refuses every peer until that pointer is set.
 		return e.later.boots.Load().Admit(e.life.ctx, peer.Node())
 	}
 	nodes, err := e.listen(e.out.Cluster, pki.KindNode, e.cfg.Cluster.Limits.Connections, admit)
@@ -111,7 +111,7 @@ func (e *endpoints) serveNodes(admission *membership.Admission, directory *membe
 	return nodes, nil
 }
 
-// incumbent returns the incarnation, the ID of one process run, that the committed cluster state lists for a node.
+// incumbent returns a node's current incarnation, according to the committed cluster state.
 func (e *endpoints) incumbent(node fsm.NodeID) (committed fsm.IncarnationID) {
 	if b := e.later.backend.Load(); b != nil {
 		m, _ := (*b).View().Member(node)

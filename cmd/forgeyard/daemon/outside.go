@@ -56,7 +56,7 @@ type Outside struct {
 	Logger *slog.Logger
 	Now    func() time.Time
 	Exit   func(code int, reason string)
-	// Phase is called with the name of each part before it starts or stops. It may be nil.
+	// Phase is called with the name of each component of the daemon, before that component starts or stops. It may be nil.
 	Phase   func(part string)
 	Version server.Version
 

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// protocol is the range of protocol versions that this build supports. Max is also its highest feature version.
+// protocol is the range of protocol versions that this binary supports. Max is also its highest feature version.
 var protocol = fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
 
 // process holds what all parts of a daemon share. Its fields never change.

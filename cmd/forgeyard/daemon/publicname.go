@@ -14,8 +14,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service"
 )
 
-// publicName returns the API server's settings for the console's public host name. If the daemon has a certificate, the key that hosts use to
-// forward requests survives a restart. So the name keeps working while PostgreSQL is down and the hosts cannot learn a new key.
+// publicName returns the API server's settings for the console's public host name. Hosts need a key to
+// forward console requests. If the daemon has a certificate, that key stays the same across restarts.
+// This keeps the console reachable while PostgreSQL is down, when hosts could not learn a new key.
 func (p *process) publicName() (server.PublicName, error) {
 	name := server.PublicName{Name: p.cfg.Console.Name, Key: rand.Text()}
 	if id := p.out.Identity; id != nil {

@@ -1,4 +1,4 @@
-// This file produces the warning of `forgeyard cluster doctor` about hosts that were removed from the fleet or have missed a CA rotation, and still try to connect.
+// This file produces the doctor's warning about hosts that still try to connect after they were removed or have missed a CA rotation.
 
 package daemon
 
@@ -13,13 +13,13 @@ import (
 
 const (
 	codeRevokedHost = "FY-SVC-055"
-	// revokedHostMemory is how long a refused host is reported. It is far longer than the retry interval of a host,
-	// which tries every daemon in each round.
+	// revokedHostMemory is how long the daemon keeps reporting a host that it refused for a revoked
+	// certificate. It is far longer than the interval at which a host retries every daemon.
 	revokedHostMemory = time.Minute
 )
 
 // revokedHosts records when each revoked host was last refused. Only a certificate of this fleet can be revoked, so an
-// outsider cannot add names. The zero value is ready to use, and is safe for concurrent use.
+// outsider cannot make the record grow. The zero value is ready to use, and is safe for concurrent use.
 type revokedHosts struct {
 	mu        sync.Mutex
 	refusedAt map[string]time.Time

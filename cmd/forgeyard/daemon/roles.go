@@ -84,8 +84,8 @@ func (r *roleRuntime) stop(ctx context.Context) error {
 	return r.system.Stop(ctx)
 }
 
-// runnable returns the modules' roles that this daemon may run. The roles setting selects among Forgeyard's own roles,
-// whereas an embedder's role can run wherever its module is present.
+// runnable returns the roles that this daemon may run. The `roles` setting restricts only Forgeyard's
+// own roles. An embedder's role can run on any daemon that has its module.
 func runnable(modules []Module, allowed []fsm.Role) []actors.RoleSpec {
 	var specs []actors.RoleSpec
 	for _, m := range modules {
@@ -105,16 +105,15 @@ type healthReporter struct {
 	operations *operations.Node
 	roles      []fsm.Role
 	leaving    atomic.Bool // set when the daemon begins to release its roles for shutdown
-	// system is set only after the reporter is in use, because of a cycle: the actor system needs health reports to
-	// assign roles, and a report lists the actors that are failing. It is set before any role can become active.
+	// system is set late, after the reporter is already in use, but before any role can become active. This breaks
+	// a cycle: the actor system needs health reports to assign roles, and a health report lists the failing actors.
 	system atomic.Pointer[actors.System]
-	// observer measures the latency to other nodes. It also reads this node's report, so it is set after the reporter
-	// is in use.
+	// observer measures the latency to other nodes. It depends on this reporter, so it is set only after the reporter is already in use.
 	observer atomic.Pointer[health.Observer]
 }
 
-// report returns the health report that this node sends to the leader with every ping. A stopping node reports no
-// runnable roles, because the leader would otherwise reassign to it the roles that it has just released.
+// report returns the health report that this node sends to the leader with every ping. A stopping node reports
+// that it can run no roles. Otherwise the leader would hand back the roles that the node has just given up.
 func (r *healthReporter) report() cluster.HealthReport {
 	roles := r.roles
 	writable, since := r.store.Writable()

@@ -17,8 +17,8 @@ import (
 
 const scopesFile = "testdata/authorization_scopes.txt"
 
-// nameFixed returns a copy of the scope that treats every request as one about shop/staging. Finding the real name may
-// need a database, so that is tested in testkit/suites/api.
+// nameFixed returns a copy of scope that resolves every request to shop/staging. Resolving the real
+// name may need a database, so that is tested in testkit/suites/api.
 func nameFixed(scope *access.Scope) *access.Scope {
 	if scope == nil || scope.Name == nil {
 		return scope

@@ -16,7 +16,7 @@ import (
 
 type checkout struct{ dir string }
 
-// newCheckout makes the bare repository NAME.git on the forge local, and an empty checkout of it.
+// newCheckout creates the bare repository NAME.git on the forge named "local", and an empty checkout of it.
 func newCheckout(ctx context.Context, f *fleet.Fleet, name string) (checkout, error) {
 	c, bare := checkout{filepath.Join(f.Dir(), name)}, filepath.Join(f.GitDir(), name+".git")
 	if err := os.MkdirAll(c.dir, 0o700); err != nil {

@@ -119,7 +119,7 @@ func statusCommand() *cobra.Command {
 	}
 }
 
-// outputFormat is what -o asks for, which is a flag of the whole command tree.
+// outputFormat is the format that the global flag -o selects.
 func outputFormat(cmd *cobra.Command) string {
 	if f := cmd.Flag("output"); f != nil {
 		return f.Value.String()

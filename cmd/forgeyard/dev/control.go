@@ -153,8 +153,8 @@ type controlClient struct{ http http.Client }
 
 var errNoFleet = errors.New("no fleet of `forgeyard dev` runs here: start one with `forgeyard dev`, or point FORGEYARD_DEV to its directory")
 
-// errEnded means that the shell's variables name an earlier fleet. Commands that inject faults must not fall back to
-// the one that runs now.
+// errEnded means that FORGEYARD_DEV names a fleet that has stopped. There is no fallback to the
+// running fleet, because a command could then inject faults into the wrong one.
 var errEnded = errors.New("the fleet that FORGEYARD_DEV names has stopped; to use the one that is running now, run: eval \"$(forgeyard dev env)\"")
 
 // connect returns a client for the running fleet. It finds the fleet through $FORGEYARD_DEV, or else through the file that records the last started fleet.

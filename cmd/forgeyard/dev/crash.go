@@ -68,7 +68,7 @@ func serveCrash(f *fleet.Fleet) http.HandlerFunc {
 	}
 }
 
-// findVictim returns the first entry that matches the pattern, on the named daemon or else preferably on the leader.
+// findVictim returns the first actor that matches the pattern. It searches the named daemon or, if name is empty, all daemons, preferring the leader.
 func findVictim(ctx context.Context, f *fleet.Fleet, pattern, name string) (found *fleet.Node, victim actors.ActorInfo, err error) {
 	nodes := f.Nodes()
 	if name != "" {

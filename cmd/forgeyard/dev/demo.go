@@ -22,7 +22,7 @@ import (
 
 const (
 	demoTimeout  = 10 * time.Minute // the timeout for all stages together; it allows for a busy machine
-	demoAttempts = 8                // how often a stage is tried if its kill comes too late
+	demoAttempts = 8                // the maximum number of tries of a demo stage that kills its target process too late
 )
 
 // errMissed means that the daemon was killed too late, after the work had finished or the role had moved, so the attempt proves nothing.
@@ -97,15 +97,15 @@ type demoRun struct {
 	rollout  model.Rollout // the latest rollout
 }
 
-// victim is the daemon that an attempt kills, and the epoch under which it owns the stage's role.
+// victim is the daemon that a stage of the demo kills, with the epoch under which it owns the role.
 type victim struct {
 	*fleet.Node
 	pid   int
 	epoch fsm.Epoch
 }
 
-// stage is one part of the demo, which kills the daemon that runs a role in the middle of its work. Its function attempt
-// returns errMissed to be run again, and gets the attempt's number, starting at 1.
+// stage is one part of the demo. Each stage kills the daemon that owns a role while that role is busy.
+// The attempt function gets the attempt's number, starting at 1, and returns errMissed to be retried.
 type stage struct {
 	name    string
 	role    fsm.Role
@@ -142,7 +142,7 @@ func (d *demoRun) stages(ctx context.Context) error {
 	return problems
 }
 
-// untilHit repeats a stage of the demo until the daemon is killed in the middle of its work. It restarts the killed daemon after each attempt.
+// untilHit repeats a stage of the demo until a kill catches the daemon in the middle of its work. It restarts the killed daemon after each attempt.
 func (d *demoRun) untilHit(ctx context.Context, s stage) error {
 	for n := 1; n <= demoAttempts; n++ {
 		owner, epoch, err := d.fleet.RoleOwner(ctx, s.role, 0)

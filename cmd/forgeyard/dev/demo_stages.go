@@ -39,7 +39,7 @@ func until(ctx context.Context, done func() (bool, error)) error {
 	}
 }
 
-// during calls the function request, and concurrently waits for the right moment to kill the victim. It fails as soon as either of the two fails.
+// during sends a request, and concurrently kills the victim daemon at the given moment. It returns an error as soon as the request or the kill fails.
 func (d *demoRun) during(ctx context.Context, v victim, request func(context.Context) error, moment string, args ...any) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

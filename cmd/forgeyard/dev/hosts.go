@@ -28,7 +28,7 @@ func labelHosts(ctx context.Context, f *fleet.Fleet) error {
 	return nil
 }
 
-// site is an environment of an HTTP service on all hosts.
+// site is an environment that runs an HTTP service on every host.
 type site struct {
 	name, file string
 	urls       []string // one for each host

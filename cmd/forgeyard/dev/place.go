@@ -57,7 +57,7 @@ func pointedAt() string {
 // point records dir as the dev fleet that the subcommands act on.
 func point(dir string) error { return os.WriteFile(pointerFile(), []byte(dir), 0o600) }
 
-// unpoint removes the record that point wrote, unless a later fleet has replaced it.
+// unpoint removes the pointer file that records dir as the current dev fleet, unless a newer fleet has overwritten it.
 func unpoint(dir string) error {
 	if pointedAt() != dir {
 		return nil

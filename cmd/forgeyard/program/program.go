@@ -24,7 +24,7 @@ import (
 // modules beside Forgeyard's own. SIGINT and SIGTERM stop a command gracefully.
 func Main(modules ...module.New) { MainWith(Options{}, modules...) }
 
-// Options are the less common choices of a program. The zero value is what Main uses.
+// Options holds a program's rarely needed settings. Main uses the zero value.
 type Options struct {
 	// Version is the program's version. If it is empty, the version comes from Go's build information.
 	Version string

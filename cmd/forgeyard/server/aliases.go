@@ -4,7 +4,7 @@ package server
 
 import "github.com/forgeyard/forgeyard/cluster/model"
 
-// Types that package model defines and documents.
+// These are aliases of types that package model defines and documents.
 type (
 	Version = model.Version
 )

@@ -33,7 +33,7 @@ type collection struct {
 	err     error
 }
 
-// Describe passes the descriptions through.
+// Describe implements prometheus.Collector by calling the wrapped collector.
 func (b *boundedCollector) Describe(ch chan<- *prometheus.Desc) { b.inner.Describe(ch) }
 
 // Collect forwards the collector's metrics, or none if it times out. If a call from an earlier scrape is still running,
@@ -63,7 +63,7 @@ func (b *boundedCollector) running() *collection {
 	return b.now
 }
 
-// begin joins the running collection, or starts one. Metrics.settle waits for its goroutine.
+// begin returns the metrics collection in progress, starting one if there is none. Metrics.settle waits for the collection's goroutine.
 func (b *boundedCollector) begin() *collection {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 
 // These are the time limits of readiness checks.
 const (
-	CheckTimeout = time.Second // for one check
+	CheckTimeout = time.Second // the timeout for one check
 	CheckMaxAge  = time.Second // how long a result is cached
 )
 
@@ -68,8 +68,8 @@ func (c *Checks) Drain() {
 	c.draining = true
 }
 
-// Run returns the results, none older than CheckMaxAge plus CheckTimeout. It takes at most CheckTimeout, even if a
-// check ignores its context; such a check counts as failed and is not run again until it has returned.
+// Run returns the checks' results, none older than CheckMaxAge plus CheckTimeout. It returns within CheckTimeout,
+// even if a check ignores its context. Such a check counts as failed, and is not run again until it has returned.
 func (c *Checks) Run(ctx context.Context) []Result {
 	ctx, cancel := context.WithTimeout(ctx, CheckTimeout)
 	defer cancel()

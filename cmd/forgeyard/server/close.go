@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// ErrRequestsCut is part of the error of [Server.Close] if requests were still running at its deadline.
+// ErrRequestsCut is wrapped in the error from [Server.Close] if requests were still running at the deadline.
 var ErrRequestsCut = errors.New("requests were cut off at the shutdown deadline")
 
-// Close stops accepting, ends streams at once, gives other requests until ctx ends or StopTimeout, aborts the rest, and
-// returns after every serving goroutine has exited.
+// Close stops accepting connections, and ends all streams at once. Other requests may continue until ctx is
+// done or StopTimeout has passed, and are then aborted. Close returns after every serving goroutine has exited.
 func (s *Server) Close(ctx context.Context) error {
 	requests, cancel := context.WithTimeout(ctx, StopTimeout)
 	defer cancel()

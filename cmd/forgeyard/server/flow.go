@@ -22,7 +22,7 @@ var errBusy = &access.Fault{
 	Hint: "try again, or ask another daemon",
 }
 
-// limit bounds the body's size and checks its content type before it is read.
+// limit returns a handler that limits the size of the request body and checks its content type, before next reads it.
 func (s *Server) limit(route access.Route, web bool, next http.Handler) http.Handler {
 	most := max(s.cfg.MaxBody, route.LargeBody)
 	if route.Upload > 0 {
@@ -59,8 +59,8 @@ func (s *Server) flow(route access.Route) http.Handler {
 	return route.Handler
 }
 
-// admit limits concurrent requests to the capacity of the semaphore named places. A slot may be held for a long time, so further requests are rejected rather
-// than queued, and the client retries here or at another daemon.
+// admit limits concurrent requests with a semaphore. A slot may be held for a long time, so excess
+// requests are rejected rather than queued. The client then retries here or at another daemon.
 func admit(places chan struct{}, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
@@ -102,7 +102,7 @@ func (s *Server) stream(next http.Handler) http.Handler {
 	})
 }
 
-// streamWriter gives each write its own deadline, and counts the client if the response is an event stream.
+// streamWriter gives each write its own deadline. If the response is an event stream, it also counts the client in a gauge.
 type streamWriter struct {
 	http.ResponseWriter
 	control  *http.ResponseController
@@ -195,8 +195,8 @@ type uploadBody struct {
 	had     int64 // bytes read
 }
 
-// extend allows d for the next read. The response gets WriteTimeout more, plus the time needed to store the bytes read
-// so far. At the end of the body the read deadline is cleared; see stream.
+// extend sets the read deadline to d from now. The write deadline is later by WriteTimeout, plus the time needed to
+// store the bytes read so far. A zero d clears the read deadline, which is done at the end of the body; see stream.
 func (b *uploadBody) extend(d time.Duration) error {
 	read, now := time.Time{}, time.Now()
 	if d > 0 {

@@ -19,7 +19,7 @@ import (
 type PublicName struct {
 	Name      string
 	Key       string         // the secret that a host's proxy sends in access.VisitorHeader to authenticate itself
-	Addresses []netip.Prefix // the visitors who may use the name; everybody if it is empty
+	Addresses []netip.Prefix // the client addresses that may use this domain; if empty, all may
 }
 
 var (
@@ -37,8 +37,8 @@ var (
 	}
 )
 
-// isForwarded reports whether a request has come through the public name. Anybody can forge that, but gains nothing: such
-// a request merely loses the trust given to loopback and to client certificates.
+// isForwarded reports whether a host's proxy has forwarded r from the console's public domain name. Forging the
+// header gains nothing: the request only loses the trust given to loopback addresses and client certificates.
 func isForwarded(r *http.Request) bool { return r.Header[access.VisitorHeader] != nil }
 
 // admit checks a forwarded request. If the proxy has authenticated itself, it returns the request with the visitor's address added.

@@ -47,8 +47,8 @@ var (
 
 func (a Access) open() bool { return a.Identity == nil && a.Tokens == nil && a.Logins == nil }
 
-// identify authenticates a request. A token is specific to the request, so it takes precedence over the connection's
-// certificate, and a rejected token does not fall back to the certificate. The error is an *access.Fault.
+// identify authenticates a request. A token takes precedence over the connection's certificate, because it is specific
+// to the request. If the token is rejected, there is no fallback to the certificate. The error is an *access.Fault.
 func (a Access) identify(r *http.Request, now time.Time) (access.Caller, error) {
 	header := r.Header["Authorization"]
 	scheme, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")

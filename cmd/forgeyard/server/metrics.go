@@ -17,8 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// Metrics is the registry of a daemon. Labels hold route patterns, methods and
-// status codes only: their number is bounded by this build, not by its callers.
+// Metrics is a daemon's metrics registry. Labels hold only route patterns, methods and status codes, so callers cannot cause unbounded cardinality.
 type Metrics struct {
 	registry *prometheus.Registry
 	bounded  []*boundedCollector
@@ -27,8 +26,8 @@ type Metrics struct {
 	streams  prometheus.Gauge
 }
 
-// NewMetrics makes a registry with the metrics of the process, the build and the API, and further collectors, each
-// bounded by CollectTimeout. Two collectors with the same metric are an error.
+// NewMetrics returns a registry with the process, version and API metrics, plus the given collectors. Each
+// collector must finish within CollectTimeout. It is an error for two collectors to export the same metric.
 func NewMetrics(v Version, log *slog.Logger, more ...prometheus.Collector) (*Metrics, error) {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(),
@@ -67,7 +66,7 @@ func NewMetrics(v Version, log *slog.Logger, more ...prometheus.Collector) (*Met
 	return m, nil
 }
 
-// handler answers a scrape.
+// handler serves the metrics to Prometheus.
 func (m *Metrics) handler() http.Handler {
 	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 }

@@ -15,11 +15,11 @@ import (
 // errMethod means that the path exists but does not support the method.
 var errMethod = &access.Fault{Status: http.StatusMethodNotAllowed, Code: "FY-API-009", Message: "this path does not support that HTTP method"}
 
-// unmatched is the label under which requests that no route takes are counted.
+// unmatched is the metric label for requests that match no route.
 const unmatched = "unmatched"
 
-// mount builds the mux. net/http panics on a conflict of patterns; that is a
-// defect of this build, reported as an error so that the daemon says which.
+// mount builds the mux. If two patterns conflict, which is a bug in this binary, net/http panics.
+// mount returns that as an error, so that the daemon can report the patterns.
 func (s *Server) mount(routes []access.Route, web bool) (mux *http.ServeMux, err error) {
 	mux = http.NewServeMux()
 	defer func() {
@@ -59,7 +59,7 @@ func (s *Server) mountable(r access.Route) error {
 	case r.Method == http.MethodGet && slices.Contains([]string{"/livez", "/readyz", "/health", "/status"}, r.Pattern):
 		return nil
 	case r.Method == http.MethodGet && slices.Contains([]string{"/{$}", "/console/signin", "/console/assets/{file}"}, r.Pattern):
-		return nil // These lead to the sign-in, and reveal nothing about the fleet.
+		return nil // These routes lead to the sign-in page, and reveal nothing about the fleet.
 	case slices.Contains([]string{
 		"GET /console/signin/start", "GET /console/signin/callback", "GET /v1/login", "POST /v1/login", "POST /v1/logout",
 	}, r.Method+" "+r.Pattern):

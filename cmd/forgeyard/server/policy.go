@@ -59,8 +59,8 @@ func permitted(w http.ResponseWriter, r *http.Request, route access.Route, calle
 	return caller.Demand(route.Permission, name)
 }
 
-// refusedAction names a refused request in the audit log. Some administrative routes write their own records; the
-// server records only their refusals, which never reach the handler.
+// refusedAction returns the action name under which a refused request is audited. Some administrative routes
+// write their own audit records, but a refused request never reaches their handler, so the server must record it.
 func refusedAction(route access.Route) string {
 	if route.Audit != "" || route.Method == http.MethodGet || !strings.HasPrefix(string(route.Permission), "cluster.") {
 		return route.Audit

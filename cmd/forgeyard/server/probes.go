@@ -18,7 +18,7 @@ var (
 	excludeParameter = access.Query[[]string]("exclude", "Checks to leave out.")
 )
 
-// own lists the server's routes.
+// own lists the server's built-in routes, such as /livez.
 func (s *Server) own() []access.Route {
 	figures := access.ClusterRead
 	if s.cfg.Access.PublicMetrics {
@@ -58,9 +58,8 @@ func (s *Server) own() []access.Route {
 // supervisor restart the whole fleet.
 func (s *Server) livez(w http.ResponseWriter, _ *http.Request) { plain(w, http.StatusOK, "ok\n") }
 
-// readyz says whether this daemon should receive traffic. Programs use the status code; ?verbose lists the checks,
-// without reasons, because it is public; ?exclude=NAME leaves a check out of the verdict, as for a load balancer that
-// wants daemons also while PostgreSQL is down.
+// readyz reports through its status code whether this daemon should receive traffic. ?verbose lists the checks, but omits the reasons because
+// the endpoint is public. ?exclude=NAME ignores a check, for example so that a load balancer keeps using the daemons while PostgreSQL is down.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	results := s.cfg.Ready.Run(r.Context())

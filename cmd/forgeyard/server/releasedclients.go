@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// releasedClient is the prefix of those old clients' User-Agent. They use Go's default, whereas later clients set their own.
+// releasedClient is the User-Agent prefix that identifies old Forgeyard clients. They send Go's default, whereas newer clients set their own.
 const releasedClient = "Go-http-client/"
 
 // hideNewRoles removes the roles of feature version 3 and later from a response if the client is an old Go client, which would fail on their names.

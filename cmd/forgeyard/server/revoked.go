@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// recheckInterval bounds how long a stream outlives its caller's credential.
+// recheckInterval limits how long a stream stays open after its caller's credential becomes invalid.
 const recheckInterval = time.Second
 
 // whileTrusted cancels a stream's context once its credential is refused. Other requests are short, and each is verified.

@@ -24,9 +24,10 @@ import (
 
 // These are the server's timeouts and limits.
 const (
-	HeaderTimeout = 5 * time.Second        // the timeout for receiving a request's header
-	ReadTimeout   = 30 * time.Second       // the timeout for receiving a whole request, or between two reads of an upload
-	WriteTimeout  = 60 * time.Second       // the timeout for handling a request; for an upload, it starts access.StoreTime after the last byte
+	HeaderTimeout = 5 * time.Second  // the timeout for receiving a request's header
+	ReadTimeout   = 30 * time.Second // the timeout for receiving a whole request, or between two reads of an upload
+	// WriteTimeout is the timeout for handling a request; for an upload, it counts from the last byte and is extended by access.StoreTime.
+	WriteTimeout  = 60 * time.Second
 	StreamTimeout = 10 * time.Second       // the timeout of one write to a stream's client
 	StreamEnd     = 500 * time.Millisecond // the timeout of a stream's last write during shutdown
 	IdleTimeout   = 2 * time.Minute        // how long a connection may be idle between requests
@@ -69,8 +70,8 @@ type Config struct {
 	// Audit receives the records of routes that set Route.Audit, without node and epoch. If it is nil, nothing is recorded.
 	Audit cluster.Audit
 
-	// Confirmation, if set, is called before a request that changes the database. The function that it returns is called
-	// before the success response is sent, and an error from it replaces that response.
+	// Confirmation, if set, is called before a request that changes the database. It returns a check,
+	// which runs just before a successful response is sent. If the check fails, its error is sent instead.
 	Confirmation func() func(context.Context) error
 }
 
@@ -146,7 +147,7 @@ func (s *Server) Routes() (shared, private []access.Route) {
 	return slices.Clone(s.shared), slices.Clone(s.cfg.Private)
 }
 
-// Start begins to serve; Failed reports a listener that broke.
+// Start starts serving. If a listener fails later, Failed reports the error.
 func (s *Server) Start() {
 	if s.cfg.Listen != nil {
 		s.serve(s.cfg.Listen, s.wrap(s.handler, true), true)

@@ -37,8 +37,8 @@ var (
 	}
 )
 
-// wrap adds the checks that apply to every request. If web is true, it includes those that matter only where a browser can
-// reach the listener, which it cannot over a Unix socket.
+// wrap adds the checks that apply to every request. If web is true, it also adds the checks that
+// matter only for browsers. A Unix socket does not need those, because no browser can reach it.
 func (s *Server) wrap(next http.Handler, web bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.active.begin()
@@ -64,14 +64,12 @@ func (s *Server) wrap(next http.Handler, web bool) http.Handler {
 	})
 }
 
-// declines reports whether to reject a request, which it does if this daemon is slow or faulty (sick) and the client has another daemon to try.
+// declines reports whether to reject a request because this daemon is sick (slow or faulty). It does so only if the client has another daemon to try.
 func (s *Server) declines(r *http.Request) bool {
 	return r.Header.Get(access.AlternativeHeader) == "true" && s.cfg.Sickness != nil && s.cfg.Sickness() != ""
 }
 
-// admissible refuses a header that is too large, DNS rebinding (a foreign name
-// that resolves to this machine) and requests that another site makes a browser
-// send (CSRF).
+// admissible rejects oversized headers, cross-site request forgery (CSRF), and DNS rebinding, in which a foreign name resolves to this machine.
 func (s *Server) admissible(r *http.Request, web bool) error {
 	switch {
 	case headerSize(r) > MaxHeader:
@@ -86,8 +84,8 @@ func (s *Server) admissible(r *http.Request, web bool) error {
 	return nil
 }
 
-// recovered turns a handler's panic into a 500 and a log line with the stack.
-// http.ErrAbortHandler passes: it is how a handler cuts a connection on purpose.
+// recovered turns a handler's panic into a 500 response, and logs the stack. It lets
+// http.ErrAbortHandler propagate, because handlers use that to abort a connection on purpose.
 func (s *Server) recovered(w http.ResponseWriter, r *http.Request, id string) {
 	cause := recover()
 	if cause == nil {
@@ -122,7 +120,7 @@ type failureWriter struct {
 func (w failureWriter) InternalError(cause error)   { w.log(cause) }
 func (w failureWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// headerSize is the header's size in bytes, about as it was sent.
+// headerSize returns the header's approximate size on the wire, in bytes.
 func headerSize(r *http.Request) int {
 	n := len(r.Method) + len(r.RequestURI) + len(r.Host)
 	for name, values := range r.Header {
@@ -159,8 +157,8 @@ func (s *Server) ownName(r *http.Request) bool {
 	return strings.EqualFold(host, "localhost")
 }
 
-// checkType requires the route's content type. A cross-site request without a preflight can be neither JSON nor an
-// upload.
+// checkType requires the route's content type. This blocks cross-site requests, because a browser
+// cannot send JSON or an upload without a CORS preflight.
 func checkType(r *http.Request, upload bool) error {
 	if r.ContentLength == 0 {
 		return nil

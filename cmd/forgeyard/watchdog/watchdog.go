@@ -29,8 +29,8 @@ type Watchdog struct {
 	disarm func()
 }
 
-// Arm starts a watchdog. Once the given context is done, the process must stop within the given duration. After that, the watchdog calls exit with
-// ExitStuck and a reason that names the part last passed to Enter. Call Disarm when everything has stopped.
+// Arm starts a shutdown watchdog. Once the context is done, the process must stop within the given duration. If it does not, the watchdog
+// calls exit with ExitStuck, and with a reason that names the component last passed to Enter. Call Disarm when everything has stopped.
 func Arm(told context.Context, bound time.Duration, exit func(code int, reason string)) *Watchdog {
 	w := &Watchdog{}
 	armed, cancel := context.WithCancel(context.WithoutCancel(told))
@@ -58,8 +58,8 @@ func (w *Watchdog) reason() string {
 	return ErrStuck.Error()
 }
 
-// Exit returns a function that calls the function say, waits at most two seconds for it, and exits the process. It is for
-// a process that cannot stop its work safely, so that another can take over.
+// Exit returns a function that exits the process. That function first runs the given callback, and waits at most
+// two seconds for it. Use it when a process cannot stop its work safely, so that another process can take over.
 func Exit(say func(code int, reason string)) func(code int, reason string) {
 	return func(code int, reason string) {
 		said := make(chan struct{})

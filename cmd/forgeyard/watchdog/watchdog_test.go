@@ -15,7 +15,7 @@ import (
 func TestWatchdogEndsAProcessWhoseShutdownHangs(t *testing.T) {
 	const bound = 20 * time.Second
 	for name, c := range map[string]struct {
-		runs, takes time.Duration // the time before and after the request to stop
+		runs, takes time.Duration // how long the process runs before it is asked to stop, and how long it then takes to stop
 		ends        int
 	}{
 		"in order":            {time.Hour, bound - time.Second, 0},

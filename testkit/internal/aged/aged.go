@@ -17,8 +17,8 @@ const Days = 3 * 365
 //go:embed history.sql
 var historySQL string
 
-// Add adds perDay releases for each of Days to a database that has no added history yet. dsn must be the superuser's.
-// The releases are named old-1, old-2 and so on, and take turns among the environments that have a live rollout.
+// Add inserts perDay releases for each day of a simulated history, whose length is the constant Days. It must be called only once per database, with
+// the superuser's DSN. The releases are named old-1, old-2 and so on, and are assigned round-robin to the environments that have a live rollout.
 func Add(t testing.TB, dsn string, perDay int) {
 	conn, err := pgx.Connect(t.Context(), dsn)
 	require.NoError(t, err)

@@ -22,14 +22,14 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// callTime is the latency of the certificate authority and the notification receiver, so that a fault can strike after a
-// call has taken effect but before its response.
+// callTime is the simulated latency of the certificate authority and the notification receiver. It
+// leaves time for a fault between a call's effect and its response.
 const callTime = 100 * time.Millisecond
 
 var quiet = log.New(io.Discard, "", 0)
 
-// validator is shared by all fleets of the process, because its goroutine never ends and so must start outside a
-// bubble. It accepts every challenge: it could reach a simulated host only through a real socket.
+// validator is shared by all fleets in the process, because its goroutine never exits and so must start outside a synctest
+// bubble. It accepts every ACME challenge unchecked, because it would need a real socket to reach a simulated host.
 var validator = sync.OnceValues(func() (*va.VAImpl, *db.MemoryStore) {
 	for name, value := range map[string]string{"PEBBLE_VA_ALWAYS_VALID": "1", "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"} {
 		if err := os.Setenv(name, value); err != nil {

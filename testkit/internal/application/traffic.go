@@ -51,7 +51,7 @@ type Traffic struct {
 	daemon   func(n int) *http.Client
 	hosts    []*hosttest.Host
 	asked    int // requests so far; each goes to the next daemon
-	rounds   int // finished rounds; valid once done
+	rounds   int // the number of finished rounds; valid only after the done flag is set
 	stopping atomic.Bool
 	done     atomic.Bool
 	work     sync.WaitGroup
@@ -82,7 +82,7 @@ func (t *Traffic) Configure(cfg *config.Config) {
 // Equip routes a daemon's requests to the test's certificate authority and notification receiver.
 func (t *Traffic) Equip(out *daemon.Outside) { out.Service.Authority, out.Receivers = t.authority, t }
 
-// RoundTrip receives a notification.
+// RoundTrip acts as a fake webhook receiver, and records the notification in req.
 func (t *Traffic) RoundTrip(req *http.Request) (*http.Response, error) {
 	var n struct{ Data release.Notification }
 	if err := errors.Join(json.NewDecoder(req.Body).Decode(&n), req.Body.Close()); err != nil {
@@ -97,7 +97,8 @@ func (t *Traffic) RoundTrip(req *http.Request) (*http.Response, error) {
 	return httptest.NewRecorder().Result(), nil
 }
 
-// Start runs rounds until Stop, on hosts that get the label of package rollouts. The function daemon returns a client for the n-th daemon, modulo their number.
+// Start runs rounds of test traffic in the background until Stop is called. The hosts get the test
+// label of package rollouts. daemon(n) must return a client for daemon n, modulo the number of daemons.
 func (t *Traffic) Start(ctx context.Context, daemon func(n int) *http.Client, hosts []*hosttest.Host, every time.Duration) {
 	t.daemon, t.hosts = daemon, hosts
 	t.work.Go(func() {
@@ -110,7 +111,7 @@ func (t *Traffic) Start(ctx context.Context, daemon func(n int) *http.Client, ho
 	})
 }
 
-// persist asks one daemon after the other until one request succeeds, or ctx ends.
+// persist retries a request on one daemon after another, until it succeeds or ctx is done.
 func (t *Traffic) persist(ctx context.Context, ask func(rollouts.Daemon) error) {
 	for ctx.Err() == nil {
 		if t.asked++; ask(rollouts.Daemon{Client: t.daemon(t.asked), URL: "http://localhost"}) == nil {
@@ -168,8 +169,8 @@ SELECT NOT EXISTS (SELECT FROM forge.domains d WHERE NOT EXISTS (SELECT FROM for
    AND NOT EXISTS (SELECT FROM forge.notifications WHERE NOT dispatched)
    AND NOT EXISTS (SELECT FROM forge.notification_deliveries WHERE state = 'Pending')`
 
-// Stop lets the current round of changes finish, and starts no further one. It reports whether every domain has a certificate, every host has the last
-// secret, and no task, promotion or notification is open.
+// Stop stops the workload after its current round of changes. It reports whether the fleet has settled: every
+// domain has a certificate, every host has the latest secret, and no task, promotion or notification is pending.
 func (t *Traffic) Stop(ctx context.Context, c *pgx.Conn) (settled bool) {
 	if t.stopping.Store(true); !t.done.Load() {
 		return false
@@ -193,8 +194,8 @@ SELECT (SELECT count(*) FROM forge.domains), (SELECT count(started_at) FROM forg
        ARRAY(SELECT n.id FROM forge.notifications n JOIN forge.notification_deliveries d ON d.notification = n.ordinal WHERE d.state = 'Published')
   FROM forge.promotions p WHERE p.project = $1 AND p.state = 'Published'`
 
-// Verdict checks that each domain got one certificate, that no start of a task ran twice, that each round's version passed the gate only after it was live on
-// staging, and that the receiver has each notification that counts as delivered.
+// Verdict checks four properties. Each domain got one certificate. No task execution was duplicated. Each round's version
+// passed the gate only after it was live on staging. Every notification that is recorded as delivered reached the receiver.
 func (t *Traffic) Verdict(ctx context.Context, c *pgx.Conn) (n Counts, err error) {
 	var early int
 	var delivered []string

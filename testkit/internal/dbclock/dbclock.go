@@ -37,7 +37,7 @@ type Clock struct {
 	done  chan error
 }
 
-// Start takes over the clock of a database. Call it inside the bubble.
+// Start takes control of a database's clock. Call it inside the synctest bubble.
 func Start(ctx context.Context, dsn string) (*Clock, error) {
 	conn, err := pgx.Connect(ctx, dsn)
 	if err != nil {

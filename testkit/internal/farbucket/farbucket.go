@@ -31,8 +31,7 @@ type Counts struct {
 	Requests int
 	Writes   int // Writes counts the PUT, POST and DELETE requests.
 	Refused  int // Refused counts the requests that the proxy itself answered with 501 or 429.
-	// Sequential is the length of the longest series of requests in which each began after the one before was answered.
-	// It is the number of round trips that a client waited for.
+	// Sequential is the number of round trips that a client had to wait for. That is the length of the longest chain of non-overlapping requests.
 	Sequential int
 }
 
@@ -130,7 +129,7 @@ type refusal struct {
 	code, message string
 }
 
-// admit counts a request and decides whether to refuse it. The caller must call the returned function answered before it sends the response.
+// admit counts a request and decides whether to refuse it. The caller must call the returned function before sending the response.
 func (p *Proxy) admit(r *http.Request) (delay time.Duration, refused *refusal, answered func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -149,7 +148,7 @@ func (p *Proxy) admit(r *http.Request) (delay time.Duration, refused *refusal, a
 	}
 }
 
-// refuse returns the error with which the behavior answers r, or nil. The caller holds p.mu.
+// refuse returns the error response that p.behavior prescribes for r, or nil. The caller holds p.mu.
 func (p *Proxy) refuse(r *http.Request) *refusal {
 	if p.behavior.NoConditions && isConditionalWrite(r) {
 		return &refusal{http.StatusNotImplemented, "NotImplemented", "A header you provided implies functionality that is not implemented"}

@@ -34,7 +34,7 @@ type Server struct {
 // Owner is the first user.
 const Owner = "acme"
 
-// Password is every user's.
+// Password is the password of every test user.
 const Password = "not-a-secret-1"
 
 const settings = `

@@ -31,7 +31,8 @@ func (s *Server) AddApplication() *Application {
 	return a
 }
 
-// Allow lets Gitea send browsers back to these daemons, such as "http://127.0.0.1:7480". It renews SecretFile.
+// Allow registers the given daemons, such as "http://127.0.0.1:7480", as sign-in redirect targets in
+// Gitea. It also writes a new secret to SecretFile.
 func (a *Application) Allow(daemons ...string) {
 	var redirects []string
 	for _, daemon := range daemons {
@@ -56,8 +57,8 @@ func (a *Application) Setting(groups string) string {
 	return fmt.Sprintf("(issuer: %q, client_id: %q, client_secret: File(%q), groups: %s)", a.server.URL, a.ClientID, a.SecretFile, groups)
 }
 
-// AddToGroup puts a user into a group, which Gitea writes as ORGANISATION:TEAM. It makes both if need be. The
-// organisation cannot have a user's name, such as Owner.
+// AddToGroup adds a user to a group, which Gitea writes as ORGANISATION:TEAM. It creates the organisation
+// and the team if necessary. The organisation must not have the same name as a user, such as Owner.
 func (s *Server) AddToGroup(user, group string) {
 	organisation, name, _ := strings.Cut(group, ":")
 	// This fails harmlessly if the organisation exists. The search below catches other failures.
@@ -71,8 +72,8 @@ func (s *Server) AddToGroup(user, group string) {
 
 var hiddenField = regexp.MustCompile(`<input type="hidden" name="(\w+)" value="([^"]*)"`)
 
-// SignIn opens a link that leads to Gitea, and fills in its forms as a user. The browser needs a cookie jar. It returns
-// the first answer that is no such form, and its body. In Chromium, the forms have #user_name, #password and #authorize-app.
+// SignIn opens a link to Gitea, and submits the login and authorization forms as the given user. It returns the first response that is not one
+// of these forms, and its body. The browser needs a cookie jar. In Chromium, the forms' selectors are #user_name, #password and #authorize-app.
 func (s *Server) SignIn(browser *http.Client, user, link string) (*http.Response, string) {
 	s.t.Helper()
 	answer, err := browser.Get(link)

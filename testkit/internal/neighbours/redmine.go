@@ -25,8 +25,8 @@ func PackRedis() string {
 	return Pack("/usr/bin/{redis-server,redis-cli,setpriv}", "echo redis:x:999:999::/data:/bin/sh >>etc/passwd; echo redis:x:999: >etc/group; mkdir data")
 }
 
-// BuildRedmine returns a script, to be run as root, that builds the image localhost/shop:ci with Podman, from the archive that
-// PackRedmine has printed. If sql is not empty, a further migration runs it.
+// BuildRedmine returns a script that builds the image localhost/shop:ci with Podman, from the archive made by
+// PackRedmine. The script must run as root. If sql is not empty, the image gets an extra migration that executes it.
 func BuildRedmine(archive, sql string) string {
 	return fmt.Sprintf(`podman image exists localhost/redmine || podman import -q %s localhost/redmine
 context=$(mktemp -d); mkdir $context/migrate

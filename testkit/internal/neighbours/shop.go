@@ -13,7 +13,8 @@ const (
 	ShopPackages = "nodejs node-express node-pg"
 	// ShopStartTime is how long the web process waits before it listens.
 	ShopStartTime = 10 * time.Second
-	// JobOrder is the shop order that the sample application's worker stores 20 s after it is told to stop, if its data folder has a file named job.
+	// JobOrder is the number of a shop order that the sample application's worker stores 20 s after being
+	// told to stop. The worker does so only if its data folder has a file named "job".
 	JobOrder = 20
 )
 
@@ -30,8 +31,8 @@ func PackShop() string {
 	return Pack("/usr/bin/node /usr/share/nodejs", "mkdir app; cat >app/shop.js <<'END'\n"+shopSource+"END")
 }
 
-// Pack returns a script that prints a tar archive of busybox, some files and folders, and the libraries that those need.
-// The script finish may change the archive's content, which is in its working directory.
+// Pack returns a shell script that writes a tar archive to standard output. The archive holds busybox, the given paths and
+// their shared libraries. The parameter finish is shell code that runs in the archive's root directory before it is packed.
 func Pack(paths, finish string) string {
 	return `tree=$(mktemp -d -p /tmp); trap 'rm -r $tree' EXIT; chmod 755 $tree; cd $tree
 mkdir -p usr/bin usr/lib usr/lib64 etc; ln -s usr/bin usr/lib usr/lib64 .; install -d -m 1777 tmp
@@ -45,8 +46,8 @@ printf 'root:x:0:0::/:/bin/sh\nwww:x:33:33::/tmp:/bin/sh\n' >etc/passwd
 tar -c .`
 }
 
-// BuildShop returns a script, to be run as root, that builds the image localhost/shop:ci with Podman, from the archive
-// that PackShop has printed. The application then answers /up with version. All versions share their only layer.
+// BuildShop returns a script that builds the image localhost/shop:ci with Podman. The script must run as root, and archive
+// is the path that PackShop printed. The application answers /up with the given version. All versions share a single layer.
 func BuildShop(archive, version string) string {
 	return fmt.Sprintf(`podman image exists localhost/shop-base || podman import -q %s localhost/shop-base
 printf '%%s\n' 'FROM localhost/shop-base' 'USER 33:33' 'ENV PATH=/bin VERSION=%s START_MS=%d' |

@@ -27,7 +27,7 @@ type Repo struct {
 // Files are the changes of a commit, by path. Use Link, Executable or Submodule for entries that are not plain files.
 type Files map[string]string
 
-// Link returns the value in Files for a symbolic link.
+// Link returns the special value that stands for a symbolic link in a Files map.
 func Link(target string) string { return "\x00120000" + target }
 
 // Executable returns the value in Files for an executable file.

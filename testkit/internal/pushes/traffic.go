@@ -30,7 +30,7 @@ type Traffic struct {
 	work     sync.WaitGroup
 }
 
-// NewTraffic makes the repository below dir. Each commit has a build file of one job with these arguments.
+// NewTraffic creates a Git repository below dir. The .forgeyard.yaml of each commit defines one job, which runs argv.
 func NewTraffic(t testing.TB, dir, argv string) *Traffic {
 	return &Traffic{repo: NewRepo(t, filepath.Join(dir, "app.git")), file: "jobs: {test: {argv: " + argv + "}}"}
 }
@@ -40,7 +40,7 @@ func (t *Traffic) Configure(cfg *config.Config) {
 	cfg.Source.Forges = []config.Forge{{Kind: config.GitForge, Name: "local", URL: filepath.Dir(t.repo.Dir), Poll: time.Second}}
 }
 
-// Ask sends a request to the daemon n, modulo their number.
+// Ask sends an API request to the nth daemon. The index wraps around.
 type Ask func(ctx context.Context, n int, method, path string, header http.Header, req, resp any) (int, error)
 
 // Start adds the repository, and then pushes at a fixed pace until Stop.
@@ -61,7 +61,7 @@ func (t *Traffic) Start(ctx context.Context, ask Ask, every time.Duration) {
 	})
 }
 
-// Stop ends the pushes. It reports whether the last one has been built, and no build is open.
+// Stop stops pushing commits. It reports whether the last commit has been built and all builds have finished.
 func (t *Traffic) Stop(ctx context.Context, c *pgx.Conn) (settled bool) {
 	if t.stopping.Store(true); !t.done.Load() {
 		return false

@@ -12,45 +12,46 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/tier"
 )
 
-// First is the commit of the first release, which supports only feature version 1.
+// First is the commit of Forgeyard's first release, which supports only feature version 1.
 const First = "c98472f"
 
 // Second is the commit of the second release, which supports feature version 2.
 const Second = "aa5b62f"
 
-// Third is the commit of the third release, which supports feature version 3.
+// Third is the Git commit of Forgeyard's third release, which supports feature version 3.
 const Third = "2bd2da6"
 
 // Fourth is the commit of the fourth release, which supports feature version 4.
 const Fourth = "2f05907"
 
-// Fifth is the commit of the fifth release, which supports feature version 5.
+// Fifth is the commit of Forgeyard's fifth release, which supports feature version 5.
 const Fifth = "570f1911"
 
-// Sixth is the commit of the sixth release, which supports feature version 6.
+// Sixth is the Git commit of Forgeyard's sixth release, which supports feature version 6.
 const Sixth = "49ad043c"
 
-// Seventh is the commit of the seventh release, which supports feature version 7.
+// Seventh is the commit of Forgeyard's seventh release, which supports feature version 7.
 const Seventh = "78c83016"
 
 // Eighth is the commit of the eighth release, which supports feature version 8.
 const Eighth = "f2cda4c4"
 
-// Feature is the newest feature version that the last release supports.
+// Feature is the newest feature version that the last released version of Forgeyard supports.
 const Feature = 9
 
-// Binary returns the path of the last release's forgeyard.
+// Binary returns the path of the binary of the last released Forgeyard version.
 func Binary(t testing.TB) string {
 	t.Helper()
 	return BinaryOf(t, features.PreviousRelease)
 }
 
-// InTier reports whether the running tier tests against a released commit. make core builds only the last release.
+// InTier reports whether the current test tier tests against the Forgeyard release at the given
+// commit. The core tier (make core) builds only the latest release.
 func InTier(commit string) bool {
 	return commit == features.PreviousRelease || tier.Current() != tier.Core
 }
 
-// BinaryOf returns the path of a released commit's forgeyard. It is built once, into a cache that all checkouts share.
+// BinaryOf returns the path of the forgeyard binary for a released commit. The binary is built once, into a cache that all checkouts share.
 func BinaryOf(t testing.TB, commit string) string {
 	t.Helper()
 	if !InTier(commit) {

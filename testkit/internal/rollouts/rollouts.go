@@ -39,7 +39,7 @@ func (d Daemon) Post(ctx context.Context, path string, in, out any) error {
 	return d.ask(ctx, http.MethodPost, path, in, out)
 }
 
-// Get reads a document.
+// Get sends a GET request to the daemon's API, and decodes the response into out.
 func (d Daemon) Get(ctx context.Context, path string, out any) error {
 	return d.ask(ctx, http.MethodGet, path, []byte(nil), out)
 }
@@ -89,7 +89,8 @@ type Traffic struct {
 	work     sync.WaitGroup
 }
 
-// Start labels the hosts, sets the environment and deploys until Stop. The function daemon returns a client for the n-th daemon, modulo their number.
+// Start labels the hosts, configures the test environment, and keeps deploying new versions until Stop
+// is called. daemon(n) must return a client for daemon n modulo the number of daemons.
 func Start(ctx context.Context, daemon func(n int) *http.Client, hosts []*hosttest.Host, every time.Duration) *Traffic {
 	t := &Traffic{hosts: hosts}
 	t.work.Go(func() {
@@ -124,7 +125,7 @@ func (t *Traffic) setUp(ctx context.Context, d Daemon) (err error) {
 	return d.Post(ctx, "/v1/environments", model.Settings{Name: Environment, Hosts: []string{Label}, Listen: ":8080"}, nil)
 }
 
-// Stop asks for one last deployment. It reports whether no rollout is open, and every host serves what is live.
+// Stop makes the traffic finish after one last rollout. It reports whether all rollouts have finished and every host serves the live version.
 func (t *Traffic) Stop(ctx context.Context, c *pgx.Conn) (settled bool) {
 	if t.stopping.Store(true); !t.done.Load() {
 		return false

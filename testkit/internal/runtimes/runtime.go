@@ -29,7 +29,7 @@ const (
 // Runtime is a running container runtime. The agents and keepers that the test starts use it without flags.
 type Runtime struct {
 	Kind
-	// Env has the variables that select this runtime's store. The first store needs none.
+	// Env holds the environment variables that select this runtime's image store. It is empty for the first, default store.
 	Env []string
 
 	dir        string
@@ -48,7 +48,8 @@ func start(t testing.TB, kind Kind) *Runtime {
 	return r
 }
 
-// SecondStore returns the same runtime with an empty store, as another machine would have. Its Env selects it.
+// SecondStore returns a container runtime of the same kind with an empty image store, as on another
+// machine. To use it, run commands with the variables in its Env field.
 func (r *Runtime) SecondStore(t testing.TB) *Runtime {
 	dir, err := os.MkdirTemp("", "store") // This is removed later together with the namespaces' folder, because it contains mounts and other users' files.
 	require.NoError(t, err)
@@ -105,7 +106,7 @@ func (r *Runtime) Sh(t testing.TB, script string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// ImportBase creates BaseImage. The parameter more is a script that adds files to the image's root folder.
+// ImportBase creates BaseImage. It runs the script in `more` to add files to the image's root folder.
 func (r *Runtime) ImportBase(t testing.TB, more string) {
 	t.Helper()
 	r.Sh(t, fmt.Sprintf(`cd %s; mkdir bin; mkdir -m 1777 tmp; cp "$(command -v busybox)" bin
@@ -117,7 +118,8 @@ func (r *Runtime) ImportBase(t testing.TB, more string) {
 // Registry is the address of the registry that PublishBase starts. Podman knows that it has no TLS.
 const Registry = "127.0.0.1:5000"
 
-// PublishBase starts a registry that has BaseImage with more files, as ImportBase adds them, and returns the image's name there.
+// PublishBase starts a registry, pushes BaseImage to it, and returns the image's name there. A
+// non-empty last argument is first passed to ImportBase, to add files to the image.
 func (r *Runtime) PublishBase(t testing.TB, more string) string {
 	t.Helper()
 	r.serveRegistry(t, Registry, "")

@@ -54,8 +54,9 @@ const kindVariable = "FORGEYARD_TEST_RUNTIME"
 //go:embed enter.sh
 var enterScript string
 
-// Each runs the function test as a parallel subtest for each of the given runtimes, or for all three if none is given. It marks t as parallel too. The calling
-// test must do nothing else, because it runs again in each new process. The function may call t.Setenv. `make core` uses only the first runtime.
+// Each runs a test as one parallel subtest per given runtime, or for all three if none is given. `make
+// core` uses only the first. Each also marks t as parallel. The subtests run in new processes, so they may
+// call t.Setenv. Every such process reruns the calling test, which must therefore do nothing but call Each.
 func Each(t *testing.T, test func(*testing.T, *Runtime), kinds ...Kind) {
 	if tier.Current() == tier.Core {
 		kinds = orAll(kinds)[:1]
@@ -63,7 +64,7 @@ func Each(t *testing.T, test func(*testing.T, *Runtime), kinds ...Kind) {
 	EachInEveryTier(t, test, kinds...)
 }
 
-// EachInEveryTier is like Each, but make core uses all the kinds too.
+// EachInEveryTier is like Each, but tests all the given runtimes even in the core test tier (make core).
 func EachInEveryTier(t *testing.T, test func(*testing.T, *Runtime), kinds ...Kind) {
 	if os.Getenv(kindVariable) == "" {
 		t.Parallel()
@@ -113,7 +114,7 @@ func orAll(kinds []Kind) []Kind {
 	return kinds
 }
 
-// only returns the pattern that selects t, and those of its subtests that the user's flag selects.
+// only returns a test name pattern that selects just t. It keeps any subtest filter that the user has given in the named flag.
 func only(t testing.TB, flagName string) string {
 	levels := strings.Split(t.Name(), "/")
 	for i, name := range levels {

@@ -3,10 +3,10 @@ package tier
 
 import "os"
 
-// Tier is a make target that leaves out tests or their cases.
+// Tier names a make target that runs only a subset of the tests or test cases.
 type Tier string
 
-// These are the tiers. Every other way to run a test leaves nothing out.
+// These are the test tiers. A test run outside these tiers skips nothing.
 const (
 	Test Tier = "test"
 	Race Tier = "race"

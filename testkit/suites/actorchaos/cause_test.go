@@ -22,7 +22,7 @@ type ending struct {
 	name    string
 	cause   string // the cause that the trace records
 	owes    trace.Kind
-	idle    bool // the epoch ends before its loops start
+	idle    bool // whether the role loses its epoch before the role's loops start
 	trigger func(*node, fsm.Role)
 }
 
@@ -59,9 +59,9 @@ func endings() []ending {
 	}
 }
 
-// Whatever ends an epoch, its guard is inactive before its context is cancelled, and invalid before any part of its
-// role instance stops. Nothing is written after that, and the role works again under a higher epoch, by at most one
-// command.
+// For every way in which a role can lose its epoch, revocation must follow the same order. The guard
+// becomes inactive before its context is cancelled, and invalid before any part of the role instance stops.
+// No write may follow. The role must then resume under a higher epoch, after at most one Raft command.
 func TestRoleRevocationStepsAlwaysRunInOrder(t *testing.T) {
 	seed := chaosSeed(t)
 	for _, e := range endings() {

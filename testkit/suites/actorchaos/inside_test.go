@@ -31,7 +31,7 @@ type tripwire struct {
 	armed []*regexp.Regexp
 }
 
-// arm plants one panic. Its arguments are substrings of the stack trace, from the innermost function outwards.
+// arm sets up one injected panic. Its arguments are substrings that the stack trace must contain, from the innermost function outwards.
 func (w *tripwire) arm(parts ...string) {
 	for i := range parts {
 		parts[i] = regexp.QuoteMeta(parts[i])
@@ -75,7 +75,7 @@ func (c wiredConn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// wires holds the planted panics of all daemons.
+// wires holds the triggers with which a test injects panics into the daemons.
 type wires struct {
 	postgres, clock tripwire
 	log             panics
@@ -97,7 +97,7 @@ func (w *wires) equip(out *daemon.Outside) {
 	}
 }
 
-// inFlight is the function that is on the stack while a goroutine reads the reply to a transaction that it has sent.
+// inFlight names the pgx function that appears in a goroutine's stack while it waits for a transaction's reply.
 const inFlight = "pgx/v5.(*pipelineBatchResults).Close"
 
 func TestDaemonsSurvivePanicsDuringWork(t *testing.T) {

@@ -25,7 +25,7 @@ type victim struct {
 	name   string
 	prefix string // prefix of its path
 	depth  int    // number of segments in its path
-	// spacing is the pause between two kills. It is needed for the kinds of actor whose exhausted restart budget would make the process exit.
+	// spacing is the pause between two kills. Some kinds of actor need it, because the process exits if they exhaust their restart budget.
 	spacing time.Duration
 	kill    func(*node, fsm.Role) bool
 }

@@ -81,7 +81,7 @@ type trees struct {
 	refuse fsm.Role
 }
 
-// refuseNext makes the next instance of a role find no guard, so that it ends by itself.
+// refuseNext withholds the guard from the role's next instance, so that the instance stops by itself.
 func (t *trees) refuseNext(role fsm.Role) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -101,8 +101,8 @@ func (t *trees) AcquireRole(ctx context.Context, role fsm.Role) (cluster.RoleGua
 	return t.Trees.AcquireRole(ctx, role)
 }
 
-// planner is cluster/placement without its backoff after failures, because the test is about how roles end and not about
-// how long they wait. It can also withhold its plans.
+// planner places roles like cluster/placement, but without backoff after failures, because these tests
+// are about how roles stop. A test can pause it with hold.
 type planner struct{ held atomic.Bool }
 
 func (p *planner) begin() actors.Planner { return p }

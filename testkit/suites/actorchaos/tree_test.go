@@ -152,7 +152,7 @@ func (d busyDaemon) victims() (patterns []string) {
 		if row.Kind == actors.KindRoot || row.Kind == actors.KindWorker && row.Role != 0 {
 			continue
 		}
-		// The reduced sample has one loop of each role, and one entry of every other kind.
+		// When only a sample of the actors is tested, pick one loop per role, and one actor of every other kind.
 		group := string(row.Kind)
 		if row.Kind == actors.KindLoop {
 			group += row.Role.String()
@@ -202,7 +202,8 @@ func TestDaemonSurvivesAPanicInEachActor(t *testing.T) {
 // daemonLabel marks the goroutines that descend from the daemon's start. An actor's label replaces it.
 const daemonLabel = "daemon"
 
-// outsideTheTree lists the daemon's goroutines that legitimately have no actor, keyed by a prefix of their outermost function, with the reason.
+// outsideTheTree lists the daemon's goroutines that are allowed to run outside any actor. The key is a
+// prefix of the goroutine's outermost function, and the value is the reason.
 var outsideTheTree = map[string]string{
 	"transport":             "connections and streams, over which Raft runs; a stream of an agent or a host belongs to the service that handles it",
 	"cluster/raftnode":      "Raft, which the tree follows",
@@ -261,8 +262,8 @@ func explained(function string) bool {
 	return false
 }
 
-// runsAModule reports whether the daemon or the transport has started a subsystem's code without an actor, as
-// Module.Background would. API requests do not count.
+// runsAModule reports whether a goroutine's stack shows subsystem code running outside an actor, as with
+// Module.Background. Only goroutines started by the daemon or the transport count, so API requests do not.
 func runsAModule(functions [][]string) bool {
 	outermost := functions[len(functions)-1][1]
 	return (strings.HasPrefix(outermost, "cmd/forgeyard/daemon") || strings.HasPrefix(outermost, "transport")) &&

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// deafness is the longest time for which the deaf loop ignores its context.
+// deafness is the maximum time for which the test's misbehaving loop ignores the cancellation of its context.
 const deafness = 700 * time.Millisecond
 
 // These are the names of a worker's loops.
@@ -29,7 +29,7 @@ const (
 	loops       = 3
 )
 
-// worker is one role under observation.
+// worker implements a role for the test, and records the role's instances and writes.
 type worker struct {
 	role   fsm.Role
 	breaks chan struct{} // each value makes the loop named brittle panic
@@ -81,7 +81,7 @@ func (w *worker) spec() actors.RoleSpec {
 	}
 }
 
-// writing writes until its guard or its context ends.
+// writing repeats a fenced write until it fails or ctx is done.
 func (w *worker) writing(ctx context.Context, g cluster.RoleGuard) error {
 	for {
 		if err := w.write(g, g.CheckActive); err != nil {

@@ -36,8 +36,8 @@ func timed(f func()) (ms float64) {
 	return float64(time.Since(began)) / float64(time.Millisecond)
 }
 
-// BenchmarkGoBuildCache builds this module as a job, cold and then with its cache, and by hand with a warm
-// cache. Both link the program each time, and read the machine's module cache.
+// BenchmarkGoBuildCache compiles this module three ways: as a job without a cache, as a job with its cache,
+// and directly with a warm cache. Each links the program every time, and reads the machine's module cache.
 func BenchmarkGoBuildCache(b *testing.B) {
 	const rounds = 5
 	module, target := cmp.Or(os.Getenv(moduleEnv), "../../.."), "./cmd/forgeyard"
@@ -73,7 +73,7 @@ func BenchmarkGoBuildCache(b *testing.B) {
 	b.ReportMetric(median(cached)/median(warm), "x-by-hand")
 }
 
-// BenchmarkImage runs `true` as a job with an image, and in turn with `podman run`.
+// BenchmarkImage compares running `true` as a job in an image with running it directly through `podman run`.
 func BenchmarkImage(b *testing.B) {
 	const rounds = 15
 	s, p := newSite(b), newPodman(b)

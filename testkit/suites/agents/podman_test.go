@@ -19,7 +19,7 @@ import (
 
 const (
 	image = "localhost/busybox:test"
-	// runArgs need no privilege beyond the test's own, and reach no network.
+	// runArgs are container options that need no more privileges than the test has, and allow no network access.
 	runArgs = "--network none --pull never --ulimit nofile=1024:1024 --ulimit nproc=4096:4096"
 )
 

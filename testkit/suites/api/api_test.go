@@ -27,8 +27,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// areas lists the functions that call the routes, in this order. A new route needs a call in one of them, or an area of
-// its own.
+// areas lists the functions that exercise the API's routes, in the order in which they run. Cover a new route in one of them, or add a function.
 var areas = []func(*world){askRuns, askAgents, askReleases, askBuilds, askDeployments, askEnvironments, askSecrets, askDomains, askBeyondScopes, askDiagnosis, askAdministration}
 
 // onlyRefused lists the routes that cannot succeed in this test fleet. Only their error responses are validated.

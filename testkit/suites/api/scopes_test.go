@@ -100,7 +100,8 @@ func (s scoped) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	return s.insider.RoundTrip(again())
 }
 
-// askBeyondScopes tries the settings through which a scoped caller could reach other resources, and reads unfiltered lists.
+// askBeyondScopes checks that a caller with scoped permissions cannot reach other resources, either
+// through settings or through list requests without a filter.
 func askBeyondScopes(w *world) {
 	as := func(permissions ...access.Permission) *client.Client {
 		return must(client.NewWithTransport([]string{"http://localhost"}, bearer{w.token("limited", permissions...), w.Nodes[0].Client().Transport}))(w)

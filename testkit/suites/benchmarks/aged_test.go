@@ -94,7 +94,7 @@ func (f *shippingFleet) sh(script string) float64 {
 	return time.Since(began).Seconds()
 }
 
-// pages runs a script, and returns the pages that were read meanwhile by the daemons' statements that match a pattern.
+// pages runs a script, and returns how many database pages the daemons read meanwhile. It counts only the SQL statements that match pattern.
 func (f *shippingFleet) pages(script, pattern string) (pages float64) {
 	f.sql("SELECT pg_stat_statements_reset()")
 	f.sh(script)

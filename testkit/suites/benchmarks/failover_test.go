@@ -29,14 +29,15 @@ const (
 	// These are the number of trials with early elections and the pause between them. Early elections must be at least ten seconds apart.
 	earlyTrials = 13
 	earlyRest   = early.Rest + 300*time.Millisecond
-	// settle is the time that every voter gets to find its leader and have a probe answered, which an early election requires.
+	// settle is how long the benchmark waits for every voter to find the leader and probe it successfully.
+	// An early election is possible only after that.
 	settle = 1500 * time.Millisecond
 	// undisturbed is how long the benchmark sends no queries after a fault, because each query starts a PostgreSQL process.
 	undisturbed = 250 * time.Millisecond
 	// outage is how long a partition continues after the failover. Repeated shorter partitions would make the fleet lengthen its timeouts.
 	outage     = 5 * time.Second
 	trialBound = time.Minute
-	// A trial needs work in the queue at the fault, or there is nothing to lease afterwards.
+	// Jobs must be queued when the fault is injected, or there would be nothing to lease after the failover.
 	jobsPerTrial = 100
 	jobsArriving = 8
 	jobScript    = "sleep 0.05"
@@ -67,8 +68,8 @@ func startFleetWith(b *testing.B, o fleet.Options) *fleet.Fleet {
 	return f
 }
 
-// BenchmarkFailoverKill ends the scheduler's owner, which leads, with kill -9. The relay between the daemons drops the
-// ICMP errors from a dead process's port, so the elections wait for the timers. Every agent is linked to that daemon.
+// BenchmarkFailoverKill measures failover after kill -9 of a daemon that is the leader, runs the scheduler and has every agent's
+// connection. The test's network relay drops ICMP errors from the dead process's port, so an election starts only after a timeout.
 func BenchmarkFailoverKill(b *testing.B) {
 	failovers(b, startFleet(b), kind{trials: trials, queued: jobsPerTrial, crowded: true}, killed, resumed)
 }
@@ -83,8 +84,9 @@ func killed(_ *fleet.Fleet, n *fleet.Node) error { return n.Kill() }
 
 func resumed(ctx context.Context, _ *fleet.Fleet, n *fleet.Node) error { return n.Resume(ctx) }
 
-// BenchmarkFailoverEarly is like BenchmarkFailoverKill with network namespaces, where a dead process's port refuses packets, so that elections start early.
-// PostgreSQL syncs, as in production. The jobs are submitted only at the fault, because starting them earlier would take CPU from what is measured.
+// BenchmarkFailoverEarly is like BenchmarkFailoverKill, but uses network namespaces. There a dead process's
+// port refuses packets, so elections start early. PostgreSQL runs with fsync, as in production. Jobs are
+// submitted only when the fault is injected, because running them earlier would take CPU from what is measured.
 func BenchmarkFailoverEarly(b *testing.B) {
 	if !fleet.Privileged() {
 		b.Skip("not privileged: a relay between the daemons swallows refusals, so the elections wait for the timers")
@@ -119,9 +121,9 @@ func BenchmarkFailoverCut(b *testing.B) {
 type kind struct {
 	trials   int
 	rest     time.Duration // the pause between two faults
-	queued   int           // jobs that wait or run at the fault
+	queued   int           // the number of jobs that were queued or running when the fault was injected
 	arriving int           // the number of jobs that are submitted right after the fault
-	crowded  bool          // every agent is linked to the scheduler's owner
+	crowded  bool          // whether all agents are connected to the daemon that runs the scheduler
 }
 
 // failovers injects the fault repeatedly, and measures each failover.
@@ -240,7 +242,8 @@ func dissect(b *testing.B, f *fleet.Fleet, old *fleet.Node, epoch fsm.Epoch, at 
 	return s
 }
 
-// moment returns how long after the time at a daemon traced an event of a role's epoch, or 0 if it did not.
+// moment finds the event with the given kind, role and epoch in n's trace. It returns how long after
+// the given time the event happened, or 0 if there is no such event.
 func moment(b *testing.B, n *fleet.Node, role fsm.Role, epoch fsm.Epoch, kind trace.Kind, at time.Time) time.Duration {
 	events, err := trace.Read(n.TraceFile())
 	require.NoError(b, err)

@@ -18,9 +18,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// BenchmarkPlannedHandOver transfers leadership 100 times, with jobs in the queue. The metric gap is the time from the first old role
-// instance that goes inactive to the last new one that is active. An old instance can be fenced in SQL before it goes inactive, so the
-// metric from-grant, which starts at the first new grant if that is earlier, is the upper bound.
+// BenchmarkPlannedHandOver transfers leadership 100 times, with jobs in the queue. The metric "gap" starts when the first
+// old role instance goes inactive, and ends when the last new one is active. The database may fence an old instance before
+// that start. So the metric "from-grant" gives an upper bound: it starts at the first new grant, if that is earlier.
 func BenchmarkPlannedHandOver(b *testing.B) {
 	f := startFleet(b)
 	var changes []admin.Change

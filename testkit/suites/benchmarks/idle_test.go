@@ -40,7 +40,7 @@ func BenchmarkIdleDaemonReporting(b *testing.B) {
 	idleDaemons(b, fleet.Options{Receivers: []string{quietReceiver(b)}}, 45*time.Second)
 }
 
-// quietReceiver returns the setting of a chat that accepts every message.
+// quietReceiver returns the configuration of a fake chat receiver that accepts every notification.
 func quietReceiver(b *testing.B) string {
 	chat := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	b.Cleanup(chat.Close)

@@ -13,14 +13,14 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// Nomad's samples are smaller than the fleet's, because each takes longer.
+// Nomad is measured fewer times than Forgeyard, because each of its measurements takes longer.
 const (
 	nomadSubmissions = 15
 	nomadShortJobs   = 32 // the number of jobs in one round
 	nomadTrials      = 3
 )
 
-// BenchmarkNomad has one part for each benchmark of the fleet that it is compared with.
+// BenchmarkNomad measures Nomad for comparison. Each sub-benchmark corresponds to a benchmark of Forgeyard.
 func BenchmarkNomad(b *testing.B) {
 	if _, err := exec.LookPath("nomad"); err != nil || !fleet.Privileged() {
 		b.Skip("needs nomad in PATH, and privileges for its network namespace")

@@ -141,12 +141,12 @@ func nomadCgroups() []string {
 	return append(v1, v2...)
 }
 
-// removeNewCgroups removes, when the benchmark ends, the control groups that Nomad has made since now.
-// Those that were there before may belong to another Nomad.
+// removeNewCgroups registers a cleanup that removes the cgroups that Nomad creates after this call.
+// Existing ones are kept, because they may belong to another Nomad.
 func removeNewCgroups(b *testing.B) {
 	before := nomadCgroups()
 	b.Cleanup(func() {
-		// A group is busy until the last of its killed processes has ended.
+		// Retry, because a cgroup cannot be removed until all of its killed processes have exited.
 		require.EventuallyWithT(b, func(c *assert.CollectT) {
 			for _, dir := range nomadCgroups() {
 				if !slices.Contains(before, dir) {
@@ -157,7 +157,7 @@ func removeNewCgroups(b *testing.B) {
 	})
 }
 
-// removeCgroup removes a group and those below it. Its files cannot be removed, and go with it.
+// removeCgroup removes a cgroup and its descendants. A cgroup's files cannot be deleted, but disappear with its directory.
 func removeCgroup(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
@@ -192,7 +192,7 @@ func (n *nomad) do(f func()) {
 	<-done
 }
 
-// start starts agent i. A client gets namespaces for processes and mounts too, so that its tasks and their mounts end with it.
+// start starts Nomad agent i. A Nomad client also gets its own PID and mount namespaces, so that its tasks and their mounts disappear when it exits.
 func (n *nomad) start(b *testing.B, i int) {
 	base := filepath.Join(n.dir, fmt.Sprint(i))
 	config, argv := nomadServer, []string{"nomad", "agent", "-config", base + ".hcl"}
@@ -285,7 +285,7 @@ func (n *nomad) offer(ctx context.Context, i, count int, script string) error {
 	return nil
 }
 
-// awaitQuiet waits until every allocation has ended.
+// awaitQuiet waits until no Nomad allocation is pending or running.
 func (n *nomad) awaitQuiet(b *testing.B) {
 	n.await(b, "its allocations ended", func() bool {
 		var open []struct{}

@@ -26,8 +26,8 @@ type givenLink struct{ runner.Uplink }
 
 func (g givenLink) Dial(context.Context, string) (runner.Uplink, error) { return g.Uplink, nil }
 
-// BenchmarkOfferToRunning acts as the daemon of one agent with real supervisors, over a link in memory. It measures the time from each offer to its answer,
-// and from the Start message to the job's own first reading of the clock.
+// BenchmarkOfferToRunning measures an agent's latency. It plays the daemon over an in-memory connection, and the agent uses real
+// supervisors. It measures the time from each job offer to its answer, and from the Start message to the job's first reading of the clock.
 func BenchmarkOfferToRunning(b *testing.B) {
 	up, daemon := runnertest.Pipe(nil)
 	processes := runner.NewPrestarted(runner.Process{Supervisor: []string{os.Args[0], runner.SuperviseAtInit}})

@@ -22,8 +22,7 @@ import (
 
 const (
 	slowDiskTrials = 3
-	// slowBefore is how long the disks are slow before the leader dies. It also covers the minimum interval between two
-	// early elections.
+	// slowBefore is how long the disks are slow before the leader is killed. It is also at least the minimum interval between two early elections.
 	slowBefore = 10 * time.Second
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
-// BenchmarkRunExec runs both commands in turn on an idle fleet with a durable PostgreSQL.
+// BenchmarkRunExec times `run list` and `run exec` alternately, on an idle fleet whose PostgreSQL uses fsync.
 func BenchmarkRunExec(b *testing.B) {
 	f := startFleetWith(b, fleet.Options{Fsync: true})
 	var lists, execs []time.Duration

@@ -27,7 +27,7 @@ const (
 	shortJobs     = 600 // the number of jobs in one round
 	shortRounds   = 3
 	firstCommands = 100
-	// quietFor is the pause before the next submission, so that the background work after a job has ended.
+	// quietFor is the pause before the next submission. It lets the background work that follows a job finish.
 	quietFor = 40 * time.Millisecond
 )
 
@@ -122,7 +122,7 @@ func BenchmarkFirstCommand(b *testing.B) {
 	}, func() { <-time.After(quietFor) })
 }
 
-// reportFirstCommands measures from the start of each submission to the job's own reading of the clock.
+// reportFirstCommands submits n jobs, and reports the time from each submission to the job's first command. That command records the time itself.
 func reportFirstCommands(b *testing.B, n int, submit func(i int, script string), awaitQuiet func()) {
 	clock := newClockFile(b)
 	var took []float64

@@ -22,14 +22,13 @@ import (
 // submissions is the number of jobs. Each is submitted after the previous one has ended, to each daemon in turn.
 const submissions = 300
 
-// BenchmarkSubmitToStarted times the stages of each job from the start of its submission, on a durable PostgreSQL: its
-// insertion, the daemon's answer, its lease, the acceptance, the start that the agent noted, and the job's own first
-// reading of the clock.
+// BenchmarkSubmitToStarted measures the time from the start of a job's submission to each later stage, with fsync enabled in PostgreSQL. The stages
+// are the insert, the daemon's reply, the lease, its acceptance, the start as recorded by the agent, and the job's own first reading of the clock.
 func BenchmarkSubmitToStarted(b *testing.B) {
 	f := startFleetWith(b, fleet.Options{Fsync: true})
 	for range b.N {
 		var inserted, answered, leased, accepted, started, running []time.Duration
-		began := map[string]time.Time{} // by job
+		began := map[string]time.Time{} // when the submission of each job began
 		for i := range submissions {
 			ctx, cancel := context.WithTimeout(context.Background(), trialBound)
 			spec := runner.RunSpec{Name: "started", Jobs: []runner.JobSpec{{Name: "clock", Argv: []string{"date", "+%s%N"}}}}
@@ -70,7 +69,7 @@ func BenchmarkSubmitToStarted(b *testing.B) {
 	}
 }
 
-// starts reads from an agent's journal how long after the beginning of its submission each job was started.
+// starts returns each job's delay from the beginning of its submission to its start, according to the agent's journal.
 func starts(b *testing.B, a *fleet.Agent, began map[string]time.Time) (after []time.Duration) {
 	entries, err := a.Journal()
 	require.NoError(b, err)

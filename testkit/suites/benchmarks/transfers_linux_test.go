@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// transferSite is a fleet whose host and agent are distant, and a web server at the same distance.
+// transferSite is a fleet whose host and agent are behind a high-latency link. A web server with the same latency serves as the baseline.
 type transferSite struct {
 	b        *testing.B
 	fleet    *fleet.Fleet
@@ -30,8 +30,8 @@ type transferSite struct {
 	versions int
 }
 
-// transfers returns the commands that move a new file of the given size, keyed by the name of their metric. Like
-// Forgeyard, curl's side hashes the file and syncs it.
+// transfers returns the commands that transfer a new file of the given size, keyed by metric name. For
+// a fair comparison, the curl commands also hash and sync the file, as Forgeyard does.
 func (s *transferSite) transfers(size int) map[string]*exec.Cmd {
 	s.versions++
 	version := fmt.Sprint(s.versions)
@@ -51,7 +51,7 @@ func (s *transferSite) transfers(size int) map[string]*exec.Cmd {
 	}
 }
 
-// medians moves three files in each way, one transfer at a time.
+// medians times each transfer method three times, one transfer at a time, and returns the median for each method.
 func (s *transferSite) medians(size int) map[string]time.Duration {
 	times, medians := map[string][]time.Duration{}, map[string]time.Duration{}
 	for range 3 {

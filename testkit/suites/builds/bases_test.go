@@ -59,7 +59,7 @@ func (g *grove) noise(size int) string {
 	return string(content)
 }
 
-// agent starts an agent that lists each job's files as `git ls-tree` would, including empty folders, and then corrupts them.
+// agent starts an agent that lists each job's files as `git ls-tree` would, including empty folders. It then corrupts the files.
 func (g *grove) agent(name string, labels ...string) *bubble.Agent {
 	return g.StartAgentWith(name, 1, runner.ExecutorFunc(func(_ context.Context, task runner.Task, _ io.Writer) runner.Exit {
 		var tree []string
@@ -162,7 +162,7 @@ func (g *grove) begin() {
 
 func (g *grove) bases() int { return g.count(`SELECT count(*) FROM forge.source_bases`) }
 
-// blob returns the file in the artifact store of the digest that a query selects.
+// blob runs a query that selects a digest, and returns that blob's file in the artifact store.
 func (g *grove) blob(sql string, args ...any) string {
 	var digest []byte
 	require.NoError(g.t, g.sql.QueryRow(g.t.Context(), sql, args...).Scan(&digest))
@@ -212,7 +212,7 @@ func (g *grove) preparedTree(a *bubble.Agent) string {
 	return trees[0]
 }
 
-// bulkOf returns the largest file that the commit's job had.
+// bulkOf returns the largest file in the source tree that the commit's job received.
 func (g *grove) bulkOf(commit string) fs.FileInfo {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -292,7 +292,7 @@ func TestEachJobGetsTheFilesOfItsCommit(t *testing.T) {
 	seededTrees(t, 12)
 }
 
-// asSuperuser writes without the triggers, and so without a fence.
+// asSuperuser writes to the database with triggers disabled, which bypasses the fence.
 func (g *grove) asSuperuser(sql string) {
 	_, err := g.sql.Exec(g.t.Context(), `BEGIN; SET LOCAL session_replication_role = replica; `+sql+`; COMMIT`)
 	require.NoError(g.t, err)
@@ -314,7 +314,8 @@ func TestBaseSourceArchivesSurviveRetentionAndFailover(t *testing.T) {
 		}
 		last := g.requireTree(g.change())
 
-		// Remove the other runs' sources, as the retention policy would. The next coordinator prunes the bases when it starts.
+		// Remove the source archives of the other runs, as the retention policy would. The next coordinator
+		// prunes unused base archives when it starts.
 		g.asSuperuser(fmt.Sprintf(`UPDATE forge.runs SET source = NULL WHERE id NOT IN ('%s', '%s');
 			UPDATE forge.source_changes SET needed_at = needed_at - interval '2 days'`, waiting.Run, last.Run))
 		owner, epoch := g.ActiveAbove(role, 0, g.Nodes...)
@@ -336,7 +337,7 @@ func TestBaseSourceArchivesSurviveRetentionAndFailover(t *testing.T) {
 		g.requireTree(g.push(trunk, pushes.Files{"bulk": pushes.Deleted, "fewer": strings.Repeat("x", 280<<10)}))
 		require.Equal(t, 2, g.bases())
 
-		// An agent with the maximum number of labels cannot announce that it caches base archives, so it looks like an agent of an earlier release.
+		// Simulate an agent of an earlier Forgeyard version. An agent with the maximum number of labels cannot announce that it caches base archives.
 		labels := []string{"late"}
 		for len(labels) < 32 {
 			labels = append(labels, fmt.Sprint("label-", len(labels)))

@@ -96,7 +96,7 @@ func BenchmarkIdleRepositories(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// cpuDuring returns the share of a core that a process and the children it has waited for use, in percent.
+// cpuDuring returns a process's CPU usage as a percentage of one core. It includes the child processes that have been waited for.
 func cpuDuring(b *testing.B, pid int, span time.Duration) float64 {
 	ticks := func() (sum float64) {
 		text, err := os.ReadFile(filepath.Join("/proc", fmt.Sprint(pid), "stat"))

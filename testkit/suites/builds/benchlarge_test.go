@@ -83,7 +83,7 @@ func (m *team) awaitRow(sql string) {
 	m.await(sql, func() (ok bool) { return m.fleet.Query(m.t.Context(), sql, nil, &ok) == nil && ok })
 }
 
-// medians collects times by unit.
+// medians collects durations by benchmark metric name, in order to report the median of each.
 type medians map[string][]time.Duration
 
 func (f medians) add(unit string, d time.Duration) { f[unit] = append(f[unit], d) }
@@ -125,8 +125,8 @@ func largeRepo(b *testing.B) (*team, *timedRepo) {
 	return m, r
 }
 
-// rest waits until the agent has prepared that many trees and the machine is quiet, and returns the trees.
-// Gitea counts the languages of a repository for seconds after each push.
+// rest waits until the agent has prepared count source trees, and returns their paths. It also waits
+// until Gitea is idle, because Gitea computes language statistics for seconds after each push.
 func (r *timedRepo) rest(b *testing.B, count int) (trees []string) {
 	r.m.await("the trees are prepared", func() bool {
 		trees, _ = filepath.Glob(filepath.Join(r.m.fleet.Dir(), "*", "data", "cache", "tree*"))
@@ -144,7 +144,8 @@ func (r *timedRepo) clones(b *testing.B, n int) time.Duration {
 		r.m.gitea.PushURL(owner, r.name), dir, fmt.Sprint(n))
 }
 
-// BenchmarkLargeRepository compares a push with one job against a clone, and against the work by hand.
+// BenchmarkLargeRepository times a one-job build of a large repository. It compares that with a git
+// clone, and with doing the same work without Forgeyard.
 func BenchmarkLargeRepository(b *testing.B) {
 	m, r := largeRepo(b)
 	hand, figures := b.TempDir(), medians{}
@@ -168,7 +169,7 @@ func BenchmarkLargeRepository(b *testing.B) {
 	b.ReportMetric(100*float64(after-before)/(2*rounds)/float64(packed), "stored-%")
 }
 
-// storedBytes returns the size of the artifact store, and of its file with a name.
+// storedBytes returns the total size of the artifact store, and the size of the named file in it.
 func storedBytes(b *testing.B, m *team, name string) (all, named int64) {
 	require.NoError(b, filepath.Walk(filepath.Join(m.fleet.Dir(), "cas"), func(_ string, info fs.FileInfo, err error) error {
 		if err == nil && !info.IsDir() {
@@ -197,7 +198,7 @@ func BenchmarkLargeFourJobs(b *testing.B) {
 	figures.report(b, "x-clones", "jobs-ms", "clones-ms")
 }
 
-// addRefs makes a commit on top of head for each of n branches, and with tags a tag for each too.
+// addRefs creates n branches, each with one commit on top of head. If tags is true, it also tags each commit.
 func addRefs(b *testing.B, dir, head string, n int, file string, tags bool) {
 	var stream strings.Builder
 	for i := 1; i <= n; i++ {
@@ -231,8 +232,8 @@ func BenchmarkManyRefs(b *testing.B) {
 	figures.report(b, "x-small", "many-ms", "small-ms")
 }
 
-// BenchmarkBesideBuilds pushes alone, and then beside 200 running builds whose 10 jobs each wait for an agent. Those
-// are of a plain Git repository, since Gitea would take minutes for their statuses.
+// BenchmarkBesideBuilds times a push on an idle fleet, and then with 200 other builds running. Each of those builds has 10 jobs
+// waiting for an agent. They belong to a plain Git repository, because Gitea would take minutes to accept their commit statuses.
 func BenchmarkBesideBuilds(b *testing.B) {
 	m := newTeamWith(b, "1m", fleet.Options{Git: true})
 	own, other, figures := m.timedRepo("own"), pushes.NewRepo(b, filepath.Join(m.fleet.GitDir(), "other.git")), medians{}

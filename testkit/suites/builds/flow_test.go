@@ -142,7 +142,7 @@ func TestEachScheduledTimeStartsOneBuild(t *testing.T) {
 			before := w.repository(shop).LastBuild
 			_, err = w.sql.Exec(t.Context(), fmt.Sprintf(`CREATE OR REPLACE FUNCTION coordination.clock() RETURNS timestamptz LANGUAGE sql VOLATILE AS $$SELECT timestamptz '%s'$$`, c.now))
 			require.NoError(t, err)
-			<-time.After(12 * time.Second) // Wait until the agent has reported at the new time.
+			<-time.After(12 * time.Second) // Wait for the agent's first heartbeat after the clock change.
 			var got []string
 			for _, b := range w.builds(commit) {
 				if b.Number > before && now.Sub(*b.DueAt) < 24*time.Hour {

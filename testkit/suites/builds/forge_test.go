@@ -132,7 +132,7 @@ func TestGitHubAppBuildsPullRequestsFromAPaginatedList(t *testing.T) {
 		for i := range 2*perPage + 1 {
 			w.shows(w.openPull(fmt.Sprint("topic-", i), false, nil), "forgeyard/pull_request", model.StatusSuccess)
 		}
-		for _, hidden := range []int{3, 0} { // A pull request is skipped when the list changes between two pages.
+		for _, hidden := range []int{3, 0} { // Hide one pull request, as happens when the list changes between two pages.
 			w.forge.with(func() { w.forge.hidden = hidden })
 			w.hook(shop, hookSecret)
 			<-time.After(2 * time.Second)

@@ -38,7 +38,7 @@ type pull struct {
 	fork, closed   bool
 }
 
-// gitHub answers in memory. It knows pull requests of one repository, and statuses by commit.
+// gitHub is an in-memory fake of GitHub. It holds one repository's pull requests, and the statuses of each commit.
 type gitHub struct {
 	mux *http.ServeMux
 
@@ -49,7 +49,7 @@ type gitHub struct {
 	down         bool
 	limitedUntil time.Time
 	whileLimited int            // requests received while rate-limited
-	delay        time.Duration  // the delay of the next status, which takes effect even if its sender has timed out
+	delay        time.Duration  // delays the next commit status, which is recorded even if the client has timed out
 	hidden       int            // the number of a pull request that the list omits
 	id           int            // the id that every repository has
 	noPulls      bool           // pull requests are switched off

@@ -28,7 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// stagedRelease makes a commit's service.yaml a release, for staging and then for production.
+// stagedRelease is a build file that releases the commit's service.yaml, and promotes it to staging and then to production.
 const stagedRelease = `
 jobs:
   pack: {argv: [pack], outputs: [{name: app, path: service.yaml}]}
@@ -45,7 +45,7 @@ const (
 	diesInWatch  = "run: [serve, die-after=1500ms]"
 )
 
-// message is one request to a receiver.
+// message is one request that a notification receiver got.
 type message struct {
 	receiver, id, body string
 	signed             bool
@@ -88,7 +88,8 @@ func (r *receivers) answerWith(decide func(*http.Request) (*http.Response, error
 	r.answer = decide
 }
 
-// of returns the requests to one receiver. It returns all attempts, or only the accepted ones without duplicates.
+// of returns the requests sent to one receiver. If attempts is true, it returns all of them. Otherwise
+// it returns only the accepted ones, without duplicates.
 func (r *receivers) of(receiver string, attempts bool) (found []message) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -144,7 +145,7 @@ func (s *staged) ship(run string) (commit string) {
 	return s.push(trunk, pushes.Files{buildFile: stagedRelease, "service.yaml": run + "\nhealth: {http: /up, within: 3s, steady: 200ms}\ndrain: 1s\n# after " + s.head})
 }
 
-// promotionOf waits until the commit's promotion to production is in a state, and its reason contains the text in says.
+// promotionOf waits until the commit's promotion to production has the given state, and a reason that contains the given text.
 func (s *staged) promotionOf(commit string, state release.State, says string) (p release.Promotion) {
 	s.t.Helper()
 	id := s.reaches(commit, model.Succeeded).Releases[1].Promotion
@@ -158,7 +159,8 @@ func (s *staged) promotionOf(commit string, state release.State, says string) (p
 	return p
 }
 
-// hears waits for the chat's next message, and requires that the webhook's next notification has the given kind.
+// hears waits for the next notification to reach both the chat receiver and the webhook receiver. It
+// requires the notification to have the given kind.
 func (s *staged) hears(kind release.News) (text string, n release.Notification) {
 	s.t.Helper()
 	s.Await("the message "+string(kind), func() bool {

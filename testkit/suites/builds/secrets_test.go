@@ -146,7 +146,8 @@ func TestStoredSecretsReachOnlyTheirJobs(t *testing.T) {
 		require.Contains(t, w.why("main").Message, "no trusted agent exists")
 		require.Empty(t, w.startsOf(waiting), "an agent that is not trusted has run it")
 
-		// This agent has too many labels to add the one for stored secrets, so it looks like an agent of an earlier release.
+		// Simulate an agent of an earlier Forgeyard version. With this many labels, it has no room for the
+		// label that advertises support for stored secrets.
 		w.trust("released", true)
 		released := w.agent("released", func(cfg *runner.AgentConfig) {
 			for i := range runs.MaxLabels - 2 {
@@ -229,7 +230,7 @@ func TestMissingSecretKeysAreReportedAndKeysCanBeRotated(t *testing.T) {
 		w.trust("vault", true)
 		w.printingAgent("vault")
 
-		// Only the database was restored, and the daemon has the key of a new installation.
+		// Simulate restoring only the database into a new installation, whose daemon has a different encryption key.
 		w.writeKeys(next)
 		require.Regexp(t, "FY-SECRET-020.*"+ids[0], strings.ReplaceAll(w.answer("/v1/cluster/doctor"), "\n", ""))
 		plan, err := w.api.PlanDatabaseRecovery(t.Context(), 0)
@@ -251,7 +252,7 @@ func TestMissingSecretKeysAreReportedAndKeysCanBeRotated(t *testing.T) {
 		_, err = w.api.EncryptSecrets(t.Context(), ids[1])
 		require.ErrorContains(t, err, "is not this daemon's first key")
 
-		// Make re-encrypting the second page of secrets fail, as if the daemon had died before it.
+		// Make re-encryption fail at the second batch of secrets, as if the daemon had died after the first.
 		w.writeKeys(next, old)
 		_, err = w.sql.Exec(t.Context(), `ALTER TABLE forge.secret_versions ADD CONSTRAINT dies CHECK (name <> 'TOKEN') NOT VALID`)
 		require.NoError(t, err)
@@ -267,7 +268,7 @@ func TestMissingSecretKeysAreReportedAndKeysCanBeRotated(t *testing.T) {
 		w.writeKeys(next)
 		w.gets()
 
-		// A secret with a subsystem's own kind of scope appears in no list, but the check of the keys must cover it.
+		// Insert a secret with an internal scope. The API never lists it, but doctor must still check its encryption key.
 		_, err = w.sql.Exec(t.Context(), `INSERT INTO forge.secrets VALUES ('inner', 'x', 'HIDDEN', 1, false, ''); INSERT INTO forge.secret_versions VALUES ('inner', 'x', 'HIDDEN', 1, 'another', '')`)
 		require.NoError(t, err)
 		require.NotContains(t, w.answer("/v1/secrets"), "HIDDEN")

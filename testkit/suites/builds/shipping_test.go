@@ -74,7 +74,7 @@ func makeWithACache(t *testing.T, pushCount int) {
 		for n := range pushCount {
 			ref, files, kind := trunk, maps.Clone(history[len(history)-1]), []string{"push", "push", "revert", "branch", "tag"}[random.IntN(5)]
 			name := []string{"a", "b", "c"}[random.IntN(3)]
-			if n == 5 { // Do this early, so that a short series of pushes has this case too.
+			if n == 5 { // Force a revert early, so that even a short series of pushes includes one.
 				kind = "revert"
 			}
 			switch kinds[kind]++; {

@@ -114,7 +114,7 @@ func TestBuildWritesItsRunAndReleaseOnlyInFencedTransactions(t *testing.T) {
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("branch:main")
-		// These triggers refuse a transaction that has not passed the SourceCoordinator's fence.
+		// These SQL triggers reject a write unless the transaction has checked the SourceCoordinator's fence.
 		for _, table := range []string{"runs", "releases"} {
 			_, err := w.sql.Exec(t.Context(), fmt.Sprintf(
 				`CREATE TRIGGER fenced BEFORE INSERT ON forge.%s FOR EACH STATEMENT EXECUTE FUNCTION coordination.require_fence('%d')`, table, role))

@@ -40,8 +40,8 @@ func TestBuildCompletesWhenTheCoordinatorIsLostAtAnyStep(t *testing.T) {
 	}
 }
 
-// loseOwner calls the function begin, and injects a fault into the coordinator when it reaches the given step. The old
-// coordinator then continues at once or, if the fault is a pause, after the function meanwhile has returned.
+// loseOwner injects a fault into the daemon that runs the coordinator. It calls begin(), and injects the fault when the coordinator reaches
+// the given step. The old coordinator then continues immediately, unless the fault is a pause, which lasts until meanwhile() returns.
 func (w *world) loseOwner(fault string, step source.Step, begin, meanwhile func()) {
 	for _, n := range w.Nodes {
 		n.Await("all are healthy", func(s health.ClusterStatus) bool { return s.Quorum.VotersHealthy == 3 && s.Roles.Active == 3 })
@@ -138,7 +138,7 @@ func TestLateRunOfASupersededBuildIsCancelled(t *testing.T) {
 		b := w.reaches(old, model.Superseded)
 		require.Empty(t, b.Run)
 
-		// The trigger refuses a cancellation that has not passed the SourceCoordinator's fence.
+		// This SQL trigger rejects a job's cancellation unless the transaction has checked the SourceCoordinator's fence.
 		_, err := w.sql.Exec(t.Context(), fmt.Sprintf(`CREATE TRIGGER fenced BEFORE UPDATE OF cancel_requested_at ON forge.jobs
 			FOR EACH ROW WHEN (OLD.cancel_requested_at IS NULL) EXECUTE FUNCTION coordination.require_fence('%d')`, role))
 		require.NoError(t, err)

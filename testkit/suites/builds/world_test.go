@@ -46,7 +46,7 @@ const (
 	maxEntries = 50 // the limit on the entries of a commit's tree
 )
 
-// releasing is a build file that builds and releases every ref that has the right to. Its job takes as long as the file "seconds" says.
+// releasing is a build file that makes a release from every ref that is allowed to. The file "seconds" sets how long its job takes.
 const releasing = `
 jobs:
   test: {argv: [test]}
@@ -181,7 +181,7 @@ func (w *world) grantReleases(refs ...model.RefPattern) {
 	w.grant(model.RightsRequest{Releases: &rights})
 }
 
-// agent starts an agent whose jobs note what they see, wait, and write the output "app". The job "fail" fails.
+// agent starts an agent with fake jobs. Each job records its variables and files, waits, and writes the output "app". The job named "fail" fails.
 func (w *world) agent(name string, change func(*runner.AgentConfig)) *bubble.Agent {
 	return w.StartAgentWith(name, 8, runner.ExecutorFunc(func(ctx context.Context, task runner.Task, _ io.Writer) runner.Exit {
 		s := started{agent: name, job: task.Steps[0].Argv[len(task.Steps[0].Argv)-1], env: task.Env}
@@ -235,7 +235,7 @@ func (w *world) push(ref string, files pushes.Files) string {
 	return commit
 }
 
-// openPull opens a pull request, or moves the one of that branch.
+// openPull opens a pull request for the branch. If one already exists, openPull gives it a new commit.
 func (w *world) openPull(branch string, fork bool, files pushes.Files) (commit string) {
 	w.forge.with(func() {
 		i := slices.IndexFunc(w.forge.pulls, func(p pull) bool { return p.branch == branch })
@@ -285,7 +285,7 @@ func (w *world) act(b model.Build, verb string) (after model.Build) {
 	return after
 }
 
-// staging returns the channel once no promotion of it is being published.
+// staging waits until no promotion is being published, and returns the history of the channel shop/staging.
 func (w *world) staging() (h release.History) {
 	w.Await("the channel is at rest", func() bool {
 		return w.count(`SELECT count(*) FROM forge.promotions WHERE state IN ('Approved', 'Promoting')`) == 0

@@ -125,7 +125,7 @@ func occupied(network string, addr func(*site) string) func(*testing.T, *site) [
 	}
 }
 
-// bolt corrupts the log store's file.
+// bolt returns a test step that corrupts raft.db by applying change to its bytes.
 func bolt(change func([]byte) []byte) func(*testing.T, *site) []string {
 	return func(t *testing.T, s *site) []string {
 		path := filepath.Join(s.Data, "raft", "raft.db")

@@ -93,7 +93,7 @@ func (d *dev) try(line string) {
 	require.NotContains(d.t, string(out), "\x1b", "a pipe gets no colour")
 }
 
-// watch runs a line that follows until Ctrl-C.
+// watch runs a command line that keeps printing until Ctrl-C.
 func (d *dev) watch(line string) {
 	d.t.Helper()
 	ctx, cancel := context.WithTimeout(d.t.Context(), commandBound)

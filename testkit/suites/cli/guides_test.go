@@ -58,7 +58,8 @@ func (r reader) run(t require.TestingT, line string) string {
 	return out
 }
 
-// follow writes a page's files and runs its commands. A line that begins with a key of the map instead is replaced by that key's value.
+// follow writes the files that a manual page shows, and runs its commands. If a command line begins
+// with a key of the given map, that key's value is run in its place.
 func (r reader) follow(page string, instead map[string]string) {
 	text, err := os.ReadFile("../../../docs/" + page + ".md")
 	require.NoError(r.t, err)
@@ -81,8 +82,8 @@ func (r reader) follow(page string, instead map[string]string) {
 	}
 }
 
-// receiveNotifications configures the receivers of notifications.md for daemons that start later, with a local server in
-// place of theirs. The result lists the paths that were called.
+// receiveNotifications configures the example receivers of notifications.md, and points them at a local
+// server. It affects only daemons that start afterwards. The result lists the URL paths that were requested.
 func receiveNotifications(t *testing.T, dir string) func() []string {
 	var mu sync.Mutex
 	var paths []string
@@ -126,14 +127,14 @@ func TestCommandsOfTheGuidesWork(t *testing.T) {
 	})
 	require.Contains(t, r.run(t, "curl -s http://127.0.0.11:8080"), "service.yaml")
 
-	// Without --foreground, timeout signals the command and then its process group, and a second Ctrl-C kills the CLI.
+	// Without --foreground, timeout(1) signals both the command and its process group. The CLI would take that for a second Ctrl-C, and die.
 	r.follow("logs", map[string]string{"forgeyard env logs -f": "timeout --foreground --preserve-status -s INT 3 LINE"})
 	require.Contains(t, r.run(t, "forgeyard env logs shop/production --since 2h --grep 'GET /'"), "host-1 | ")
 
 	r.follow("notifications", nil)
 	require.Subset(t, received(), []string{"/slack", "/forgeyard"})
 
-	// dev issues certificates only for names in .localhost, and the first one takes a moment.
+	// `forgeyard dev` issues certificates only for .localhost names, and the first certificate takes a moment.
 	r.follow("domains", map[string]string{
 		"forgeyard env set": "sed -i s/example.org/localhost/g production.yaml && LINE",
 		"curl":              "LINE --fail --silent --retry 30 --retry-all-errors --retry-delay 1 | grep service.yaml",

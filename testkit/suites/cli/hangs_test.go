@@ -34,8 +34,8 @@ type hang struct {
 	says    string
 }
 
-// After one signal, long-running processes exit within their timeout and report where they hang. A second signal stops
-// them at once. All other commands exit at the first.
+// After the first signal, a long-running process exits within its timeout and reports where it hangs.
+// A second signal stops it at once. All other commands exit on the first signal.
 var hangs = []hang{
 	{"daemon's configuration", func(_ *testing.T, _ *site, pipe string) []string {
 		return []string{"daemon", "--config", pipe}

@@ -42,7 +42,7 @@ func tree(t testing.TB, dir string) map[string]string {
 	return out
 }
 
-// processes lists those whose command line names a text, such as a fleet's directory.
+// processes lists the processes whose command line contains the given text, such as a fleet's directory.
 func processes(t testing.TB, text string) map[int]string {
 	t.Helper()
 	entries, err := os.ReadDir("/proc")

@@ -180,7 +180,8 @@ func TestOversizedProposalNeverReachesTheLog(t *testing.T) {
 	require.NoError(t, err)
 	conn := dial(t, d.Cluster, cert)
 	require.NoError(t, conn.greet(hello(who)))
-	// Repeat in rounds, because a new leader may still be committing its roles. An accepted proposal would advance the log index in every round.
+	// Retry until the log index stays unchanged for one round, because a new leader may still be committing
+	// role assignments. If a bad proposal were accepted, the index would advance in every round.
 	for round := 1; ; round++ {
 		before, ok := d.status()
 		require.True(t, ok)

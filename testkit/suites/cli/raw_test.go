@@ -27,7 +27,7 @@ import (
 // helloFamily marks the first frame of a connection.
 const helloFamily = 0x48
 
-// rawBound is how long the daemon may take to answer or to close.
+// rawBound is the timeout for the daemon to answer or close a raw QUIC connection.
 const rawBound = 20 * time.Second
 
 // raw is a plain QUIC connection, without any of the product's protocol checks.
@@ -117,8 +117,8 @@ func (c *raw) ask(b []byte) (payload []byte, err error) {
 	return answer[header:], nil
 }
 
-// call asks for a method and returns the first byte of the answer (0 done, 1 an
-// error of the handler, 2 a refusal) and the numbered fields that follow it.
+// call invokes an RPC method. It returns the reply's status byte and the numbered fields that follow
+// it. The status is 0 for success, 1 for a handler error and 2 for a refusal.
 func (c *raw) call(family transport.Family, method string, body any) (status byte, fields map[int]any) {
 	c.t.Helper()
 	answer, err := c.ask(append(frame(byte(family), 1, encoded(c.t, map[int]any{1: true, 2: method})), frame(byte(family), 1, encoded(c.t, body))...))

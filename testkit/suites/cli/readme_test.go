@@ -39,7 +39,8 @@ func TestCommandsOfTheReadmeWork(t *testing.T) {
 	require.Len(t, blocks, 4)
 	install, push, failover := blocks[0], blocks[2], blocks[3] // make hosttest runs the second block, which needs a server.
 
-	// The first block clones this repository and runs its tests. Its `make run` is `forgeyard dev --example`.
+	// The README's first code block clones this repository and runs its tests. Instead of its `make run`,
+	// run the equivalent `forgeyard dev --example`.
 	require.Equal(t, []string{"make run", "make test"}, install[1:])
 	exe, temp := product(t), scratch(t)
 	d := startDev(t, exe, temp, filepath.Join(temp, "out"), "--example")
@@ -53,7 +54,7 @@ func TestCommandsOfTheReadmeWork(t *testing.T) {
 
 	for _, line := range push {
 		switch {
-		case strings.HasSuffix(line, "--watch"): // The reader would stop this command with Ctrl-C.
+		case strings.HasSuffix(line, "--watch"): // A user who follows the guide would stop this command with Ctrl-C.
 			await("timeout -s INT 2 "+line+" | cat", "main.2")
 		case strings.HasPrefix(line, "curl"):
 			await(line, "Hi from Forgeyard (version main.2-")

@@ -156,7 +156,7 @@ func (r *running) leads() *running {
 	return r
 }
 
-// status is what the daemon says now, if it answers.
+// status returns the daemon's current status, if the daemon answers.
 func (r *running) status() (health.ClusterStatus, bool) {
 	var s health.ClusterStatus
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)

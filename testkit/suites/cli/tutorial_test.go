@@ -54,7 +54,7 @@ func (l lesson) shows(got string) bool {
 	return regexp.MustCompile("^" + pattern + "$").MatchString(normalized(got))
 }
 
-// terminal is the reader's second shell, which keeps its folder and variables between blocks.
+// terminal simulates the second shell of a user who follows the tutorial. It keeps its working directory and variables between code blocks.
 type terminal struct {
 	in  io.Writer
 	out *bufio.Reader
@@ -92,7 +92,7 @@ func TestTutorialCommandsPrintWhatThePageShows(t *testing.T) {
 	all := lessons(t)
 	require.Greater(t, len(all), 10)
 
-	// `make run` is `forgeyard dev` with an example that the tutorial does not use, and on fixed ports.
+	// Skip `make run`. It only runs `forgeyard dev` on fixed ports, with an example that the tutorial does not use.
 	require.Equal(t, lesson{commands: "make run\n"}, all[0])
 	exe, temp := product(t), scratch(t)
 	d := startDev(t, exe, temp, filepath.Join(temp, "out"))

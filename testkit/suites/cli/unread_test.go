@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// unread makes file a pipe that is full: each write to it waits for ever.
+// unread creates a named pipe at the given path and fills it, so that every write to it blocks forever.
 func unread(t *testing.T, file string) {
 	t.Helper()
 	require.NoError(t, syscall.Mkfifo(file, 0o600))

@@ -91,7 +91,7 @@ func firstScreen(b *testing.B, browser *browser, url, selector, want string) tim
 	return time.Duration(ms * float64(time.Millisecond))
 }
 
-// fullLog prints almost the 64 MiB that a log keeps, in colour, with one failure near the end.
+// fullLog prints coloured output of almost 64 MiB, the size limit of a log, with one failure near the end.
 const fullLog = `awk 'BEGIN { for (n = 1; n <= 780000; n++) if (n == 770000) print "--- FAIL: TestCheckout"; else
 	printf "\033[32mok\033[0m  shop/internal/cart/case_%06d  %09d  coverage: 81.5%% of statements\n", n, rand() * 1e9 }'; exit 1`
 

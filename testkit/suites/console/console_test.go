@@ -20,7 +20,7 @@ import (
 
 const markup = `<img src=x onerror=alert(1)>`
 
-// pages lists the console's pages, each with a text that it must show for the fleet that the function fill sets up.
+// pages lists the console's pages, each with a text that it must show after fill() has populated the test fleet.
 var pages = [][2]string{
 	{"", "The fleet works"}, {"fleet", "own view"}, {"members", "Can stop now"}, {"leadership", "elected in term"}, {"roles?why=scheduler", "PostgreSQL has epoch"},
 	{"quorum?lose=node-b&lose=node-c", "NO QUORUM: 1 of 3"}, {"lag", "node-c"}, {"actors", "leadership-watcher"}, {"runs", markup},

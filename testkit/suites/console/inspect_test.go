@@ -25,8 +25,8 @@ type look struct {
 // rulesOfLooks lists the axe-core rules whose result depends on the theme or the width. The other rules run only once per page.
 const rulesOfLooks = `["color-contrast", "link-in-text-block", "scrollable-region-focusable", "link-name", "button-name"]`
 
-// inspect checks the open page with axe-core, narrow and dark and then wide and light. With FORGEYARD_SCREENSHOTS, a
-// folder, it checks all four combinations and saves a picture of each.
+// inspect checks the open page's accessibility with axe-core: in a narrow window with the dark theme, and in a wide one with
+// the light theme. If FORGEYARD_SCREENSHOTS names a folder, it checks all four combinations and saves a screenshot of each.
 func (b *browser) inspect(page string) {
 	b.t.Helper()
 	cache, err := os.UserCacheDir()
@@ -66,7 +66,7 @@ func (b *browser) picture(page string) {
 	}
 }
 
-// noMarkup asserts that the HTML in the test string markup was escaped, and that no terminal escape sequence has reached the page.
+// noMarkup asserts that the page has escaped the HTML that the test injected, and contains no terminal escape sequence.
 func (b *browser) noMarkup() {
 	b.t.Helper()
 	require.Equal(b.t, "0", b.eval(`document.querySelectorAll("main img, main script, main [onerror], main [style], main a[href^=javascript]").length`))

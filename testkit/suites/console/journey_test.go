@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/giteatest"
 )
 
-// The test binary is also the service that the journey deploys.
+// TestMain also lets the test binary act as the HTTP service that the tests deploy.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "service" {
 		fmt.Println("\x1b[32mlistening\x1b[0m", markup)
@@ -133,7 +133,7 @@ func (m *team) commit(title string, files ...string) {
 	m.git("commit", "--quiet", "--allow-empty", "-m", title)
 }
 
-// push waits until Gitea shows a state for the commit, and returns where that status leads.
+// push pushes HEAD to a branch, and waits until its commit status at Gitea has the given state. It returns the URL that the status links to.
 func (m *team) push(branch, state string) (link string) {
 	m.t.Helper()
 	m.git("push", "--quiet", m.gitea.PushURL(giteatest.Owner, shop), "HEAD:refs/heads/"+branch)

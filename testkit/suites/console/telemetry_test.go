@@ -25,7 +25,7 @@ import (
 
 type span struct{ name, node, parent string }
 
-// receiver takes OTLP over HTTP.
+// receiver accepts OTLP requests over HTTP.
 type receiver struct {
 	mu    sync.Mutex
 	spans map[string]span // by id

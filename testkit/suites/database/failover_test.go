@@ -125,7 +125,8 @@ func TestOneCommandRecoversFromLostCommitsOrAReplacedDatabase(t *testing.T) {
 	out, exit = s.cli("events", "--run", id)
 	require.Zero(t, exit, out)
 	require.Contains(t, out, "job.succeeded")
-	// The daemon still refused the database when it wrote the audit record, so it copies the record from its local file a little later.
+	// The audit record appears late. The daemon was still refusing to use the database when it wrote the
+	// record, so it must copy it from its local file.
 	require.Eventually(t, func() bool {
 		out, _ := s.cli("audit", "list", "--action", "recover_database")
 		return strings.Contains(out, "generation 3 -> 4")

@@ -64,7 +64,7 @@ func start(t *testing.T, o fleet.Options) *site {
 	return &site{Fleet: f, t: t, exe: o.Binary}
 }
 
-// load submits a small run every 100 ms until stop, which returns the runs that were acknowledged.
+// load submits a small run every 100 ms until the returned stop function is called. That function returns the acknowledged runs.
 func (s *site) load() (stop func() []string) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var acknowledged []string
@@ -126,7 +126,7 @@ func (s *site) ready() (n int) {
 	return n
 }
 
-// awaitRefusal waits until doctor names the code and no daemon is ready, and checks that no run is accepted.
+// awaitRefusal waits until `cluster doctor` reports the given error code and no daemon is ready. It then checks that a new run is refused.
 func (s *site) awaitRefusal(code string) {
 	require.Eventually(s.t, func() bool {
 		out, _ := s.cli("cluster", "doctor", "--short")

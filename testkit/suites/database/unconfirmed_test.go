@@ -38,7 +38,7 @@ func TestRepeatedShipCommandWaitsForTheSynchronousStandby(t *testing.T) {
 	out, exit = s.cli(job...)
 	require.Zero(t, exit, out)
 
-	// Pause the standby. To a reader, a release that is created now looks the same as one whose wait for the standby was cancelled.
+	// Pause PostgreSQL's standby. A release created now is not replicated, just as if its wait for the standby had been cancelled.
 	require.NoError(t, standby.Pause())
 	out, exit = s.cli(append(job, "--timeout", "3s")...)
 	require.NoError(t, standby.Resume())

@@ -39,11 +39,11 @@ const (
 	established = "leadership established"
 )
 
-// cost counts the leader's deaths, each of which may use one term and one role epoch, and how many of them were instant
-// restarts.
+// cost counts how often a fault killed the leader. Each death may use up one Raft term and one role
+// epoch. The field atOnce counts the deaths that were followed by an instant restart.
 type cost struct{ deaths, atOnce int }
 
-// line is a test case for one kind of fault. It runs until ctx is done, and returns how many terms and epochs the fault may legitimately have used.
+// line is a test case for one kind of fault. Its fault function runs until ctx is done, and returns how many new terms and epochs are acceptable.
 type line struct {
 	name     string
 	late     bool // ICMP refusals do not arrive, so elections wait for the timeout
@@ -117,9 +117,9 @@ func run(t *testing.T, f *fleet.Fleet, l line, counts *record.Suite) {
 		require.EqualValues(t, allowed.deaths, terms, "terms")
 	}
 
-	// The checks above also pass if early election never triggers, so kill the leader and expect an early election. The
-	// kernel limits ICMP errors per host to a burst of six and then one per second. QUIC traffic to the dead port may
-	// use them up before a busy node probes it. That election then waits for the timers, and the test kills again.
+	// The checks above would also pass if early elections never triggered, so kill the leader and expect one. This may take
+	// several tries. The kernel limits ICMP errors per host to a burst of six and then one per second, and QUIC traffic to
+	// the dead port may use them up. A busy node's probe then gets no error, and the election waits for the normal timeout.
 	deaths, early := allowed.deaths, false
 	for try := 0; try < 8 && !early; try++ {
 		pass(t.Context(), 12*time.Second)
@@ -142,7 +142,7 @@ func run(t *testing.T, f *fleet.Fleet, l line, counts *record.Suite) {
 	}
 }
 
-// splits returns how many split votes are tolerated in that number of timer-driven elections.
+// splits returns how many split votes are acceptable in the given number of elections that were started by a timeout.
 func splits(elections int) int { return 1 + elections/4 }
 
 func start(t *testing.T) *fleet.Fleet {
@@ -169,7 +169,7 @@ func start(t *testing.T) *fleet.Fleet {
 	return f
 }
 
-// pass lets time go by; false when ctx ended first.
+// pass sleeps for the given time. It returns false if ctx is done first.
 func pass(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
@@ -252,7 +252,8 @@ func kill(t *testing.T, f *fleet.Fleet) time.Duration {
 	return took
 }
 
-// refuseProbes switches the refusal of port probes on and off repeatedly, because a daemon acts on a refusal only shortly after a successful probe.
+// refuseProbes makes the leader's port alternately reject and accept liveness probes. It must
+// alternate, because a daemon reacts to a rejected probe only shortly after a successful one.
 func refuseProbes(ctx context.Context, t *testing.T, f *fleet.Fleet) cost {
 	for on := true; pass(ctx, 3*time.Second); on = !on {
 		require.NoError(t, f.RefuseProbes(leader(t, f), on))

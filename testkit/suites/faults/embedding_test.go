@@ -26,7 +26,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// buildEmbedder makes dir a module of its own, where internal packages are out of reach, and builds it.
+// buildEmbedder builds dir as a separate Go module, so that it cannot import internal packages.
 func buildEmbedder(t *testing.T, dir string) string {
 	root, err := filepath.Abs("../../..")
 	require.NoError(t, err)

@@ -28,7 +28,8 @@ func TestOldDaemonsForwardUnknownJobFields(t *testing.T) {
 	activationWaitsForEveryBuild(t, o)
 }
 
-// releasedBuildsDropNoJobField checks that daemons of the old release pass new job fields on. It leaves the first follower upgraded.
+// releasedBuildsDropNoJobField checks that daemons of the old Forgeyard version preserve job fields
+// that they do not know. It leaves the first follower upgraded.
 func releasedBuildsDropNoJobField(t *testing.T, o installation) {
 	nodes := o.leaderLast()
 	node, leader := nodes[0], nodes[2]
@@ -38,7 +39,7 @@ func releasedBuildsDropNoJobField(t *testing.T, o installation) {
 	refusal, _ := o.try("run", "submit", file, "--endpoint", node.Endpoint())
 	require.Contains(t, refusal, `"when"`)
 
-	// An upgraded daemon accepts the run and then stops, so that only daemons of the old release schedule and deliver it.
+	// An upgraded daemon accepts the run and then stops. That leaves only daemons of the old Forgeyard version to schedule and deliver the run.
 	o.replace(node, o.current)
 	o.run("run", "submit", file, "--endpoint", node.Endpoint())
 	o.stop(node)
@@ -71,7 +72,7 @@ func activationWaitsForEveryBuild(t *testing.T, o installation) {
 	}
 	o.replace(nodes[0], o.current)
 	o.replace(nodes[1], o.current)
-	o.replace(nodes[2], o.previous) // Restarting this daemon passes the leadership to one with the new build.
+	o.replace(nodes[2], o.previous) // Restarting this daemon passes the leadership to one with the new binary.
 	upgraded, heldBack := []string{"--endpoint", nodes[0].Endpoint()}, "held back by "+nodes[2].Name
 
 	artifact := filepath.Join(t.TempDir(), "modules.tar")

@@ -19,7 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// installation is a fleet that the test operates with this build's CLI. Its processes start through a symlink to the binary, as they do on a real machine.
+// installation is a fleet that the test operates with the CLI under test. Its processes start through
+// a symlink to the binary, as they do on a real machine.
 type installation struct {
 	operator
 	link, previous, current string

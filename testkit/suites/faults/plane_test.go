@@ -12,9 +12,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// TestJobScenariosPassOnRealProcesses runs all its scenarios on one fleet, because starting it takes longer than most scenarios. A
-// client follows the event stream throughout, and one agent is partitioned while the pipeline runs on the others. No time is asserted
-// here, so that it may run beside TestFleetRecoversFromKilledAndPausedAgents, which mostly waits.
+// TestJobScenariosPassOnRealProcesses runs all its scenarios on one fleet, because starting a fleet takes longer than most
+// scenarios. A client follows the event stream throughout. One agent is partitioned while the pipeline runs on the others.
+// The test asserts no timings, so it can run in parallel with TestFleetRecoversFromKilledAndPausedAgents, which mostly waits.
 func TestJobScenariosPassOnRealProcesses(t *testing.T) {
 	t.Parallel()
 	const agents, slots = 3, 3

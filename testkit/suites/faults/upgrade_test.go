@@ -29,7 +29,7 @@ func (o operator) store(name string) {
 	o.run("run", "submit", file, "--wait")
 }
 
-// reads asserts that the log and the artifact that the method store created can be read through the given daemon.
+// reads asserts that the given daemon can serve the log and the artifact from an earlier call of the store method.
 func (o operator) reads(n *fleet.Node, name string) {
 	var id string
 	require.NoError(o.t, o.Query(o.t.Context(), `SELECT id FROM forge.runs WHERE name = $1`, []any{name}, &id))
@@ -58,7 +58,7 @@ func (o operator) requireHeldBack(upgraded, old *fleet.Node, build string) {
 	}
 }
 
-// activate ends an upgrade.
+// activate finishes an upgrade by activating the newest feature version.
 func (o operator) activate(n *fleet.Node) {
 	o.run("cluster", "activate", "--yes")
 	o.await("the newest feature version is active", func() bool {
@@ -77,8 +77,8 @@ func (o operator) requireEveryJobRanOnce() {
 	require.Equal(o.t, verdict.Submitted, verdict.LeasesMade, "no job was leased twice")
 }
 
-// newFieldsAvoidReleasedBuilds checks that jobs with new fields do not go to old agents. It needs an upgraded daemon, an
-// upgraded first agent, and a second agent of the second release.
+// newFieldsAvoidReleasedBuilds checks that jobs with new fields are not sent to old agents. A daemon and the
+// first agent must already be upgraded. The second agent must still run Forgeyard's second released version.
 func newFieldsAvoidReleasedBuilds(o installation, upgraded *fleet.Node) {
 	m := team{o.operator, o.t.TempDir()}
 	refusal, _ := o.try("run", "submit", m.file(`jobs: {a: {run: "true", allow_failure: true}}`), "--endpoint", upgraded.Endpoint())
@@ -203,7 +203,7 @@ func TestOfflineUpgradeWorksFromTheFirstForgeyardVersion(t *testing.T) {
 		o.awaitReady(n)
 	}
 	o.requireHealthyVoters(len(nodes))
-	o.store("upgraded") // This runs on the agent of the first release.
+	o.store("upgraded") // This runs on an agent from Forgeyard's first release.
 	o.insist("cluster", "activate", "--yes")
 	o.activate(nodes[0])
 	require.NoError(t, o.WaitHealthy(t.Context()))

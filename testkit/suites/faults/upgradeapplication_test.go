@@ -172,7 +172,7 @@ func newVisitor(authority, address string) func() error {
 	}
 }
 
-// keepVisiting visits until the returned function is called. No visit may fail.
+// keepVisiting sends requests until the returned function is called. Every request must succeed.
 func keepVisiting(t *testing.T, visit func() error) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var visiting sync.WaitGroup

@@ -40,7 +40,7 @@ func TestUpgradeKeepsVolumesAndTheirBackups(t *testing.T) {
 	}
 }
 
-// homeRelease describes what an earlier release of Forgeyard stores on the host that holds an environment's data (its home).
+// homeRelease describes what an earlier Forgeyard version stores on an environment's home host.
 type homeRelease struct {
 	commit     string
 	recorded   string // home.json is complete once it contains this text.

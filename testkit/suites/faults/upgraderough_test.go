@@ -49,11 +49,11 @@ func TestMixedFleetSurvivesPausesAndSlowDisks(t *testing.T) {
 		require.NoError(t, err)
 		o.insist("run", "submit", "--wait", "--endpoint", successor.Endpoint(), "--", "echo", fmt.Sprint(epoch))
 	}
-	for _, n := range nodes[:2] { // These are one daemon of the old release and one of this build.
+	for _, n := range nodes[:2] { // One of these daemons runs the old Forgeyard version, and the other runs the current one.
 		loseLeader(n, func() error { return n.Pause(ctx) })
 		require.NoError(t, n.Resume(ctx))
 	}
-	// After this fault, the quorum consists of one daemon of the old release and one of this build.
+	// After this fault, the quorum consists of one daemon of the old Forgeyard version and one of the current version.
 	loseLeader(nodes[2], func() error {
 		slowdisk.Delay(t, 150*time.Millisecond, nodes[0].PID(), nodes[1].PID())
 		return nodes[2].Kill()

@@ -52,7 +52,7 @@ tasks:
         Order.objects.create(id=22)
 `
 
-// requireFrameworksStoreRows gives Rails and Django the application's URL, in a container of their own.
+// requireFrameworksStoreRows checks that Rails and Django can store rows using the application's database URL. They run in a separate container.
 func (m *threeMachines) requireFrameworksStoreRows() {
 	const finish = "ln -s usr/sbin .; find usr/lib/python3 -type d \\( -name locale -o -name static \\) -path '*/contrib/*' -prune -exec rm -r {} +"
 	m.pack(debian(m.t, applicationPackages), neighbours.Pack(frameworkPaths, finish), "frameworks-tree.tar")
@@ -93,7 +93,8 @@ done | grep -E '^(/usr/sbin/haproxy -db|node /app/shop.js)'`)
 	require.Regexp(m.t, `^/usr/sbin/haproxy .*\n(node .*\n){2}$`, byAge)
 }
 
-// reportFirstWrite reports how soon after the promotion of the present primary the application acknowledged a shop order.
+// reportFirstWrite reports the time from the promotion of the current PostgreSQL primary to the first
+// shop order that the application acknowledged afterwards.
 func (m *threeMachines) reportFirstWrite(after string) {
 	orders, promoted := m.visitors.awaitMore(), m.promotedAt()
 	i := slices.IndexFunc(orders, func(o order) bool { return o.stored && o.ended.After(promoted) })

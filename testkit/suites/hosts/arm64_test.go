@@ -69,7 +69,7 @@ forgeyard deploy apply /modules.tar
 forgeyard run exec -- sudo true || true
 `
 
-// patientPolicy gives the example policy the longest deadline, which its start needs under emulation.
+// patientPolicy configures the example policy module with the longest allowed deadline, because it starts slowly under ARM emulation.
 const patientPolicy = `(repository: "example", modules: [(name: "admission.policy", source: "policy.wasm", deadline: "5s")])`
 
 func TestARM64(t *testing.T) {

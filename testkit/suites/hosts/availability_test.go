@@ -133,7 +133,8 @@ func (m *threeMachines) startWithThree() {
 	m.requireServing("first", allMachines...)
 }
 
-// giveSchemaToProvider does what Azure does: the administrator is a member of the role that owns the schema public of new databases.
+// giveSchemaToProvider imitates Azure's PostgreSQL. There, a separate role owns the "public" schema of
+// new databases, and the administrator is a member of that role.
 func (m *threeMachines) giveSchemaToProvider() {
 	const script = `cd $LAB/pg; runuser -u postgres -- psql -h $PWD -v ON_ERROR_STOP=1 -d template1 \
 		-c 'CREATE ROLE provider ROLE admin' -c 'ALTER SCHEMA public OWNER TO provider'`
@@ -156,7 +157,7 @@ func newThreeMachines(l *lab) *threeMachines {
 	return &threeMachines{oneServer: s}
 }
 
-// availabilityGuide returns the commands under a heading, from whichever page about three machines has that heading.
+// availabilityGuide finds a heading in the manual's pages about three-machine setups, and returns the commands under it.
 func (l *lab) availabilityGuide(heading string) string {
 	for _, page := range []string{"patroni", "availability-operations"} {
 		if strings.Contains(l.page(page), "## "+heading+"\n") {
@@ -355,8 +356,8 @@ func (m *threeMachines) ticks() int {
 	return strings.Count(m.root(outside, "touch /srv/tick; cat /srv/tick"), "\n")
 }
 
-// requireTicksOnce asserts that the scheduled task ran once for each due time. It compares the starts that the machine outside the fleet has seen with the
-// due times that the fleet assigned to a host.
+// requireTicksOnce asserts that the scheduled task ran once for each due time. It compares the fleet's
+// record of the task's starts with the starts that were observed from outside the fleet.
 func (m *threeMachines) requireTicksOnce() {
 	seen := m.ticks()
 	var list model.CommandList

@@ -15,9 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// packApplication runs in a Debian with PostgreSQL, and prints the files of one image for the database and the application.
-// The database starts as the published image does. For each order, the application stores a row and an upload of that name, and
-// it lists the orders that have both.
+// packApplication is a script for a Debian system with PostgreSQL. It prints the files of one container image that holds
+// both the database and the application. The database starts in the same way as in PostgreSQL's published image. For each
+// shop order, the application stores a row and an uploaded file of the same name. It lists only the orders that have both.
 const packApplication = `tree=$(mktemp -d -p /tmp); trap 'rm -r $tree' EXIT; chmod 755 $tree; cd $tree; pg=/usr/lib/postgresql/17
 programs="$(echo $pg/bin/{postgres,initdb,psql,pg_dump,pg_restore} $pg/lib/{plpgsql,dict_snowball}.so) /bin/busybox /usr/bin/setpriv"
 cp --parents -L $programs $(ldd $programs | grep -o '\s/[^ ]*' | sort -u) /usr/share/zoneinfo/UTC .
@@ -135,8 +135,8 @@ podman ps; ps -e -H -o pid,stat,etimes,args; journalctl -b -o short-precise -u "
 	l.run(listData + "; grep -x 9999 rows; grep -x 10000 rows")
 }
 
-// distantHour returns the fields that follow the minute in a daily schedule that is half a day away. They replace those of the
-// manual's hourly schedules, so that no scheduled backup is in the way of a requested one.
+// distantHour returns the hour, day, month and weekday fields of a daily cron schedule that is due in 12 hours. Tests
+// substitute them into the manual's hourly schedules, so that no scheduled backup interferes with a requested one.
 func distantHour() string {
 	return fmt.Sprintf(" %d * * *", time.Now().UTC().Add(12*time.Hour).Hour())
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// debian12Packages are those that Forgeyard's package recommends, with those that apt adds for Podman on Debian 12.
+// debian12Packages lists the packages that Forgeyard's Debian package recommends, and those that apt installs with Podman on Debian 12.
 const debian12Packages = "postgresql restic podman crun uidmap slirp4netns dbus-user-session netavark aardvark-dns fuse-overlayfs catatonit " +
 	"containernetworking-plugins iptables nftables"
 

@@ -45,7 +45,7 @@ var deb struct {
 	content []byte
 }
 
-// buildPackage returns the package that make dist builds of the tests' binary.
+// buildPackage packages the binary under test with `make dist`, and returns the contents of the .deb file.
 func (l *lab) buildPackage() []byte {
 	deb.Lock()
 	defer deb.Unlock()
@@ -62,13 +62,14 @@ func (l *lab) buildPackage() []byte {
 	return deb.content
 }
 
-// bringPackage replaces the server's binary by the package, which is not installed yet.
+// bringPackage removes the forgeyard binary from the server, and copies the Debian package there without installing it.
 func (l *lab) bringPackage() {
 	require.NoError(l.t, os.WriteFile(filepath.Join(l.dir, "share", "forgeyard_lab.deb"), l.buildPackage(), 0o644))
 	l.run("sudo rm -f /usr/local/bin/forgeyard; cp /srv/share/*.deb .; if command -v go forgeyard; then exit 1; fi")
 }
 
-// firstHourWithMistakes runs each of the README's commands in a new shell, after the mistakes that can precede it.
+// firstHourWithMistakes runs each of the README's commands in a new shell. Before each one, it makes
+// the mistakes that a new user could make at that point.
 func (s *oneServer) firstHourWithMistakes() {
 	commands := commandsOf(s.inLab.Replace(s.readmeCommands()))
 	require.Len(s.t, commands, 3)
@@ -123,7 +124,7 @@ for image in none several; do podman save -q -o $image.tar localhost/$image; don
 	require.Contains(s.t, asRoot, "https://server.example.org:7480/console/")
 }
 
-// requireHarmless checks that a script restarts neither a unit nor a container, and starts no rollout.
+// requireHarmless checks that a script restarts no systemd unit and no container, and starts no rollout.
 func (s *oneServer) requireHarmless(script string) {
 	const state = `systemctl show -p InvocationID forgeyard forgeyard-keeper forgeyard-host; docker ps -q | sort
 for name in $(forgeyard env list -o name); do forgeyard env history $name -o name; done`

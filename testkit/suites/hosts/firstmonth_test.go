@@ -34,13 +34,14 @@ const (
     sleep 1`
 )
 
-// month is a server whose application is Redmine, with a visitor who keeps writing.
+// month is a test fixture: one server that runs Redmine, and a simulated visitor who keeps writing to it.
 type month struct {
 	*oneServer
 	visitors visitors
 }
 
-// firstMonth follows the page "The first month". At its end the application runs on the host named by successor, with the version that was live before.
+// firstMonth follows the manual's page "The first month". Afterwards the application is back at its
+// original version, and runs on the given successor host.
 func (s *oneServer) firstMonth(successor int) {
 	before := strings.TrimSpace(s.run("forgeyard env exec shop/production -- sh -c 'echo $FORGEYARD_VERSION' 2>/dev/null"))
 	m := &month{oneServer: s}
@@ -147,7 +148,7 @@ func (m *month) makeStaging() {
 	require.NotContains(m.t, m.run("forgeyard env status shop/production"), "check the port")
 }
 
-// requireOrders checks that an environment has the row, the description and the upload of each order.
+// requireOrders checks that the test shop has the database row, the description and the uploaded file of each customer order.
 func (m *month) requireOrders(environment string, ids []string) {
 	require.NotEmpty(m.t, ids)
 	require.Subset(m.t, m.sql(environment, "SELECT subject FROM issues i JOIN attachments a ON a.container_id = i.id WHERE i.description = 'order ' || subject"), ids)

@@ -22,7 +22,7 @@ const (
 	kernelPackages = "udev kmod linux-image-cloud-amd64 tiny-initramfs apparmor"
 )
 
-// packPostgres runs in a Debian with PostgreSQL, and prints the files of an image with that server and a setuid program.
+// packPostgres is a script for a Debian system with PostgreSQL. It outputs the files of a container image that has the server and a setuid program.
 const packPostgres = `tree=$(mktemp -d -p /tmp); trap 'rm -r $tree' EXIT; chmod 755 $tree; cd $tree; pg=/usr/lib/postgresql/17
 programs="$pg/bin/postgres $pg/bin/initdb $pg/bin/psql $pg/lib/plpgsql.so $pg/lib/dict_snowball.so /bin/busybox"
 cp --parents -L $programs $(ldd $programs /usr/bin/id | grep -o '\s/[^ ]*' | sort -u) /usr/share/zoneinfo/UTC .
@@ -139,7 +139,7 @@ forgeyard release create db 1 --file release; forgeyard host label 10.0.0.40 db;
 // compiling them is most of the first boot.
 func (l *lab) bootKernel(base string) {
 	l.must(l.script("emulate", fmt.Sprint(emulated), base))
-	// A login takes seconds there, so one connection serves all commands.
+	// An ssh login to the emulated machine takes seconds, so share one connection among all commands.
 	l.run(`printf 'Host 10.0.0.40\nControlMaster auto\nControlPath ~/.ssh/emulated\nControlPersist yes\n' >.ssh/config`)
 	const ready = "ssh -o ConnectTimeout=20 10.0.0.40 'systemctl is-system-running --wait; systemctl -q is-active apparmor'"
 	for began := time.Now(); ; <-time.After(5 * time.Second) {
@@ -163,7 +163,8 @@ func (l *lab) inKernel(script string) string {
 	return l.run("ssh 10.0.0.40 sudo bash -eu <<'END'\n" + strings.TrimSpace(script) + "\nEND")
 }
 
-// signalsUnderRootAgent starts an agent by hand, because only the containers of root's Podman get an AppArmor profile.
+// signalsUnderRootAgent tests signals in a container job whose agent runs as root. It starts that
+// agent manually, because Podman applies an AppArmor profile only when it runs as root.
 func (l *lab) signalsUnderRootAgent() {
 	l.run("forgeyard pki issue agent as-root --dir fleet/pki --out as-root; scp -qr as-root 10.0.0.40:")
 	l.inKernel(`podman tag $(podman images --quiet | head -1) localhost/box

@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// operator is the host on which the manual's commands run, as the user installer.
+// operator is the host on which the manual's commands run. They run as the user "installer".
 const operator = 2
 
 type lab struct {
@@ -111,7 +111,7 @@ func (l *lab) must(out string, err error) string {
 	return out
 }
 
-// root runs a script on a host.
+// root runs a script as root on a host, and returns its output.
 func (l *lab) root(host int, script string) string {
 	l.t.Helper()
 	return l.must(l.script("on", fmt.Sprint(host), "bash", "-euc", script))
@@ -158,7 +158,7 @@ func (l *lab) startPostgres() {
 	l.copy(filepath.Join(l.dir, "pg", "data", "server.crt"), "/home/installer/db.crt")
 }
 
-// try runs a script in the operator's shell, which has read fleet/env once that exists, unless the fleet is remembered.
+// try runs a script in the operator's shell. The shell first sources fleet/env if that file exists, unless the CLI already has a default fleet.
 func (l *lab) try(script string) (string, error) {
 	l.t.Helper()
 	began := time.Now()
@@ -200,7 +200,7 @@ func (l *lab) page(name string) string {
 	return string(text)
 }
 
-// manual returns the first block in a language under a heading of a page.
+// manual returns the first code block in the given language under a heading of a documentation page.
 func (l *lab) manual(page, heading, language string) string {
 	return l.blockAfter(page, "## "+heading+"\n", language)
 }
@@ -212,7 +212,7 @@ func (l *lab) blockAfter(page, text, language string) string {
 	return m[1]
 }
 
-// process identifies the process of a unit, and the binary that it runs.
+// process returns the invocation id of a systemd unit, and the SHA-256 of the binary that the unit runs.
 func (l *lab) process(host int, unit string) (id, image string) {
 	out := l.root(host, "systemctl show --value -p InvocationID "+unit+"; sha256sum </proc/$(systemctl show --value -p MainPID "+unit+")/exe")
 	return strings.Fields(out)[0], strings.Fields(out)[1]

@@ -85,8 +85,8 @@ func changeSetting(l *lab) {
 	l.await(healthy)
 }
 
-// agentSecrets tests an agent's directory of secrets. It also checks that removing the flag deletes the machine's copy of the secrets, even one that an
-// earlier Forgeyard release has made.
+// agentSecrets tests an agent's --secrets-dir flag. Removing the flag must delete the machine's copy
+// of the secrets, even if an earlier Forgeyard version made the copy.
 func agentSecrets(l *lab) {
 	const find = "grep -rl a-secret-value /etc/forgeyard-agent /var/lib/forgeyard-agent /opt/forgeyard/installed || true"
 	l.run("cp fleet/fleet.yaml plain.yaml; mkdir -p fleet/files/agent/secrets; echo a-secret-value >fleet/files/agent/secrets/TOKEN; forgeyard fleet apply")
@@ -101,7 +101,7 @@ forgeyard fleet apply; forgeyard run exec --secret TOKEN -- sh -c 'test -n "$TOK
 // secure requests the service over HTTPS by its domain.
 const secure = "curl -sSf -m 5 --cacert localhost.crt --connect-to ::10.0.0.31: https://shop.localhost/up"
 
-// addDomain gives the service the domain that the script named secure requests.
+// addDomain gives the service the domain shop.localhost, and waits until it is served over HTTPS.
 func addDomain(l *lab) {
 	l.run(`echo 'domains: [shop.localhost]' >>production.yaml; forgeyard env set production.yaml`)
 	l.await(`forgeyard domain authority >localhost.crt && ` + secure)

@@ -24,7 +24,7 @@ import (
 
 const (
 	bucketAddress = "10.0.0.1:9000"
-	// applicationPackages are those of the Debian folder from which the images of applications are packed.
+	// applicationPackages lists the Debian packages in the test applications' container images.
 	applicationPackages = neighbours.ShopPackages + " ruby-activerecord ruby-pg python3-django python3-dj-database-url python3-psycopg"
 	shopArchive         = "/srv/share/node.tar"
 )
@@ -74,7 +74,7 @@ func (l *lab) pack(folder, script, file string) {
 	l.must(l.script("hub", "bash", "-euc", `chroot "$0" bash -euc "$1" >"$LAB/share/$2"`, folder, script, filepath.Base(file)))
 }
 
-// balance starts or changes the balancer, which runs on the outside host and has the settings of the manual.
+// balance starts or reconfigures the load balancer. It runs on a machine outside the fleet, with the settings that the manual gives.
 func (l *lab) balance(hosts ...int) {
 	l.startBalancer(neighbours.Balancer{CheckPath: model.ReadyPath, ProxyProtocol: true}, hosts...)
 }

@@ -14,12 +14,13 @@ const (
 	// outside is the lab host that runs the external services, such as DNS. It is also the machine of the CI job, the colleague and the visitors.
 	outside       = 21
 	acmeDirectory = "https://10.0.0.21:14000/dir"
-	// receivers has the chat at /hook and the monitor at /ping, which append their requests to /srv/hook and /srv/ping.
+	// receivers is the base URL of a fake chat webhook (/hook) and a fake heartbeat monitor (/ping). They
+	// log their requests to /srv/hook and /srv/ping.
 	receivers = "http://10.0.0.21:8000/cgi-bin"
 )
 
-// startOutside starts Pebble, which really validates its challenges, and the receivers. The lab's shared folder then has the certificate of Pebble's API as
-// pebble.crt, and the root of what it issues as visitors.crt.
+// startOutside starts the notification receivers and the ACME test server Pebble, with challenge validation on. It writes two files to the
+// lab's shared folder: pebble.crt is the certificate of Pebble's API, and visitors.crt is the root of the certificates that Pebble issues.
 func (l *lab) startOutside() {
 	out, err := exec.Command("go", "build", "-o", filepath.Join(l.dir, "share"), "github.com/letsencrypt/pebble/v2/cmd/pebble").CombinedOutput()
 	l.must(string(out), err)
@@ -38,7 +39,7 @@ chmod 755 www/cgi-bin/hook; cp www/cgi-bin/hook www/cgi-bin/ping
 systemd-run busybox httpd -f -p 10.0.0.21:8000 -h /srv/www`)
 }
 
-// pointDNS gives hosts the names of the guides, with the server's name and the application's domain pointing at one host.
+// pointDNS adds the DNS names used in the guides to /etc/hosts on the given hosts. Both name and shop.example.org resolve to the given server.
 func (l *lab) pointDNS(name string, server int, hosts ...int) {
 	for _, host := range hosts {
 		l.root(host, fmt.Sprintf(`sed -i /example.org/d /etc/hosts; echo '10.0.0.%d %s shop.example.org' >>/etc/hosts

@@ -73,15 +73,15 @@ func (l *lab) awaitStreaming(standbys int) {
 	l.awaitFor(4*time.Minute, fmt.Sprintf("ssh 10.0.0.12 sudo %slist | tee /dev/stderr | grep -c 'Quorum Standby.*streaming' | grep -x %d", patronictl, standbys))
 }
 
-// missWAL cuts a standby's power until Patroni has forgotten it, and until the primary has written more WAL than it would keep
-// without a slot. The recipe gives a member's own slot no time to live, so that is the same as an absence of any length.
+// missWAL powers a standby off until Patroni has dropped it from the member list. It then makes the primary write more WAL than it would keep
+// without a replication slot. In the recipe's configuration a member's slot gets no time to live, so this is equivalent to an outage of any length.
 func (l *lab) missWAL(host int, meanwhile func()) {
 	l.powerOff(host)
 	l.await(fmt.Sprintf("ssh 10.0.0.12 sudo %slist >members && ! grep -F %s members", patronictl, addressOf(host)))
 	// A WAL sender that still writes to the dead machine would hold up the checkpoints below.
 	l.await(`. patroni/env; psql "$admin" -Atc 'SELECT count(*) FROM pg_stat_replication' | grep -x 1`)
 	meanwhile()
-	// Each switch skips the rest of a 16 MB segment, and Patroni keeps 128 MB for any standby.
+	// Each pg_switch_wal call skips the rest of a 16 MB WAL segment. Skip more than the 128 MB that Patroni keeps for any standby.
 	l.run(`. patroni/env
 for _ in $(seq 14); do echo 'CREATE TABLE t (); DROP TABLE t; SELECT pg_switch_wal();'; done | psql "$admin" -q -v ON_ERROR_STOP=1 >/dev/null
 sleep 12   # Patroni changes slots once in ten seconds, so it has now dropped any that it would drop.

@@ -53,7 +53,8 @@ func TestVisitorsNoticeNoRebootAndNoBrokenCopy(t *testing.T) {
 	require.Subset(t, strings.Fields(s.query("SELECT id FROM orders")), stored)
 }
 
-// install starts with three machines and Patroni. The blog comes last, so that its certificate is issued through the balancer.
+// install sets up a fleet of three machines with Patroni. It deploys the blog last, so that the blog's
+// certificate is issued through the load balancer.
 func (s *twoSites) install() {
 	s.useNode()
 	s.pointDNS(serverName, 11, s.shell, outside)
@@ -103,7 +104,7 @@ func (s *twoSites) requireVisitorsAddress() {
 	}
 }
 
-// withFirmware runs a function while each machine that has shut down is started again. It returns the number of such starts.
+// withFirmware simulates firmware while the given function runs: it boots any machine that shuts down. It returns the number of boots.
 func (s *twoSites) withFirmware(during func()) (boots int) {
 	done := make(chan struct{})
 	var firmware sync.WaitGroup
@@ -208,7 +209,7 @@ func (s *twoSites) breakOneCopy(event string, fault func(site string, host int))
 	assert.Empty(s.t, s.traffic.failures(began, blogPages))
 }
 
-// loseBlog takes the blog down, and keeps each state for longer than the balancer needs to remove a host.
+// loseBlog takes the blog down, first by stopping it and then by crashing it. Each outage lasts longer than the load balancer needs to remove a host.
 func (s *twoSites) loseBlog() {
 	began := time.Now()
 	s.run("forgeyard env stop blog/production --yes --wait")

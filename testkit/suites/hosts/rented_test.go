@@ -30,19 +30,20 @@ const (
 	ufwServer    = "ufw" + fromMirror
 )
 
-// rentedFiles are on a rented server's disk before its first boot.
+// rentedFiles holds the files that a simulated rented server has before its first boot, keyed by path.
 var rentedFiles = map[string]string{
 	"etc/fstab":                      "tmpfs /tmp tmpfs size=16M,mode=1777 0 0\n",
 	"etc/apt/apt.conf.d/lab":         `APT::Get::Assume-Yes "true"; Dpkg::Options { "--force-unsafe-io"; };` + "\n",
 	"etc/docker/daemon.json":         `{"exec-opts": ["native.cgroupdriver=cgroupfs"]}` + "\n",
 	"etc/containers/containers.conf": "[containers]\npids_limit = 0\n",
-	// A new kernel forwards nothing, but a network namespace inherits the machine's setting. The gateway forwards nothing either.
+	// Turn IP forwarding off, as on a freshly booted kernel, because a network namespace inherits the real
+	// machine's setting. The default gateway does not forward packets either.
 	"etc/systemd/system/gateway.service": "[Unit]\nBefore=docker.service forgeyard-keeper.service\n[Service]\nType=oneshot\nRemainAfterExit=yes\n" +
 		"ExecStart=sysctl -w net.ipv4.ip_forward=0\nExecStart=ip route add default via 10.0.0.1\n",
 	"etc/systemd/system/multi-user.target.d/gateway.conf": "[Unit]\nWants=gateway.service\n",
 }
 
-// rent boots a new server with a small /tmp, and with ufw, which admits only the guide's ports.
+// rent boots a new server with a small /tmp. Its firewall, ufw, allows only the ports listed in the guide.
 func (l *lab) rent(host int, packages string) {
 	disk := filepath.Join(l.dir, "hosts", fmt.Sprint(host))
 	for name, content := range rentedFiles {
@@ -95,7 +96,7 @@ func (l *lab) runAdvice(text string) {
 	}
 }
 
-// runPastFirewall repeats a script after it has added the firewall rules that the script's failure prints.
+// runPastFirewall runs a script. If a firewall makes it fail, runPastFirewall adds the rules that the error message suggests, and tries again.
 func (l *lab) runPastFirewall(script string) string {
 	l.t.Helper()
 	for range 2 {
@@ -122,7 +123,7 @@ func (l *lab) awaitWarning(environment, words string) string {
 	return status.Hosts[i].Warning
 }
 
-// followWarning runs the advice of a warning with the given words, and waits until the warning has gone.
+// followWarning waits for a warning that contains the given words, runs the command that it suggests, and waits until the warning is gone.
 func (l *lab) followWarning(environment, words string) {
 	l.t.Helper()
 	l.runAdvice(l.awaitWarning(environment, words))

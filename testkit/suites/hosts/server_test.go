@@ -30,19 +30,18 @@ const (
 	servedCertificate = "echo | openssl s_client -connect shop.example.org:443 2>/dev/null | openssl x509 -noout -fingerprint"
 )
 
-// oneServer is the lab with the operator's shell on the present server.
+// oneServer is a test lab in which the operator's commands run on the fleet's single server.
 type oneServer struct {
 	*lab
 	name    string // the DNS name of the current server
 	outside *lab
 	inLab   *strings.Replacer
 	saved   []string // the shop orders that were acknowledged before a backup
-	// foreign is the start time of the current server's Docker container that does not belong to Forgeyard. It is empty unless the server is a rented one
-	// with Docker.
+	// foreign is the start time of an unrelated Docker container on the current server. It is set only for a rented server with Docker.
 	foreign string
 
 	withoutVolume bool
-	withNode      bool // the application is that of the package neighbours, and not the CGI scripts
+	withNode      bool // if true, use the application from package neighbours instead of the CGI scripts
 }
 
 func TestOneServerByTheGuide(t *testing.T) {
@@ -161,8 +160,8 @@ func (s *oneServer) admitToDatabase(environment string) {
 	}
 }
 
-// newOneServer prepares the first server. The lab has no internet access, so the guide's addresses and the image of
-// PostgreSQL are replaced by the lab's. replacements has further pairs of texts, which take precedence.
+// newOneServer prepares the first server. The test lab has no internet access, so the URLs and the PostgreSQL image in
+// the guide are replaced by local ones. The variadic arguments are further old, new string pairs, which take precedence.
 func newOneServer(l *lab, replacements ...string) *oneServer {
 	l.boot(outside)
 	l.startOutside()
@@ -189,7 +188,7 @@ func (s *oneServer) build(version string) string {
 	return fmt.Sprintf(buildShop, version)
 }
 
-// useNode replaces the application by that of the package neighbours, which has no volume.
+// useNode replaces the application with the Node.js shop from package neighbours, which has no volume.
 func (s *oneServer) useNode() {
 	s.withNode, s.withoutVolume = true, true
 	s.pack(debian(s.t, applicationPackages), neighbours.PackShop(), shopArchive)
@@ -212,7 +211,7 @@ systemctl stop ssh; cat /srv/share/pebble.crt >>/etc/ssl/certs/ca-certificates.c
 ! command -v pg_isready || until pg_isready -q; do sleep .2; done`)
 }
 
-// writeFiles writes the files that a page shows, each of which begins with its name in a comment.
+// writeFiles creates the example files from a page of the manual. Each is a code block that begins with the file's name in a comment.
 func (s *oneServer) writeFiles(page string) {
 	for _, file := range regexp.MustCompile("(?s)```\\w+\n(# (\\w+\\.\\w+)\\s.*?)```").FindAllStringSubmatch(s.page(page), -1) {
 		s.run("cat >" + file[2] + " <<'E'\n" + s.inLab.Replace(file[1]) + "E")
@@ -287,8 +286,8 @@ func (s *oneServer) backUp() {
 	s.run(s.guide("Back up") + "tar -c --exclude secrets --exclude '*.tar' *.yaml postgres backup.env shop.recovery | sudo install -m 644 /dev/stdin " + savedFiles)
 }
 
-// destroyUnderWrites destroys the server while visitors are writing. It first backs up the application's data, so that the fleet's last backup does not know
-// the newest data snapshots.
+// destroyUnderWrites destroys the server while visitors are writing. It first backs up the
+// application's data, so that the newest data backups are more recent than the fleet's last backup.
 func (s *oneServer) destroyUnderWrites() {
 	visitors := s.startVisitors(s.shell * 10_000)
 	s.saved = append(s.saved, acknowledged(visitors.awaitMore())...)
@@ -311,8 +310,8 @@ func (s *oneServer) replaceServer(host int, name string) {
 	s.run("tar -xf " + savedFiles)
 }
 
-// restoreDespiteKills runs `fleet restore --data`, and kills it at each of its steps. It stores a row as soon as the database is back, and no later attempt
-// may replace that.
+// restoreDespiteKills runs `fleet restore --data` repeatedly, killing it at a later step each time.
+// Once the application's database is restored, it inserts a row, which must survive the final attempt.
 func (s *oneServer) restoreDespiteKills(command string) {
 	const psql = "forgeyard env exec db/production -- psql -U postgres -Atc "
 	// The fourth attempt waits for the database's restore, and only then mentions the application.
@@ -326,7 +325,8 @@ until grep -qF '%s' log; do kill -0 $! || { cat log; exit 1; }; sleep .05; done;
 	s.refuses(command, "the fleet is alive")
 }
 
-// requireHomesWait checks that, after a restore without data, nothing runs on empty volumes or backs them up, and that the status names the next step.
+// requireHomesWait checks the fleet after it was restored without application data. No service may run
+// on empty volumes, and no backup of them may be taken. `env status` must suggest `env restore`.
 func (s *oneServer) requireHomesWait() {
 	for _, name := range []string{"db/production", "shop/production"} {
 		s.await("forgeyard env status " + name + " | tr -s ' \n' ' ' | grep 'forgeyard env restore " + name + "'")
@@ -335,7 +335,8 @@ func (s *oneServer) requireHomesWait() {
 	require.Empty(s.t, s.root(s.shell, "docker ps --all --quiet --filter label=forgeyard.keeper"))
 }
 
-// requireApplication checks the version, the certificate, and the shop orders. Listing those needs their database rows, their uploads and the secret.
+// requireApplication checks the test shop's version, its TLS certificate, and its list of customer
+// orders. That list works only if the database rows, the uploaded files and the secret are intact.
 func (s *oneServer) requireApplication(version, certificate string) {
 	s.admitToDatabase("shop/production")
 	require.Equal(s.t, version+"\n", s.outside.run(visit+"/up"))
@@ -350,7 +351,8 @@ func (s *oneServer) requireWatched() {
 	s.outside.await(fmt.Sprintf("grep '^10.0.0.%d ' /srv/hook && grep '^10.0.0.%[1]d ' /srv/ping", s.shell))
 }
 
-// addSecondHost gives the server a private address in place of its local one, so that another host reaches the database.
+// addSecondHost adds a second host to the fleet. It changes the first server's address from `local` to
+// a private IP address, so that the new host can reach the database.
 func (s *oneServer) addSecondHost() {
 	s.t.Log("a second host costs no request")
 	s.boot(12)

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
-// shipSlowWorker deploys a site, and a worker that needs longer to stop than the 10 s that systemd leaves a container.
+// shipSlowWorker deploys a site and a worker. The worker takes longer to stop than the 10 s that systemd allows a container.
 const shipSlowWorker = `cat >service.yaml <<'E'
 drain: 60s
 processes:
@@ -31,7 +31,7 @@ E
 echo '{name: shop/production, hosts: [here], domains: [shop.example.org], tls: none, rollout: {watch: 0s}}' | forgeyard env set -
 forgeyard ship shop/production --image /srv/share/box.tar`
 
-// withoutShutdownOrder leaves the units as release 0.8.0 has installed them.
+// withoutShutdownOrder is a script that removes the shutdown ordering from the systemd units, so that they match those of Forgeyard 0.8.0.
 const withoutShutdownOrder = `systemctl stop forgeyard-runtime.target; cd /etc/systemd/system
 rm forgeyard-runtime.target *.d/forgeyard-runtime.conf forgeyard-keeper.service.d/10-stop.conf; systemctl daemon-reload`
 

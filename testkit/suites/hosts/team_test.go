@@ -26,7 +26,7 @@ func (s *oneServer) nameConsole() {
 	s.outside.run("if curl -sk -m 2 https://" + serverName + ":7480/livez; then exit 1; fi")
 }
 
-// renameConsole changes the console's name, as a restore onto a server with another name advises.
+// renameConsole changes the console's domain name. It follows the advice that is printed after a restore onto a server with a different name.
 func (s *oneServer) renameConsole(restoreOutput string) {
 	require.Contains(s.t, restoreOutput, "settings.ron still names "+serverName)
 	s.run("sed -i s/" + serverName + "/" + s.name + "/ fleet/settings.ron; forgeyard fleet apply")
@@ -53,8 +53,8 @@ func (s *oneServer) workAsColleague() {
 	s.outside.refuses(likeABrowser+"forgeyard env exec db/production -- true", "FY-AUTH-006")
 }
 
-// githubJob and gitlabJob return what follows the build in the jobs that the guide's recipes write. The job reaches
-// the given daemons on port 7480, or without any, the console's public name.
+// githubJob and gitlabJob read the CI job that the guide's recipe generates, and return the commands after its build
+// step. The job connects to the given daemons on port 7480. If none are given, it uses the console's public name.
 func (s *oneServer) githubJob(daemons ...string) string {
 	var workflow struct {
 		Jobs map[string]struct {

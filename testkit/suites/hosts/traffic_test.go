@@ -125,7 +125,7 @@ func (l *lab) startTraffic() *traffic {
 	return tr
 }
 
-// readersHost returns the host to which the stream shopReader is connected.
+// readersHost returns the host that serves the client tr.reader.
 func (tr *traffic) readersHost() int {
 	name, err := fetch(tr.reader, "https://shop.example.org/host", http.Header{})
 	require.NoError(tr.lab.t, err)
@@ -134,7 +134,7 @@ func (tr *traffic) readersHost() int {
 	return allMachines[i]
 }
 
-// requests returns the finished requests of some streams that began at a time or later.
+// requests returns the finished requests on the given streams, omitting those that began before the given time.
 func (tr *traffic) requests(since time.Time, streams ...stream) []request {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
@@ -146,7 +146,7 @@ func (tr *traffic) failures(since time.Time, streams ...stream) []request {
 	return slices.DeleteFunc(tr.requests(since, streams...), func(r request) bool { return r.err == nil })
 }
 
-// continueUntil returns once every request that began before a time has ended.
+// continueUntil returns once every request that began before the given time has finished.
 func (tr *traffic) continueUntil(end time.Time) {
 	end = end.Add(requestTimeout)
 	require.Eventually(tr.lab.t, func() bool { return len(tr.requests(end, shopPages)) > 0 }, max(0, time.Until(end))+time.Minute, requestInterval)

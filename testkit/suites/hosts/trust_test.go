@@ -16,7 +16,8 @@ import (
 // labPodman prepares root's Podman, and the files of a small image.
 const labPodman = neighbours.Podman + packTree
 
-// rootlessPodman prepares Podman for an agent's user, whose folders lie on the host's overlay and so cannot store overlays.
+// rootlessPodman is a script that sets up Podman for an agent's user. It selects the vfs driver,
+// because the user's folders are on overlayfs and cannot hold another overlay.
 const rootlessPodman = `printf '[storage]\ndriver = "vfs"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n' \
 	>/etc/containers/storage.conf
 ` + labPodman
@@ -26,7 +27,8 @@ const packTree = `mkdir -p /tmp/tree/bin; cp /bin/busybox /tmp/tree/bin; cp --pa
 for name in sh cat httpd id ps sleep tr; do ln -sf busybox /tmp/tree/bin/$name; done
 tar -C /tmp/tree -cf /srv/tree.tar .; chmod 644 /srv/tree.tar`
 
-// protectedBuild is a build file in which the job that main releases keeps running until a branch's job has tried to find it.
+// protectedBuild is a build file with one job for main and one for a feature branch. The job for main
+// keeps running until the other job has tried to find its process.
 const protectedBuild = `jobs:
   package:
     only: {branches: [main]}
@@ -58,7 +60,7 @@ drain: 1s
 secrets: [PASSWORD]
 %s`
 
-// search prints all that a process can read of services' arguments, variables and files.
+// search is a shell script that prints all arguments, environment variables and files of services that it is able to read.
 const search = `cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ 2>/dev/null | tr '\0' '\n'
 busybox find /var/lib/forgeyard-host/environments/*/* /var/lib/forgeyard-host/environments/$1/production/* "$FORGEYARD_DATA" -type f -size -64k 2>/dev/null |
 	while read -r f; do cat "$f" 2>/dev/null; done
@@ -86,7 +88,7 @@ chmod 644 /srv/share/image`)
 	})
 }
 
-// in returns the lab for a subtest.
+// in returns a copy of l that reports to the subtest t.
 func (l *lab) in(t *testing.T) *lab { return &lab{t, l.dir, l.env, l.shell} }
 
 func (l *lab) branchBesideRelease() {
@@ -135,7 +137,7 @@ for e in production staging; do
 done`, project, service, 8000+100*int(project[0]-'a')))
 	value := "value-of-" + project + "-production"
 	require.Contains(l.t, l.root(web, "ps -e -ww -o args="), "-r "+value)
-	// Staging is told where the files are, since a folder that cannot be listed may still be entered.
+	// Give the staging environment the exact paths of the files, because a file can be readable even if its folder cannot be listed.
 	files := l.root(web, "grep -rlaF "+value+" /var/lib/forgeyard-host | xargs")
 	require.Contains(l.t, files, "/session")
 	const exec = "cat >search <<'E'\n%s\nE\nforgeyard env exec %s/staging -- /bin/sh -c \"$(cat search)\" - %[2]s '%s' | grep -a value-of-"

@@ -13,8 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// keepOrdering is a script that keeps placing shop orders. It takes the first order's number, and a script that places the order $n at the host $1. That
-// script sets outcome to "stored", or to "closed" for the maintenance page. Each order goes to the host in the file target.
+// keepOrdering is a shell script that keeps placing orders in the test shop, at the host named in the file
+// "target". It is a format string with two arguments: the starting order number, and a script that places order
+// $n at host $1. That script must set $outcome to "stored", or to "closed" if it got the maintenance page.
 const keepOrdering = `rm -f stop stopped; : >orders; n=%d
 (until [ -e stop ]; do
   set -- $(cat target); n=$((n + 1)); began=$(date +%%s%%3N) outcome=failed
@@ -53,8 +54,8 @@ func (v visitors) sendTo(host int) {
 	v.outside.run(fmt.Sprint("echo ", host, " >target.new; mv target.new target"))
 }
 
-// overlap makes each order start without waiting for the previous one. The balancer holds a request for a dead host for 5 s,
-// and a single visitor would not notice meanwhile that the other hosts store orders again.
+// overlap makes the visitors place each shop order without waiting for the previous one. The load balancer holds a request to
+// a dead host for 5 s. With sequential orders, the test could not see during that time that the other hosts have recovered.
 func (v visitors) overlap() { v.outside.run("touch overlap") }
 
 // awaitMore waits until four more shop orders in a row have been stored, and returns all orders.

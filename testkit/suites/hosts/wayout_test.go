@@ -31,7 +31,7 @@ func newRentedServer(t *testing.T, packages string) firstCommands {
 	return firstCommands{l, commands[0], commands[1], commands[2]}
 }
 
-// buildSite makes the image shop.tar with a runtime.
+// buildSite builds a web server's image with the given container runtime, and saves it as shop.tar.
 func (c firstCommands) buildSite(runtime string) {
 	c.root(c.shell, packTree+"\n"+runtime+` import -c 'EXPOSE 3000' -c 'STOPSIGNAL SIGKILL' \
     -c 'CMD ["/bin/busybox", "httpd", "-f", "-p", "3000", "-h", "/bin"]' /srv/tree.tar localhost/shop

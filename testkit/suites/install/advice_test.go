@@ -45,7 +45,7 @@ func (s backupSite) advised(out, pattern string) string {
 	return match[1]
 }
 
-// nextCommands returns the commands under the last "next:" of an output, with a yes to their questions.
+// nextCommands returns the commands that the output suggests under its last "next:" heading, changed so that they answer yes to any prompt.
 func (s backupSite) nextCommands(out string) string {
 	s.t.Helper()
 	commands := s.advised(out, `(?s:.*)next:\n((?:  .*\n)+)`)

@@ -132,7 +132,8 @@ func daemonHoldsNoAuthority(s backupSite) {
 	}
 }
 
-// damageNewestSnapshot takes a snapshot with a new release, and overwrites the largest file that this adds to the repository.
+// damageNewestSnapshot creates a release and backs up the fleet. It then overwrites the largest file
+// that the backup has added to the restic repository.
 func damageNewestSnapshot(s backupSite) {
 	packs := func() map[string]int64 {
 		sizes := map[string]int64{}

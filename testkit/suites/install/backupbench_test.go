@@ -100,7 +100,8 @@ func (s backupSite) reportPeakDuring(b *testing.B, metric string, do func()) {
 	b.ReportMetric(kib/1024, metric)
 }
 
-// restoreInTwoParts runs a restore. It passes the part that restores the data to the function around, which measures it, and then waits for the installation.
+// restoreInTwoParts runs a fleet restore. The first part, which restores the data, runs inside the
+// given callback so that it can be timed. It then waits for the second part, the installation.
 func (s backupSite) restoreInTwoParts(snapshot string, around func(data func())) {
 	cmd := s.command(s.t.Context(), restore+" --snapshot "+snapshot)
 	progress, err := cmd.StderrPipe()

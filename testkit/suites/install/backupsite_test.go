@@ -38,7 +38,8 @@ type backupSite struct {
 	repository string
 }
 
-// newBackupSite returns a test site in which restic, pg_dump, pg_restore and ssh are wrapped in scripts that first run any lines set by the method hook.
+// newBackupSite returns a test site in which restic, pg_dump, pg_restore and ssh are wrapped in
+// scripts. Each script first runs any commands that the test has set with the hook method.
 func newBackupSite(t testing.TB, restic string) backupSite {
 	s := backupSite{site: newSite(t), bucket: miniotest.New(t, nil)}
 	address, err := url.Parse(s.bucket.URL)
@@ -118,7 +119,7 @@ func (s backupSite) kill(host int) {
 	}
 }
 
-// lose ends the machines, and deletes the database with its roles, the artifact store and the folder.
+// lose simulates the loss of a fleet. It stops the machines, and deletes the database and its roles, the artifact store and the fleet folder.
 func (s backupSite) lose(hosts ...int) {
 	for _, host := range hosts {
 		s.kill(host)

@@ -22,7 +22,8 @@ import (
 	"golang.org/x/crypto/scrypt"
 )
 
-// cheapenKey replaces the repository's key file by one with the same password and master key. No backup may be running.
+// cheapenKey rewrites the restic repository's key file with a minimal scrypt cost, so that restic
+// opens it quickly. The password and master key stay the same. It must not be called during a backup.
 func (s backupSite) cheapenKey() {
 	const cost = 2
 	password, master, _ := strings.Cut(s.restic(`echo "$RESTIC_PASSWORD"; restic cat masterkey --no-lock --quiet`), "\n")

@@ -22,7 +22,8 @@ import (
 const neonRefusal = `DO $$ BEGIN RAISE EXCEPTION USING ERRCODE = 'XX000',
 	MESSAGE = 'Received HTTP code 400 from control plane: {"error":"Neon only supports being given plaintext passwords"}'; END $$`
 
-// refuseHashes is a proxy that turns every statement with a password hash into Neon's error. It returns its address.
+// refuseHashes starts a PostgreSQL proxy and returns its address. The proxy rejects every statement
+// that contains a password hash, with the same error as the hosting provider Neon.
 func (s *site) refuseHashes(refused *atomic.Int32) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(s.t, err)

@@ -60,7 +60,8 @@ func (s backupSite) addForeignObjects(database string) {
 		CREATE ROLE monitor; GRANT USAGE ON SCHEMA forge TO monitor; GRANT SELECT ON forge.releases TO monitor`)
 }
 
-// restoreReleased lets a released binary install a fleet and back it up. This build then restores that fleet and upgrades it.
+// restoreReleased installs a fleet and backs it up with an earlier Forgeyard version. It then restores
+// and upgrades that fleet with the binary under test.
 func restoreReleased(t *testing.T, previous string) backupSite {
 	s := newBackupSite(t, debianRestic(t))
 	asPrevious := "forgeyard() { " + previous + ` "$@"; }; `
@@ -91,7 +92,7 @@ func TestRestoreAcceptsASnapshotFromThePreviousForgeyardVersion(t *testing.T) {
 	require.Contains(t, s.run(drill), newest)
 }
 
-// That Forgeyard release does not record where a backup's history has branched, so a person must confirm the restored history once.
+// The seventh Forgeyard release does not record where a backup history branched, so the operator must accept the restored history once.
 func TestRestoredLegacySnapshotNeedsItsHistoryConfirmed(t *testing.T) {
 	t.Parallel()
 	s := restoreReleased(t, released.BinaryOf(t, released.Seventh))
@@ -115,7 +116,7 @@ func TestFleetRestoreWorksWithManagedPostgres(t *testing.T) {
 	s.run("forgeyard init --name shop --cas file:///mnt/shared/forgeyard --daemon 10.0.0.11" + provide("first") + `; forgeyard fleet apply; . fleet/env
 		echo 1 >file; forgeyard release create shop 1 --file file`)
 	s.addForeignObjects("first")
-	// This is the state after the owner's login was replaced, and an upgrade has added tables.
+	// Simulate a database whose owner login was replaced, so that tables added by a later upgrade belong to the new login.
 	s.sqlIn("first", `CREATE ROLE later LOGIN PASSWORD 'owner' IN ROLE first;
 		ALTER TABLE coordination.schema_version_snapshots OWNER TO later; ALTER TABLE forge.releases OWNER TO later; GRANT ALL ON forge.releases TO first`)
 	s.run("sed -i 's|//first:|//later:|' fleet/postgres/owner.url; forgeyard fleet apply")

@@ -50,7 +50,8 @@ func storeAndRotate(s *site) {
 	require.Equal(s.t, "1\n", s.run("sha256sum fleet/secret.keys "+hostKeys+" | cut -c1-64 | sort -u | wc -l"))
 
 	s.t.Log("an old copy of the folder destroys no key")
-	// The keys must not be in this record, because the install.sh of a release without stored secrets deletes every recorded file that its own folder lacks.
+	// secret.keys must not be in the list of installed files. The install.sh of a Forgeyard version
+	// without stored secrets would delete it, as it deletes every listed file that it does not ship.
 	require.NotContains(s.t, s.run("cat 10.0.0.1?/opt/forgeyard/installed"), "secret.keys")
 	s.refuses("forgeyard fleet apply --dir stale --overwrite --use-this-folder", "did not come from this folder")
 	s.run("test ! -e stale/secret.keys; rm -r stale; cp changed.ron fleet/settings.ron")

@@ -196,7 +196,7 @@ func (s *site) serveUnits() {
 	require.NoError(s.t, syscall.Mkfifo(pipe, 0o600))
 	requests, err := os.OpenFile(pipe, os.O_RDWR, 0)
 	require.NoError(s.t, err)
-	env := slices.Clone(s.env) // Copy the environment, so that a unit does not see what the shell sets later, as under systemd.
+	env := slices.Clone(s.env) // Copy the environment variables, so that a unit does not see those that the shell sets later. systemd behaves the same way.
 	var served sync.WaitGroup
 	s.t.Cleanup(func() { _ = requests.Close(); served.Wait() })
 	served.Go(func() {

@@ -27,7 +27,7 @@ var (
 	adviceFolder = regexp.MustCompile(`(cluster/health|daemon/judge|daemon/record|internal/notify|roles/fleetbackup)$`)
 )
 
-// textOf returns the value of a string expression, with "1" for each part that is not known before it runs.
+// textOf evaluates a string expression. It substitutes "1" for each part that is known only at run time.
 func textOf(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.BasicLit:

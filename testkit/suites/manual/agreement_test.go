@@ -81,7 +81,7 @@ func examples(t *testing.T) map[string][]string {
 	return byKind
 }
 
-// withUnknownField returns the document once for each of its mappings, with a field added there.
+// withUnknownField returns one variant of a YAML document for each mapping in it. Each variant adds an unknown field to that mapping.
 func withUnknownField(t *testing.T, text string) (variants []string) {
 	var top yaml.Node
 	require.NoError(t, yaml.Unmarshal([]byte(text), &top))

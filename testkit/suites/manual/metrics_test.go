@@ -40,7 +40,7 @@ func writeMetrics(t *testing.T, p *page) {
 	}
 }
 
-// metricPackage is the files of one package that use Prometheus, and their constants.
+// metricPackage holds those files of a package that use Prometheus, and their constants.
 type metricPackage struct {
 	files     []*ast.File
 	constants map[string]ast.Expr

@@ -57,7 +57,7 @@ var (
 	variables   = orEmpty(mapOf(orEmpty(scalar)))
 )
 
-// spelling derives a field's schema from the strict schema of its Go type, by adding the shorthand forms that the parser accepts.
+// spelling extends a field's JSON schema with the shorthand forms that the parser accepts. Its argument is the strict schema of the field's Go type.
 type spelling func(strict schema) schema
 
 func as(s schema) spelling { return func(schema) schema { return s } }

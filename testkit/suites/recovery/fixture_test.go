@@ -90,7 +90,7 @@ func (s *site) workOn(n *fleet.Node) {
 	s.vars["NODE"], s.vars["CONFIG"], s.vars["NEW"] = n.Name, filepath.Join(home(n), "forgeyard.ron"), filepath.Join(s.t.TempDir(), "identity")
 }
 
-// try runs a command; those that need a daemon use the first one's administration socket.
+// try runs a CLI command, and returns its output and exit code. Commands that need a daemon use the first daemon's administration socket.
 func (s *site) try(line string) (out string, code int) {
 	cmd := exec.CommandContext(s.ctx(), s.exe, strings.Fields(os.Expand(line, func(name string) string { return s.vars[name] }))...)
 	cmd.Env = append(os.Environ(), "FORGEYARD_ENDPOINTS=unix://"+filepath.Join(s.Nodes()[0].DataDir(), "admin.sock"))
@@ -207,7 +207,7 @@ func (s *site) connect() *pgx.Conn {
 	return c
 }
 
-// business returns a checksum of each table with user data, and of the artifact store. A recovery adds one event to the outbox.
+// business returns checksums of the artifact store and of each table with user data. It skips the outbox, because a recovery adds an event to it.
 func (s *site) business() map[string]string {
 	var tables []string
 	require.NoError(s.t, s.Query(s.ctx(), "SELECT array_agg(tablename::text) FROM pg_tables WHERE schemaname = 'forge' AND tablename <> 'outbox'", nil, &tables))
@@ -283,7 +283,7 @@ func (s *site) deployment(id string) (t deploy.Target) {
 	return t
 }
 
-// works proves that all three coordinators do their work.
+// works checks that all three coordinator roles are working.
 func (s *site) works(version string) {
 	s.t.Helper()
 	s.createRelease(version)

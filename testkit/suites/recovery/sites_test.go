@@ -24,7 +24,8 @@ func (s *site) tool(name string, args ...string) {
 	require.NoError(s.t, err, string(out))
 }
 
-// drillNode makes $CONFIG a node that has only a certificate of the cluster, the database "drill" and the given store.
+// drillNode writes the configuration of a node for a recovery drill, and points $CONFIG at it. The
+// node has only a certificate of the cluster, the database "drill" and the given artifact store.
 func (s *site) drillNode(n *fleet.Node, cas string) {
 	dir, err := os.MkdirTemp(s.Dir(), "drill")
 	require.NoError(s.t, err)

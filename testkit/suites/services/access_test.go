@@ -35,7 +35,8 @@ func (w *world) answers(status int, password string, hosts ...*hosttest.Host) {
 	}
 }
 
-// protectWithSlowHost sets a password rule with the CLI, and checks that even a distant host enforces it when the command returns.
+// protectWithSlowHost protects the environment with a password through the CLI. It checks that even a
+// host with high latency enforces the password by the time the command returns.
 func (w *world) protectWithSlowHost() {
 	settings := w.environment().Settings
 	settings.Access = &model.Access{PasswordSecret: "PASSWORD"}

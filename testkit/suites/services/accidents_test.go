@@ -19,8 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// backUp simulates a database backup. It copies the tables of services and secrets, and the tables listed in the parameter more.
-// The returned function puts the rows back while the only daemon is stopped.
+// backUp simulates a database backup. It copies the tables of services and secrets, and any extra
+// tables given. The returned function restores the rows while the only daemon is stopped.
 func (w *world) backUp(more ...string) (restore func()) {
 	sql := `BEGIN; SET LOCAL session_replication_role = replica; ALTER TABLE forge.rollout_receipts DISABLE TRIGGER rollout_receipts_immutable;`
 	for _, table := range append([]string{
@@ -40,8 +40,8 @@ func (w *world) backUp(more ...string) (restore func()) {
 	}
 }
 
-// recoverDatabase restores a backup under a new generation. It raises the generation first.
-// A daemon would refuse a real dump until then, but does not notice the rows that this simulated restore puts back.
+// recoverDatabase simulates restoring the database under a new generation. It raises the generation before it calls
+// restore. Daemons would refuse a really restored database until then, but they cannot detect the simulated restore.
 func (w *world) recoverDatabase(restore func()) {
 	view := w.via.Coordination().View()
 	in := clustermodel.DatabaseRecoveryRequest{Confirm: view.ClusterID.String()}

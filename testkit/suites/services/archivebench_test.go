@@ -21,8 +21,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 )
 
-// BenchmarkShipArchive limits this build's /tmp to a twentieth of the archive's size. The last release needs a full disk there.
-// ARCHIVE_MB changes the size of 2 GB. The peak memory is an upper bound, because Linux starts it at that of the parent process.
+// BenchmarkShipArchive measures `forgeyard ship` with an image archive of 2 GB, or of ARCHIVE_MB if that is set. The
+// current binary gets a /tmp of a twentieth of that size. The previous Forgeyard version needs a real disk for its
+// temporary files. The reported peak memory is an upper bound, because on Linux a child starts with its parent's peak.
 func BenchmarkShipArchive(b *testing.B) {
 	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv("ARCHIVE_MB"), "2000"))
 	require.NoError(b, err)

@@ -97,7 +97,7 @@ func writeCertificate(t testing.TB, c *x509.Certificate) string {
 	return file
 }
 
-// with calls the function change while it holds the authority's lock.
+// with calls the given function while holding the certificate authority's lock.
 func (a *authority) with(change func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

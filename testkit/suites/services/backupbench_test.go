@@ -46,12 +46,15 @@ type backupBench struct {
 	seconds map[string][]float64
 }
 
-// BenchmarkBackup uses the runtime's namespaces only to let the keepers run with --users, as installed ones do.
+// BenchmarkBackup measures an environment's backups. It needs the container runtime's namespaces only
+// so that the keepers can run with --users, as installed keepers do.
 func BenchmarkBackup(b *testing.B) {
 	runtimes.EachBenchmark(b, func(b *testing.B, _ *runtimes.Runtime) {
 		m := newBackupBench(b)
 		m.byHand("restic init")
-		m.bucket.Copy(b, "hand/", "fleet/") // copy the repository, so that both have the same key; restic sets a new key's cost by timing the machine
+		// Copy the repository, so that both sides of the benchmark use the same key. For a new key, restic
+		// would tune the key derivation cost by timing the machine.
+		m.bucket.Copy(b, "hand/", "fleet/")
 		m.run("env", "backup", production, "--init")
 		m.rollout("restore", "--yes")
 		b.ReportMetric(m.keeperMiB(), "keeper-empty-MiB")
@@ -110,7 +113,8 @@ func (m *backupBench) keeperMiB() float64 {
 	return max(peakMiB(m.b, m.Hosts()[0].Keeper.PID()), peakMiB(m.b, m.Hosts()[1].Keeper.PID()))
 }
 
-// writeUploads fills files on the first host with new random bytes. Their age matters, because a move reads recent files twice.
+// writeUploads fills files on the first host with new random bytes, and backdates them by age. The age
+// matters because moving an environment reads recently modified files twice.
 func (m *backupBench) writeUploads(first, step int, age time.Duration) {
 	var owner syscall.Stat_t
 	require.NoError(m.b, syscall.Stat(m.uploads(0), &owner))

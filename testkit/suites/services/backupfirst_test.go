@@ -53,7 +53,8 @@ func (w *world) backupsIn(state model.CommandState) int {
 	return w.count(`SELECT count(*) FROM forge.commands WHERE task = '@backup' AND state = $1`, state)
 }
 
-// undoAsAdvised deletes the database's rows, as a bad migration might, and runs the first command that an output advises.
+// undoAsAdvised deletes the application's rows, as a bad migration might. It then runs the first
+// `forgeyard env restore` command that the given CLI output suggests.
 func (w *world) undoAsAdvised(admin *pipeline, output string) {
 	w.t.Helper()
 	advice := regexp.MustCompile(`discards every write to shop/production since \S+: forgeyard (env restore \S+ \w+)`).FindStringSubmatch(output)

@@ -70,7 +70,7 @@ func TestBackupAndRestoreWorkWithTheNewerRestic(t *testing.T) {
 	}, runtimes.Podman)
 }
 
-// backupTeam is an application without an image that keeps uploads, on a host that gives it a user of its own.
+// backupTeam is the fixture for backup tests. Its application stores uploads, and runs without a container under its own Unix user.
 type backupTeam struct {
 	*team
 	repository, folder string

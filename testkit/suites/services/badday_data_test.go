@@ -21,7 +21,7 @@ import (
 
 var crashingDatabase = strings.Replace(dumping, "[serve]", "[serve, exit-at-start]", 1)
 
-// dataDay generates random events. None of them asks to start the database on different data, so no acknowledged write may ever be missing.
+// dataDay generates random events for a database service. No event deliberately replaces the data, so every acknowledged write must survive.
 type dataDay struct {
 	*world
 	*rand.Rand
@@ -112,7 +112,8 @@ func (d *dataDay) requireServerHasEveryRow(writer *client) {
 	}
 }
 
-// recover ends the faults, and does only what the messages advise: it gives the labels back, confirms the home, and names a version.
+// recover removes the faults, and then does only what Forgeyard's messages advise. It restores the
+// hosts' labels, confirms the home host, and specifies a version.
 func (d *dataDay) recover() (home *hosttest.Host) {
 	d.Heal()
 	d.awaitPresent(len(d.Hosts))

@@ -80,7 +80,7 @@ func (d *gatedDay) offer(flaw string) release.Promotion {
 	return d.pushToGate(strings.Replace(billing, "serve,", "serve, "+flaw+",", 1))
 }
 
-// ship requires that a healthy version still passes the gate.
+// ship promotes a healthy version, and asserts that it passes the promotion gate.
 func (d *gatedDay) ship() {
 	p := d.offer("sound")
 	require.True(d.t, within(2*time.Minute, func() bool { d.check(); return d.shipped[p.Version] }), "%+v", d.promotion(p.ID))
@@ -160,7 +160,8 @@ func (d *gatedDay) mistypeSecret() {
 	d.t.Log("a wrong secret, and a restart:", d.api().Post(d.t.Context(), envPath+"/restart", model.RolloutRequest{}, nil))
 }
 
-// repair ends the faults, and does what the manual says after a restore: it deploys a version by hand wherever hosts run one that the database has lost.
+// repair removes the injected faults, and then follows the manual's procedure after a restore. If
+// hosts run a version that the database has lost, it deploys a version manually.
 func (d *gatedDay) repair() {
 	d.Heal()
 	for _, h := range d.Hosts {

@@ -30,8 +30,8 @@ const firstSeed = 5
 
 const (
 	migrates = "before: [true, take=6s, ignore-sigterm]\ntimeout: 10s\n" + good
-	// migratesLong is a service whose migration runs longer than the 30 s that a host waits for new orders (record.TokenTTL), and which ignores SIGTERM for its
-	// whole drain time.
+	// migratesLong is a service with a slow migration. The migration outlasts the 30 s that a host waits
+	// for new orders (record.TokenTTL), and ignores SIGTERM for the whole drain time.
 	migratesLong = "before: [true, take=50s, ignore-sigterm]\ntimeout: 55s\ndrain: 20s\nrun: [serve]\nhealth: {steady: 500ms}"
 	crashes      = "run: [serve, exit-at-start]" + probed
 	answers500   = "run: [serve, answer-500]" + probed
@@ -163,7 +163,7 @@ func (d *day) abort() {
 	}
 }
 
-// impair injects a fault into a host. It never picks the last host, so that one host always shows what the fleet has decided.
+// impair injects a fault into a host. It never picks the last host, so one healthy host always reflects the coordinator's decisions.
 func (d *day) impair() {
 	h, fault := d.Hosts[d.IntN(2)], []string{"absent", "hung", "full", "reboot"}[d.IntN(4)]
 	if d.impaired[h] != "" {

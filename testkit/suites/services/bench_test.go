@@ -108,7 +108,7 @@ func BenchmarkRollout(b *testing.B) {
 	reportMedians(b, figures)
 }
 
-// BenchmarkVariableBesideRestart alternates env var set with env restart --wait, on three hosts.
+// BenchmarkVariableBesideRestart compares the durations of `env var set` and `env restart --wait`, which it runs alternately on three hosts.
 func BenchmarkVariableBesideRestart(b *testing.B) {
 	m, figures := newTeam(b, fleet.Options{Fsync: true}, "rollout: {watch: 0s}"), map[string][]time.Duration{}
 	m.rollout("deploy", m.release("", "health: {http: /up, steady: 0s}"), "--wait")
@@ -126,8 +126,8 @@ func BenchmarkVariableBesideRestart(b *testing.B) {
 	b.ReportMetric(median("var-set-p50-ms")/median("restart-p50-ms"), "x-restart")
 }
 
-// BenchmarkPushToLive measures from the return of git push until all hosts answer with the new text, minus the time of the jobs' commands and the example's
-// health.steady.
+// BenchmarkPushToLive measures the time from the end of `git push` until all hosts serve the new text.
+// It subtracts the time spent in the jobs' commands, and the example's health.steady period.
 func BenchmarkPushToLive(b *testing.B) {
 	m := newTeam(b, fleet.Options{Fsync: true, Git: true}, "")
 	repo, head := pushes.NewRepo(b, filepath.Join(m.GitDir(), "hello.git")), ""

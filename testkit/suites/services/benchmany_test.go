@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// BenchmarkBesideEnvironments measures a deployment alone, and then with 1,000 idle environments that select other hosts.
+// BenchmarkBesideEnvironments measures a rollout alone, and then with 1,000 idle environments that select other hosts.
 func BenchmarkBesideEnvironments(b *testing.B) {
 	m := newTeam(b, fleet.Options{Fsync: true}, "rollout: {watch: 0s}")
 	median := func() float64 {

@@ -103,7 +103,7 @@ func (m *bucketTeam) finishedLog(lines int) (run, job, text string) {
 	return run, job, text
 }
 
-// readLog reads a log through the API, and calls the function first when the first line has arrived.
+// readLog reads a log through the API, and calls first() when the first line has arrived.
 func (m *bucketTeam) readLog(run, job string, first func()) string {
 	r, err := http.NewRequestWithContext(m.t.Context(), http.MethodGet, m.Nodes()[0].Endpoint()+"/v1/runs/"+run+"/jobs/"+job+"/logs", nil)
 	require.NoError(m.t, err)
@@ -206,7 +206,7 @@ func TestShipAndDoctorReportAnUnresponsiveBucket(t *testing.T) {
 	m.run(shipSite(m.site(2), "--no-deploy")...)
 }
 
-// command returns the binary with arguments, for a test that needs its process.
+// command returns an exec.Cmd that runs the CLI with args, for a test that needs access to the process.
 func (m *bucketTeam) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, scenario.Binary(m.t), args...)
 	cmd.Env = []string{"FORGEYARD_ENDPOINTS=" + m.Nodes()[0].Endpoint(), "HOME=" + m.dir, "PATH=" + os.Getenv("PATH")}

@@ -91,7 +91,7 @@ func (w *world) storeCertificate(life time.Duration) string {
 	return in.Chain + in.Key
 }
 
-// haveCertificate reports whether each host has the certificate on its disk, as the only one of the environment.
+// haveCertificate reports whether, on every host, the given certificate is the only one stored for the environment.
 func haveCertificate(text string, hosts ...*hosttest.Host) bool {
 	return !slices.ContainsFunc(hosts, func(h *hosttest.Host) bool {
 		var stored struct{ List []struct{ PEM string } }

@@ -34,7 +34,8 @@ func (w *world) consoleState() model.Domain {
 	return list.Console()
 }
 
-// daemonsOf returns how many daemons a host knows for the console, or -1 if it does not serve the name with a certificate.
+// daemonsOf returns the number of daemons to which h can forward console requests. It returns -1
+// unless h serves the given domain name with a certificate.
 func daemonsOf(h *hosttest.Host, name string) int {
 	var stored struct {
 		List []struct {

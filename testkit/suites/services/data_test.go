@@ -160,7 +160,7 @@ func (w *world) startClient() *client {
 	return c
 }
 
-// acknowledged returns the rows so far, and fails the test if two hosts have served at once.
+// acknowledged returns the rows whose writes have been acknowledged so far. It fails the test if two hosts have ever served at once.
 func (c *client) acknowledged(w *world) []string {
 	w.t.Helper()
 	c.mu.Lock()

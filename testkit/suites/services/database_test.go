@@ -91,7 +91,7 @@ func writeOrders(t *testing.T, first int64, url string) *orderWriter {
 // database is the environment of docs/database.md.
 const database = "db/production"
 
-// guideDatabase is a fleet that has followed docs/database.md by hand, except for its last command.
+// guideDatabase is a fleet on which the manual steps of docs/database.md have been run, except for the last command.
 type guideDatabase struct {
 	*team
 	image, service string // the image's archive, and the text of service.yaml
@@ -110,7 +110,7 @@ func followDatabaseGuide(t *testing.T, rt *runtimes.Runtime) guideDatabase {
 	local := strings.NewReplacer(":5432", ":"+port, exampleBucket, m.newBucket(), hourly, distantCron())
 	m.write("database.yaml", local.Replace(files["database.yaml"])+"rollout: {watch: 0s}\n")
 	m.write("password.txt", "only-for-the-shop")
-	const recipeLines = 2 // Leave out the lines of the recipe, which TestStagingRecipesCopyProductionWithoutChangingIt runs.
+	const recipeLines = 2 // Skip the guide's first commands, which use the recipe. TestStagingRecipesCopyProductionWithoutChangingIt covers those.
 	for _, line := range lines[recipeLines : len(lines)-1] {
 		m.sh(strings.Replace(line, "--file service.yaml", "--file service.yaml --file "+image, 1))
 	}
@@ -212,7 +212,7 @@ func TestDatabaseGuideWorksAsWritten(t *testing.T) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
-// checkMoveToDocker moves the database, while a client writes to it, from the first host, which has Podman, to the second, which has Docker.
+// checkMoveToDocker moves the database from a host with Podman to a host with Docker, while a client writes to it.
 func (m *team) checkMoveToDocker(rt *runtimes.Runtime, port string, committed []int64) {
 	t, to := m.t.(*testing.T), m.Hosts()[1]
 	require.NoError(t, to.Keeper.Kill())

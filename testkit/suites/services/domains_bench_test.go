@@ -107,7 +107,7 @@ func BenchmarkHTTPSBesideCaddy(b *testing.B) {
 			}
 			slices.SortFunc(rounds, func(x, y [2]float64) int { return int(1e6 * (x[0]/x[1] - y[0]/y[1])) })
 			median := rounds[len(rounds)/2]
-			b.ReportMetric(median[0], unit+"/s") // Each peer's result overwrites this metric, so the value measured beside nginx, the last peer, is reported.
+			b.ReportMetric(median[0], unit+"/s") // Each comparison overwrites this metric, so the reported value comes from the last one, with nginx.
 			b.ReportMetric(median[1], other.name+"-"+unit+"/s")
 			b.ReportMetric(median[0]/median[1], unit+"-x-"+other.name)
 		}

@@ -243,7 +243,7 @@ func TestThreeHostsServeDomainsWithAutomaticHTTPS(t *testing.T) {
 		m.await("the renewal", func() bool { now := m.serial(h, "www.shop.test"); return now != old && now != "" })
 	}
 	require.Equal(t, 3, strings.Count(m.run("env", "logs", production), "began at"), "no service has restarted")
-	m.rollout("deploy", m.release("", "health: {http: /up, steady: 0s}"), "--wait") // this deployment stops the processes that the new keeper adopted
+	m.rollout("deploy", m.release("", "health: {http: /up, steady: 0s}"), "--wait") // this rollout stops the processes that the new keeper adopted
 	m.await("the old proxy ends", func() bool { return len(proxies(first)) == 1 })
 	stop()
 	m.with(func() { require.Equal(t, 5, m.issued) })

@@ -30,8 +30,8 @@ drain: 1s
 tasks: {late: {run: [timeout, -s, KILL, "0.1", sleep, "600"]}}
 `
 
-// checkFailuresAreExplained checks that the status and the log give the cause of a container's failures. It needs the archive of uploadsImage, and its volume.
-// It stops the environment.
+// checkFailuresAreExplained checks that the environment's status and log explain why a container failed. The archive
+// must come from uploadsImage, and that image's volume must exist. The check leaves the environment stopped.
 func (m *team) checkFailuresAreExplained(rt *runtimes.Runtime, archive string) {
 	t, service := m.t, stubbornService
 	if rt.Kind != runtimes.RootlessPodman {

@@ -22,7 +22,7 @@ func (w *world) gate() {
 	w.via.Call(http.MethodPost, "/v1/channels/shop/gated", release.ChannelRequest{After: new(production)}, nil)
 }
 
-// pushToGate returns the promotion to shop/gated of a new version, once that is live in the environment.
+// pushToGate pushes a new version, and requests its promotion to shop/gated. It waits until all hosts serve the version, and returns the promotion.
 func (w *world) pushToGate(service string) (p release.Promotion) {
 	version := w.push(service)
 	w.via.Call(http.MethodPost, "/v1/channels/shop/gated/promote", release.PromoteRequest{Version: version}, &p)

@@ -47,7 +47,7 @@ func TestBackupsStayIntactWhenAReplacedServerComesBack(t *testing.T) {
 		w.takeSnapshot()
 		saved := w.backUp()
 		w.takeSnapshot()
-		// The repository hides the lost server's last snapshot until after the restore, as if that server had booted again.
+		// Hide the lost server's last backup until after the restore. This simulates a lost server that boots again and takes a backup.
 		late := w.withToken("ci", "--ship", production)
 		late.exits(0, "", "env", "backup", production)
 		returned := w.environment().Data.Backup.Last.ID

@@ -162,7 +162,8 @@ func TestUndecodableRowFailsOnlyItsEnvironment(t *testing.T) {
 			UPDATE forge.issuances SET state = state || '{"refusals": "many"}' WHERE name = 'bad.localhost';
 			UPDATE forge.issuances SET state = '{}' WHERE name = 'sound.localhost';
 			RESET session_replication_role`)
-		// The gateway reads the live rollout again after its restart, and a new link gets all its orders again.
+		// Restart the gateway, so that it rereads the live rollout. Also restart the host's link, so that the
+		// gateway resends the desired state of all its environments.
 		require.NoError(t, w.via.Actors().Crash("services/host-links"))
 		w.Hosts[0].KillLink()
 		w.Hosts[0].StartLink()

@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// keep waits until every host has reported since the database restore, and checks how many newer access or maintenance rules each has kept.
+// keep waits until every host has reported since the database restore. It then checks how many access or maintenance
+// rules the hosts kept because they were newer than the database's. The argument is the expected number per host.
 func (w *world) keep(rules int) {
 	w.t.Helper()
 	w.Await("all hosts confirm", func() bool { return w.environment().AwaitingRules == nil })

@@ -42,7 +42,8 @@ func answersOK(h *hosttest.Host, environment string) bool {
 	return status == http.StatusOK
 }
 
-// requireOrderedStart waits for the application's process, which must find its own host's copy ready.
+// requireOrderedStart waits until the application starts on a host. It asserts that the internal
+// service on the same host was healthy first, and that the application got its address.
 func (w *world) requireOrderedStart(h *hosttest.Host) {
 	w.t.Helper()
 	w.Await(h.Name+" starts the application", func() bool { return len(h.Running(frontend)) > 0 })

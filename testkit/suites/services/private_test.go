@@ -55,8 +55,8 @@ func (m named) visitPrivateSite(browse func(url string) string) {
 	require.NotContains(t, requests, password)
 }
 
-// replaceKeeperByOlder must run after visitPrivateSite. It starts the keeper of the last Forgeyard release without access rules, at first with the host's link
-// down.
+// replaceKeeperByOlder replaces the keeper with that of the last Forgeyard version that did not
+// support access rules. The host's link is down at first. It must be called after visitPrivateSite.
 func (m named) replaceKeeperByOlder(h *fleet.Host) {
 	const withoutRules = released.Eighth
 	if !released.InTier(withoutRules) {

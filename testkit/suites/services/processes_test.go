@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// application returns a service with a web process on every host, and two workers on the hosts with role=worker.
-// The arguments are extra command-line words for each.
+// application returns a service with a web process on every host, and two workers on the hosts with
+// role=worker. Its parameters are extra command-line arguments for the web and worker processes.
 func application(web, worker string) string {
 	return fmt.Sprintf(`drain: 1s
 processes:
@@ -160,7 +160,8 @@ func (w *world) taskHost() (h *hosttest.Host) {
 	return h
 }
 
-// requireEachDueTimeOnce checks that a task that is due every minute has run once for each due time, by comparing its rows with what the hosts have started.
+// requireEachDueTimeOnce checks that a task scheduled for every minute ran exactly once per scheduled
+// time. It compares the task's database rows with the commands that the hosts started.
 func (w *world) requireEachDueTimeOnce() {
 	w.t.Helper()
 	started := 0

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
 
-// imageShop is a repository that is built with the recipe of docs/application.md, and deployed to a host with an image store of its own.
+// imageShop is a test repository that is built as docs/application.md describes. It is deployed to a host with its own image store.
 type imageShop struct {
 	*team
 	agent, host *runtimes.Runtime

@@ -77,8 +77,8 @@ func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
 	b.ReportMetric(float64(stored)/1e6, "stored-MB")
 }
 
-// awaitSwitches reads the keeper's log until the host has switched versions count times.
-// Polling the service instead would slow every step by a quarter, because each request starts a process, and the steps by hand have no such load.
+// awaitSwitches waits until the keeper's log shows count version switches. Polling the service would start a process
+// per request and slow every step by a quarter. The manual deployment that serves as the baseline has no such load.
 func (s *imageShop) awaitSwitches(count int) {
 	s.await("the host has switched", func() bool {
 		log, err := os.ReadFile(s.Hosts()[0].Keeper.LogFile())
@@ -87,7 +87,7 @@ func (s *imageShop) awaitSwitches(count int) {
 	})
 }
 
-// byHand builds, pushes to a registry, pulls and runs, and returns the time to the first answer.
+// byHand deploys an image manually: it builds the image, pushes it to a registry, pulls it and runs it. It returns the time until the first response.
 func (s *imageShop) byHand(page string) time.Duration {
 	const image, address = runtimes.Registry + "/shop", "127.0.0.1:8099"
 	s.sh("mkdir -p by-hand")

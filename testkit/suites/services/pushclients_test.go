@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/programs"
 )
 
-// submit runs the jobs of a run's file on the files of the folder src, and returns the exit code and the output of the CLI.
+// submit runs `forgeyard run submit` with the given YAML jobs and the folder src as their source tree. It returns the CLI's exit code and output.
 func (m *team) submit(jobs string) (code int, log string) {
 	return m.try("run", "submit", m.write("run.yaml", "name: push\njobs:\n"+jobs), "--source", filepath.Join(m.dir, "src"), "--follow")
 }

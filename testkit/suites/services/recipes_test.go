@@ -93,7 +93,8 @@ func (m recipeTeam) status(environment string) (e model.Environment) {
 	return e
 }
 
-// productionState returns the state of production that a copy must never change: the backup repositories, the rollouts, the settings and the warnings.
+// productionState returns the production environment's backup repositories, rollouts, settings and
+// warnings. A copy of the environment must never change these.
 func (m recipeTeam) productionState() string {
 	state := m.sh(`set -a; . ./backup.env; for r in db shop; do for kind in snapshots packs locks; do
 		restic --no-cache --no-lock -q -r ` + m.bucket + `/$r list $kind | sort; done; done`)
@@ -183,7 +184,7 @@ func TestStagingRecipesCopyProductionWithoutChangingIt(t *testing.T) {
 	}, runtimes.Podman)
 }
 
-// The application keeps its database in a volume, as with SQLite. The runtime only provides a network of the test's own.
+// The application keeps its database in a volume, as with SQLite. The container runtime is used only to give the test a private network.
 func TestStagingRunsOnAMigratedCopyOfAProductionVolume(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, _ *runtimes.Runtime) {
 		putBinaryInPath(t)

@@ -68,7 +68,8 @@ func TestBackupRestoresALostHostsDataOnAnotherHost(t *testing.T) {
 	})
 }
 
-// The backup of Forgeyard's own database can be taken at any moment, so the restored database may list unfinished work that the lost host has finished since.
+// Forgeyard's own database can be backed up at any moment. After a restore it may therefore list work
+// as unfinished although the lost host had finished it.
 func TestRestoreWorksAfterLosingBothAHostAndTheFleetDatabase(t *testing.T) {
 	sample.Costly(t)
 	slowDump := strings.Replace(dumping, "dump: [true,", "dump: [true, take=20s,", 1)
@@ -195,7 +196,7 @@ func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
 	})
 }
 
-// A fault is injected into a restore or a move between two hosts.
+// fault is a failure that a test injects into a restore or a move between two hosts.
 type fault struct {
 	name   string
 	strike func(w *world, from, to *hosttest.Host)

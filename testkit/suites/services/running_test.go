@@ -47,7 +47,7 @@ func TestFailuresAfterTheWatchAreAnnouncedOnce(t *testing.T) {
 			return !slices.ContainsFunc(w.environment().Hosts, func(h model.HostStatus) bool { return !h.Current })
 		})
 		w.Net.Isolate(w.Hosts[2].Address())
-		<-time.After(time.Minute + time.Second) // wait until the watch period is over, and so is the minute in which the rollout finished
+		<-time.After(time.Minute + time.Second) // Wait past the watch period, and past the end of the minute in which the rollout finished.
 		require.Equal(t, 50, load(w.Hosts[:2]...))
 		failures := []release.News{release.ServiceFailing, release.HostLost, release.CertificateExpiring}
 		heard := w.hears(failures...)

@@ -232,8 +232,8 @@ var shipSteps = []step{
 	{http.MethodGet, production, 1, true},
 }
 
-// at returns a pipeline that calls the function fault at a step, and then drops that step's response.
-// The returned function struck reports whether that has happened.
+// at returns a pipeline that calls the fault callback at step s, and then drops that step's response.
+// The second result reports whether this has happened yet.
 func (w *world) at(s step, fault func()) (p *pipeline, struck func() bool) {
 	seen, before := 0, w.rolloutCount()
 	return &pipeline{w: w, answered: func(r *http.Request) error {

@@ -32,7 +32,7 @@ func BenchmarkShipLarge(b *testing.B) { benchmarkNewLayer(b, 2000, "local", "lay
 func benchmarkNewLayer(b *testing.B, megabytes int, paths ...string) {
 	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
 		const rounds = 9
-		// The base has files of 50 kB that compress to a third of their size, like those of a Linux distribution.
+		// The base image has 50 kB files that compress to a third of their size, like those of a Linux distribution.
 		base := fmt.Sprintf("mkdir lib; { head -c %dMB /dev/urandom; head -c %dMB /dev/zero; } | split -a 5 -b 50kB - lib/", megabytes*3/10, megabytes*7/10)
 		s := newShipShop(b, rt, fleet.Options{Fsync: true, Unrelayed: true}, base)
 		paths := slices.DeleteFunc(slices.Clone(paths), func(path string) bool { return path == "layout" && rt.Kind != runtimes.Podman })
@@ -64,7 +64,7 @@ func benchmarkNewLayer(b *testing.B, megabytes int, paths ...string) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
-// byHand pushes to a registry, pulls and runs, and returns the time to the first answer.
+// byHand deploys manually: it pushes an image to a registry, pulls it and runs it. It returns the time until the first response.
 func (s *shipShop) byHand(page string) time.Duration {
 	const image, address = runtimes.Registry + "/shop", "127.0.0.1:8099"
 	s.build(image, page)

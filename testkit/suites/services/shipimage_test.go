@@ -97,7 +97,7 @@ func (s *shipShop) saveLayout(name string) string {
 	return layout
 }
 
-// breakPush makes the runtime's push do nothing but exit with a code, until the prelude is cleared.
+// breakPush makes `docker push` or `podman push` exit at once with the given code. Clearing s.prelude undoes that.
 func (s *shipShop) breakPush(code int) {
 	program, err := exec.LookPath(s.builder.Program())
 	require.NoError(s.t, err)

@@ -104,8 +104,8 @@ func TestShipPullsImagesWithTheUsersRegistryLogin(t *testing.T) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
-// keepDataByTheGuide moves a file from the image's VOLUME /data, which the service does not keep, into
-// a real volume. The parameter writeService is the command that `forgeyard ship` has advised.
+// keepDataByTheGuide follows docs/variables.md to move a file from the container's non-persistent
+// /data into a real volume. The writeService argument is the command that `forgeyard ship` suggested.
 func (s *shipShop) keepDataByTheGuide(writeService string) {
 	t := s.t
 	s.host.Sh(t, "$RUNTIME exec $($RUNTIME ps -qf label=forgeyard.process=run) sh -c 'echo precious >/data/file'")

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// open opens a host's stream under a certificate, and sends its first frame. The caller must call the returned function end.
+// open connects as a host with the given certificate, opens a stream and sends its first frame. The caller must call the returned cleanup function.
 func (w *world) open(ctx context.Context, kind pki.Kind, name, opening string) (stream *transport.Stream, end func(), err error) {
 	identity := w.Identity(kind, name)
 	endpoint, err := transport.Listen(transport.Config{
@@ -33,7 +33,7 @@ func (w *world) open(ctx context.Context, kind pki.Kind, name, opening string) (
 	return stream, func() { stream.Close(); _ = endpoint.Close() }, stream.WriteFrame(ctx, []byte(opening))
 }
 
-// fetch asks for a file under a certificate, and returns all frames of the answer.
+// fetch requests a file, authenticating with a certificate of the given kind and name. It returns all frames of the response.
 func (w *world) fetch(kind pki.Kind, name, environment string, digest fmt.Stringer) (answer string, err error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
 	defer cancel()

@@ -48,7 +48,7 @@ processes:
 		if u := e.Hosts[0].Usage; u != nil && len(u.Processes) > 0 {
 			worker = u.Processes[0]
 		}
-		// firstProcesses allows for the memory of each container's first process, which is the forgeyard binary.
+		// firstProcesses is the memory allowance for PID 1 of the containers, which is the forgeyard binary.
 		const firstProcesses = 2 * 48 << 20
 		kernel := residentBytes(mark)
 		return kernel > 2<<25 && worker.Memory > kernel*9/10 && worker.Memory < kernel+firstProcesses

@@ -49,7 +49,7 @@ func TestAccessGuideNeverAdvisesPassingTheSitePasswordToTheService(t *testing.T)
 	page, err := os.ReadFile("../../../docs/access.md")
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "staging.yaml")
-	// The advice recognizes the guide's own name for the password, so another name is used here. A local domain needs no ACME account.
+	// Rename SITE_PASSWORD, because the CLI's advice treats that name specially. Use a .localhost domain, which needs no ACME account.
 	adapted := strings.NewReplacer("SITE_PASSWORD", "DOOR", "staging.yaml", file, ".example.org", ".localhost").Replace(string(page))
 	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```.*?```sh\n(.*?)```").FindStringSubmatch(adapted)
 	require.NoError(t, os.WriteFile(file, []byte(blocks[1]), 0o600))

@@ -30,10 +30,10 @@ func envVar(verb string, args ...string) []string {
 	return append([]string{"env", "var", verb, production}, args...)
 }
 
-// piping returns an administrator's pipeline whose commands read a text from standard input.
+// piping returns a pipeline that runs commands as an administrator, with text on their standard input.
 func (w *world) piping(text string) *pipeline { return &pipeline{w: w, admin: true, piped: text} }
 
-// haveVariable waits until each host runs one process, in which the variable name has this value.
+// haveVariable waits until each host runs exactly one process, and the named variable has the given value in it.
 func (w *world) haveVariable(name, value string) {
 	w.t.Helper()
 	for _, h := range w.Hosts {

@@ -41,7 +41,7 @@ func TestWhatIfPredictsTheEffectOfLosingEachMachine(t *testing.T) {
 		operator.exits(0, passed, "env", "deploy", application, version, "--wait-for-watch")
 		operator.exits(0, "shop/web would FAIL: it uses shop/production", "cluster", "whatif", "--lose", machines[0].Name)
 
-		// observe asks the hosts as a visitor would.
+		// observe sends an HTTP request to each host, and returns the impact that visitors would see.
 		observe := func(environment string, hosts ...*hosttest.Host) diagnosis.Impact {
 			silent := slices.DeleteFunc(slices.Clone(hosts), func(h *hosttest.Host) bool {
 				status, _ := h.Request(environment)

@@ -131,7 +131,7 @@ func (w *world) set(change func(*model.Settings)) {
 	w.via.Call(http.MethodPost, "/v1/environments", s, nil)
 }
 
-// release creates the next version.
+// release creates a release with the next version.
 func (w *world) release(service string) (version string) {
 	w.versions++
 	version = fmt.Sprint("1.0.", w.versions)
@@ -192,7 +192,7 @@ func (w *world) serve(version string, hosts ...*hosttest.Host) {
 	}
 }
 
-// runOnly waits until each host has no other process than those of the versions.
+// runOnly waits until every host runs only processes of the given versions.
 func (w *world) runOnly(versions ...string) {
 	w.t.Helper()
 	for _, h := range w.Hosts {
@@ -250,7 +250,8 @@ func (w *world) exec(sql string) {
 	require.NoError(w.t, err)
 }
 
-// visit sends requests to every host until the returned function is called. No request may fail, and no version may answer before it has been stored as live.
+// visit sends requests to every host until the returned function is called. No request may fail, and
+// no response may come from a version that is not yet recorded as live.
 func (w *world) visit() (stop func()) {
 	c, err := pgx.Connect(w.t.Context(), w.Database.Super)
 	require.NoError(w.t, err)

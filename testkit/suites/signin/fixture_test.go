@@ -95,7 +95,7 @@ func (c terminal) refused(why string, args ...string) {
 	c.t.Logf("$ forgeyard %s\n%s", strings.Join(args, " "), out)
 }
 
-// login runs `forgeyard login`. It passes the printed link to the function browse, and types in the code that browse returns.
+// login runs `forgeyard login`. It passes the printed link to the callback, and types in the code that the callback returns.
 func (c terminal) login(browse func(link string) string, args ...string) (output string, err error) {
 	cmd := c.command(append([]string{"login"}, args...)...)
 	in, err := cmd.StdinPipe()
@@ -141,7 +141,7 @@ func find(t *testing.T, pattern, page string) string {
 	return html.UnescapeString(found[1])
 }
 
-// answers waits until every daemon that runs answers a request for a path with a status.
+// answers waits until every running daemon responds to a GET of path with the given HTTP status.
 func (s *site) answers(t *testing.T, status int, path, header, value string) {
 	t.Helper()
 	for _, n := range s.Nodes() {

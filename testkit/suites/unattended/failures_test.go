@@ -53,7 +53,8 @@ func deadDaemon(t *testing.T) {
 	require.Len(t, w.messages(), 2)
 }
 
-// outage checks the messages of a fault that stops the whole fleet, and that the heartbeat pauses meanwhile.
+// outage injects and then repairs a fault that stops the whole fleet. It checks the notifications
+// about both, and that no heartbeat is sent in between.
 func (w *watched) outage(code string, fail, repair func()) {
 	w.awaitBeatAfter(0)
 	fail()
@@ -114,7 +115,8 @@ func expiredHost(t *testing.T) {
 	require.Len(t, w.messages(), 1)
 }
 
-// plannedWork replaces the daemons in turn and moves the leadership, again and again, for longer than a finding must persist before it is reported.
+// plannedWork repeatedly replaces each daemon in turn and transfers leadership. It continues for
+// longer than the delay after which a finding is reported.
 func plannedWork(t *testing.T) {
 	w := start(t, fleet.Options{}, roomy)
 	for began := time.Now(); time.Since(began) < 2*time.Minute; {

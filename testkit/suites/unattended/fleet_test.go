@@ -31,7 +31,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// promised is the documented time within which a receiver is notified of a failure, and of its end.
+// promised is the documented deadline for notifying a receiver of a failure, and of the recovery.
 const promised = 3 * time.Minute
 
 type watched struct {

@@ -5,7 +5,7 @@ package client
 
 import "github.com/forgeyard/forgeyard/roles/client"
 
-// Types that package roles/client defines and documents.
+// These types are defined and documented in package roles/client.
 type (
 	Client   = client.Client
 	Error    = client.Error

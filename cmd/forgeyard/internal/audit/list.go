@@ -27,8 +27,8 @@ const matchingSQL = `
 SELECT seq, at, actor, action, target, outcome, detail, node, epoch FROM coordination.audit
  WHERE seq < $1 AND at >= $2 AND strpos(actor, $3) > 0 AND strpos(action, $4) > 0 AND strpos(target, $5) > 0`
 
-// byColumnSQL finds the records that contain a substring in a column that has few distinct values. It skips through the column's index from value to value,
-// and reads only the newest records of the values that match. Using BETWEEN keeps the planner from walking the primary key instead.
+// byColumnSQL finds audit records by a substring of a column that has few distinct values. It does a skip scan over the column's index, and
+// reads only the newest records for each matching value. BETWEEN is used instead of = to keep the planner from scanning the primary key.
 const byColumnSQL = `
 WITH RECURSIVE known (value) AS (
   SELECT min(%[1]s) FROM coordination.audit
@@ -120,7 +120,7 @@ func (l *Log) Routes() []access.Route {
 	}}
 }
 
-// listTimeout keeps the answer quick while PostgreSQL hangs.
+// listTimeout makes a list request return quickly even if PostgreSQL hangs.
 const listTimeout = 1500 * time.Millisecond
 
 func (l *Log) serve(w http.ResponseWriter, r *http.Request) {

@@ -77,7 +77,7 @@ func (l *Log) Record(ctx context.Context, r cluster.AuditRecord) error {
 	return nil
 }
 
-// withVisitor returns a record's detail, followed by the address of a caller who has come through the console's public name.
+// withVisitor returns the detail text of an audit record. If the caller came through the console's public domain, it appends the caller's address.
 func withVisitor(ctx context.Context, detail string) string {
 	address := visitor.Of(ctx)
 	if !address.IsValid() {

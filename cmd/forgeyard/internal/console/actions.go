@@ -46,11 +46,12 @@ type question struct {
 
 	Variable *variableInput // Variable is set if the user types a variable.
 	Choices  []choice
-	// AskAgain shows the question again below a refusal, so that the user can correct the form.
+	// AskAgain shows the form again below the error message if the action is refused, so that the user can correct it.
 	AskAgain bool
 	// Result is shown after a confirmed action, together with Warning, before the user continues.
 	Result string
-	// Once makes the console itself ignore a repeated submission. It is set for actions on an environment that the API does not always recognize as repeats.
+	// Once makes the console ignore a form that is submitted twice. It is set for environment actions
+	// whose duplicates the API does not always detect.
 	Once bool
 }
 
@@ -82,7 +83,8 @@ func (a *actedKeys) add(key string) {
 // key returns the idempotency key, so that a form submitted twice acts once.
 func (q *question) key() string { return q.Fields.Get("key") }
 
-// expect stores the parameter basis, which describes the state that the user is shown, in the form. It rejects a confirmation if that state has changed since.
+// expect rejects a confirmation if the state has changed since the user saw the form. Otherwise it
+// stores basis, a description of the current state, in the form for the next comparison.
 func (q *question) expect(confirmed bool, basis string) *access.Problem {
 	if confirmed && q.Fields.Get("expect") != basis {
 		return problemOf(errMoved)

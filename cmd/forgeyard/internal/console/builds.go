@@ -106,8 +106,8 @@ func (v *visit) build() any {
 	return page
 }
 
-// deliveries returns a row for each environment that the releases go to, with the channel that it follows. An environment
-// that got the release in another way has no channel in its row.
+// deliveries returns a table row for each environment that gets one of the releases. The row names the
+// channel if the environment got the release by following that channel.
 func (v *visit) deliveries(releases []model.Release) (all []delivery) {
 	explained := map[string]bool{} // by project
 	for _, r := range releases {

@@ -168,7 +168,7 @@ func (p *environmentPage) markUndone(r model.Rollout) {
 // versionChoice is a release that can be deployed.
 type versionChoice struct{ Version, Trouble string }
 
-// judgedReleases is the maximum number of releases for which one page looks up whether they have failed.
+// judgedReleases limits how many releases one page checks for failure.
 const judgedReleases = 5
 
 // versionChoices preselects the newest release that has failed in no environment of the project.

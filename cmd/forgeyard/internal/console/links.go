@@ -30,8 +30,7 @@ func (v view) Button(action, label string, fields ...string) button {
 	return b
 }
 
-// Rerun returns the button that repeats a run, as a new build if it is a build's, or nil if the visitor cannot do that
-// now.
+// Rerun returns the button that repeats a run, or nil if the user cannot repeat it now. If the run belongs to a build, the button starts a new build.
 func (v view) Rerun(run runPage, label string, fields ...string) *button {
 	switch b := run.Build; {
 	case b != nil && b.State.Final() && v.MayOn(access.BuildStart, b.Repository):
@@ -75,7 +74,7 @@ func number(text string) int {
 	return int(n)
 }
 
-// moment is a time as a page shows it.
+// moment is a time formatted for display, in relative and in exact form.
 type moment struct{ Ago, Exact string }
 
 // Ago returns a time for display, relative to the time at which the page is rendered.

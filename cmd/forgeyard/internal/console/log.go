@@ -25,8 +25,8 @@ const (
 	haveLogHeader = "Forgeyard-Have-Log"
 )
 
-// logIndexes caches the indexes of the most recently viewed logs, by lease ID. That bypasses no permission, because a user
-// can reach an index only through a run that the API has let them read.
+// logIndexes caches the indexes of the most recently viewed logs, by lease ID. Sharing the cache between
+// users is safe, because an index is looked up only after the API has let the user read its run.
 type logIndexes struct {
 	mu     sync.Mutex
 	recent []leaseIndex // ordered from least to most recently used

@@ -78,7 +78,8 @@ func navigation(path string, usesBuilds bool) (entries []navEntry) {
 	return entries
 }
 
-// usesBuilds reports whether the visitor can see a repository or an agent. It returns false if a read fails, since that only collapses some links.
+// usesBuilds reports whether the visitor can see any repository or agent. It returns false if an API
+// call fails, because the only effect is that some navigation links are collapsed.
 func (v *visit) usesBuilds() bool {
 	// Skip these reads when a page refreshes itself, because a refresh does not replace the navigation.
 	refreshing := v.request.Header.Get(refreshHeader) != ""

@@ -147,7 +147,8 @@ func (h *lagHistory) lines(node fsm.NodeID) (lag, contact sparkline) {
 	return drawSparkline(lags, 10), drawSparkline(contacts, 500)
 }
 
-// drawSparkline scales the line to its highest value, but at least to the parameter least, so that noise does not look like a spike.
+// drawSparkline draws a sparkline that is scaled to its highest value. The parameter "least" is the
+// minimum for the top of the scale, so that noise does not look like a spike.
 func drawSparkline(values []int64, least int64) (s sparkline) {
 	s.Peak = slices.Max(append([]int64{0}, values...))
 	var path strings.Builder

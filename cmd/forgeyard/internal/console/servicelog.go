@@ -45,7 +45,7 @@ func (v *visit) serviceLog() any {
 	page := serviceLogPage{Environment: e.Name, Hosts: e.Hosts}
 	q := model.LogQuery{Requests: v.query("log") == "requests", Grep: v.query("grep"), Process: v.query("process")}
 	var err error
-	// "Older lines" has a parameter of its own, so that a new search does not inherit the position of that page.
+	// The "Older lines" link uses the query parameter "older" instead of "until", so that a new search does not inherit its position.
 	if q.Until, err = parseUntil(cmp.Or(v.query("older"), v.query("until"))); err != nil || page.Environment == "" {
 		v.note(err)
 		return page
@@ -101,7 +101,7 @@ func showServiceLine(l model.LogLine) serviceLine {
 	return serviceLine{Time: l.Time, Source: joblog.Plain(l.Host + " " + l.Version + " " + l.Process), Text: clip(joblog.Plain(text), serviceLineSize)}
 }
 
-// redirectOutput redirects the URLs of releases before 0.5.0, in which an environment's page showed one host's output, so that old links keep working.
+// redirectOutput keeps links from Forgeyard versions before 0.5.0 working. In those versions, an environment's page showed the output of one host.
 func redirectOutput(page http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if host := r.URL.Query().Get("output"); host != "" {

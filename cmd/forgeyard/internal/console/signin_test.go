@@ -130,7 +130,7 @@ func TestOIDCSignInAcceptsOnlyValidIDTokens(t *testing.T) {
 	defer s.Close(context.Background())
 	base := "http://" + l.Addr().String()
 
-	// open follows redirects between the daemon and the provider only, in a new browser.
+	// open loads a path in a new browser session. It follows redirects only between the daemon and the identity provider.
 	open := func(path string) (answer *http.Response, page string) {
 		jar, err := cookiejar.New(nil)
 		require.NoError(t, err)

@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// canEndMaintenance reports whether the environment is in maintenance, or whether a host still has a newer maintenance state than the restored database.
+// canEndMaintenance reports whether the environment is in maintenance. It is also true if, after a
+// database restore, a host still has a newer maintenance setting than the database.
 func canEndMaintenance(e model.Environment) bool {
 	return e.Maintenance != nil || slices.ContainsFunc(e.KeptRules, func(k model.KeptRule) bool { return k.Rule == model.MaintenanceRule })
 }

@@ -52,8 +52,8 @@ func runTask(v *visit, q *question, confirmed bool) *access.Problem {
 	return problemOf(err)
 }
 
-// cancelTask cancels a task. It rejects the confirmation if the run that was shown has finished, so that it cannot stop
-// a later one.
+// cancelTask cancels a running task. It fails if the execution shown on the confirmation page has
+// since finished, so that the user cannot cancel a later execution by mistake.
 func cancelTask(v *visit, q *question, confirmed bool) *access.Problem {
 	name, task := q.Fields.Get("environment"), q.Fields.Get("task")
 	q.Back, q.Title = pagePath("environments", name), fmt.Sprintf("Cancel the task %s of the environment %s?", task, name)

@@ -122,7 +122,8 @@ func changeVariable(remove bool) action {
 	}
 }
 
-// readVariableForm removes the user's input from the confirmation page's hidden fields, and returns it.
+// readVariableForm returns what the user entered in the form. It removes that input from q.Fields,
+// which become the confirmation page's hidden fields.
 func readVariableForm(q *question, remove bool) variableForm {
 	take := func(field string) string {
 		defer q.Fields.Del(field)
@@ -153,7 +154,7 @@ func (f variableForm) request() model.VariableRequest {
 	return in
 }
 
-// ask fills in the confirmation page. refusal is the answer to the previous confirmation, or nil.
+// ask fills in the confirmation page. If the API rejected the previous submission, refusal is its error; otherwise it is nil.
 func (f variableForm) ask(refusal *access.Problem) {
 	e := f.environment
 	f.AskAgain = true
@@ -183,8 +184,8 @@ func (f variableForm) ask(refusal *access.Problem) {
 	f.offerChoices(cmp.Or(refusal, &access.Problem{}).Code)
 }
 
-// offerChoices adds a checkbox for each risk that the command line accepts only with a flag. refused is the code of the
-// API's last refusal, because the hosts do not report every risk.
+// offerChoices adds a checkbox for each risk that a CLI user would have to accept with a flag. The
+// hosts do not report every risk, so the caller also passes the error code of the API's last refusal.
 func (f variableForm) offerChoices(refused string) {
 	e := f.environment
 	if refused != model.ErrUnkept.Code { // Omit the warning if the API has just refused for this reason, because its error message has the same text.

@@ -110,7 +110,7 @@ func memberState(s health.ClusterStatus, m health.MemberRow) string {
 	return string(m.Health)
 }
 
-// quorumTrouble says in plain words why the quorum is not healthy. The status's reasons have the errors behind it.
+// quorumTrouble says in plain words why the quorum is not healthy. The underlying errors are listed separately, as the status's reasons.
 func quorumTrouble(s health.ClusterStatus) string {
 	var sentences []string
 	for _, f := range s.Findings {

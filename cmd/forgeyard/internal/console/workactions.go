@@ -140,7 +140,8 @@ func changeAgent(title, effect string, method func(*client.Client, context.Conte
 	}
 }
 
-// askPromotion shows what a new version of a channel changes, and which environments then deploy it.
+// askPromotion fills in the confirmation page for a promotion. It lists the changes between the two
+// versions, and the environments that will deploy the new one.
 func (q *question) askPromotion(v *visit, project, channel, from, to string) {
 	q.Changes = v.changes(project, from, to)
 	for _, e := range v.followers(project, channel) {

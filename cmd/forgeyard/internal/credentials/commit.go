@@ -28,8 +28,8 @@ func NewCommitter(backend cluster.Backend, control membership.Control) *Committe
 	return c
 }
 
-// Commit commits a command and waits for this daemon to apply it. The parameter named what describes the operation in the
-// error returned if feature version 3 is not active.
+// Commit commits a Raft command and waits for this daemon to apply it. It fails unless feature version
+// 3 is active, and uses `what` to name the operation in that error.
 func (c *Committer) Commit(ctx context.Context, what string, command fsm.Command) error {
 	if err := cluster.RequireFeature(c.backend.View().View, fsm.Feature3, what); err != nil {
 		return err
@@ -47,7 +47,7 @@ func (c *Committer) Commit(ctx context.Context, what string, command fsm.Command
 	return err
 }
 
-// serve runs on the leader, and returns the index of the entry.
+// serve commits a proposal that changes credentials, and returns the index of its Raft log entry. It runs on the leader.
 func (c *Committer) serve(ctx context.Context, proposal []byte) (uint64, error) {
 	p, _ := fsm.DecodeProposal(proposal) // An invalid proposal has no command, and is rejected below.
 	switch p.Command.(type) {
@@ -58,7 +58,7 @@ func (c *Committer) serve(ctx context.Context, proposal []byte) (uint64, error) 
 	return 0, cluster.ErrMalformedCommand.Because("the proposal does not change credentials")
 }
 
-// await waits until the function has returns true for this daemon's view of the cluster, or until applyWait has passed.
+// await waits until this daemon's view of the cluster satisfies the predicate, or until applyWait has passed.
 func await(ctx context.Context, backend cluster.Backend, has func(fsm.View) bool) {
 	ctx, cancel := context.WithTimeout(ctx, applyWait)
 	defer cancel()

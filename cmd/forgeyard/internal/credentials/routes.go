@@ -25,7 +25,7 @@ var errFull = &access.Fault{
 	Hint: "revoke one that is not needed: forgeyard token list",
 }
 
-// Module serves the routes, and adds the warning to doctor.
+// Module returns the daemon module for service tokens. It serves their API routes, and adds their findings to `forgeyard cluster doctor`.
 func (t Tokens) Module() module.Module {
 	one := access.JSONOf[model.ServiceToken]()
 	return module.Module{Name: "service-tokens", Findings: t.Findings, Routes: []access.Route{

@@ -88,7 +88,7 @@ func (t Tokens) document(stored fsm.ServiceToken) model.ServiceToken {
 // CodeExpires is the code of the finding that a service token is about to expire, or just has.
 const CodeExpires = "FY-AUTH-012"
 
-// warnBefore is how long before a token's expiry doctor warns, but at most for a quarter of the token's life.
+// warnBefore is how long before a token expires doctor starts to warn. The period is capped at a quarter of the token's lifetime.
 const warnBefore = 30 * 24 * time.Hour
 
 // shortLife is the longest lifetime for which a token counts as deliberately temporary, such as one for a day of

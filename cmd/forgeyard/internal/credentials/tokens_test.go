@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// heldBack simulates a cluster whose feature version is held back by a daemon of the previous release.
+// heldBack simulates a cluster that cannot raise its feature version, because one daemon runs the previous Forgeyard version.
 type heldBack struct{ cluster.Backend }
 
 func (b heldBack) View() cluster.View {

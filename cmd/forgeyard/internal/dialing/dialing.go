@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// protocolMin and protocolMax bound the protocol versions that this build can use with daemons.
+// protocolMin and protocolMax bound the protocol versions that this binary can use with daemons.
 const protocolMin, protocolMax = 1, 1
 
 // Open returns an endpoint that disconnects from a daemon that has been silent for the duration idle.

@@ -23,8 +23,8 @@ const (
 	codeBackupFork      = "FY-FLEET-013"
 )
 
-// comingFailures lists the warnings that lead to a failure if nobody acts, and so raise an alarm, as warnings about expiry
-// also do. Other warnings are only advice, or describe planned work such as a drain or an upgrade.
+// comingFailures lists the warnings that turn into failures if nobody acts. Like expiry warnings, they
+// raise an alarm. Other warnings are only advice, or describe planned work such as a drain or an upgrade.
 var comingFailures = []string{
 	codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails, codeRevokedHost, codeUndelivered,
 	codeBackupFork, health.CodeSick, codeStandby,
@@ -83,8 +83,8 @@ func alarmsOf(in Input) (a diagnosis.Alarms) {
 	return a
 }
 
-// examined reports whether the input has enough facts about a finding's subject to clear its alarm. For disk space, the
-// free space must also be well above the limit.
+// examined reports whether doctor has enough information to clear the alarm for finding f. A disk
+// alarm also needs the free space to be well above the limit.
 func (in Input) examined(f health.Finding) bool {
 	needsDatabase := !slices.Contains([]string{health.CodeUnreachable, codeCertExpiry, codeStoreSpace, codeDisk}, f.Code)
 	if needsDatabase && noDatabase(in) != "" {
@@ -99,7 +99,7 @@ func (in Input) examined(f health.Finding) bool {
 	if f.Code == codeStoreSpace {
 		return slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool { return n.ContentError == "" && hasRecovered(n.StoreSpace) })
 	}
-	// Doctor eventually stops warning of an expired token, which must not clear the alarm.
+	// Doctor eventually stops warning about an expired token, but the alarm must stay raised until the token is deleted or replaced.
 	if name, isToken := strings.CutPrefix(f.Subject, "token/"); isToken {
 		tokens := slices.DeleteFunc(slices.Clone(in.View.ServiceTokens), func(t fsm.ServiceToken) bool { return t.Name != name })
 		return len(tokens) == 0 || slices.ContainsFunc(tokens, func(t fsm.ServiceToken) bool { return int64(t.Expires) > in.Now.UnixMilli() })
@@ -107,7 +107,7 @@ func (in Input) examined(f health.Finding) bool {
 	node := f.Subject
 	if kind, name, ok := strings.Cut(f.Subject, "/"); ok && f.Code == codeCertExpiry {
 		if kind != apiSubject {
-			// A disconnected machine proves nothing, because a machine also disconnects when its certificate expires.
+			// Only a connected machine counts as examined. A disconnected one may be missing precisely because its certificate has expired.
 			return !in.connected()[f.Subject].IsZero()
 		}
 		node = name
@@ -156,7 +156,7 @@ func (e *Examiner) Outage(ctx context.Context) (alarms diagnosis.Alarms, ours bo
 	return alarms, leads || status.Read != health.ReadQuorum
 }
 
-// outageOf returns an alarm for the problem that prevents the ReleaseCoordinator, which normally sends notifications, from working.
+// outageOf returns an alarm for the problem, if any, that keeps the ReleaseCoordinator from working. That role normally sends the notifications.
 func outageOf(s health.ClusterStatus) diagnosis.Alarms {
 	find := func(code string, subjects ...string) []health.Finding {
 		return slices.DeleteFunc(slices.Clone(s.Findings), func(f health.Finding) bool {

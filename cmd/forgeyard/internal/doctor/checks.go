@@ -110,8 +110,8 @@ func noDatabase(in Input) string {
 	return ""
 }
 
-// noDatabaseOrQuorum returns a reason to skip checks that compare the database with the view. The database may
-// legitimately be ahead of a stale view.
+// noDatabaseOrQuorum returns a reason to skip the checks that compare the database with the view.
+// Without a quorum, the view may be stale, and the database may legitimately be ahead of it.
 func noDatabaseOrQuorum(in Input) string {
 	if why := noDatabase(in); why != "" {
 		return why
@@ -141,8 +141,7 @@ func disputes(kinds ...reconcile.Check) func(Input) []health.Finding {
 	}
 }
 
-// unreachable reports unreachable members with the nodes that fail to reach them, which distinguishes a dead node from
-// a broken link.
+// unreachable reports each unreachable member, and lists the nodes that cannot reach it. That list distinguishes a dead node from a network fault.
 func unreachable(in Input) []health.Finding {
 	found := fromStatus(health.CodeUnreachable)(in)
 	for i, f := range found {
@@ -295,8 +294,7 @@ func schema(in Input) []health.Finding {
 	}}
 }
 
-// connections checks that PostgreSQL has enough connections. It assumes that all daemons have the settings of the one
-// that was asked.
+// connections checks that PostgreSQL allows enough connections. It assumes that all daemons have the same settings as the daemon that runs the check.
 func connections(in Input) []health.Finding {
 	budget := in.Database.Connections
 	budget.Daemons = len(in.View.Members)

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// These are common reasons for having no notification or alert.
+// These are the common reasons why a finding needs no notification or alert.
 const (
 	advice    = "it is advice about the setup, and nothing has stopped working"
 	planned   = "it accompanies work that an operator has begun"
@@ -34,7 +34,8 @@ const otherFinding = "OtherFinding"
 
 // coverage lists the notification and the alert for each finding code. The service module's tests check that the notifications about environments are sent.
 var coverage = map[string]struct {
-	severity health.Severity // the lowest severity that causes a notification or, if none does, the highest severity that this code can have
+	// severity is the lowest severity at which this code causes a notification. If it never causes one, this is the code's highest possible severity.
+	severity health.Severity
 	kind     model.News
 	alert    string
 	whyNone  string

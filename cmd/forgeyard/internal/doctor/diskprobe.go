@@ -29,7 +29,7 @@ func (p *DiskProbe) Run() error {
 	return appendBlock(f)
 }
 
-// beginFile opens a new file before it closes the old one, because the freed blocks would hide a full disk.
+// beginFile switches the probe to a new file. It closes the old file last, because freeing its blocks first would hide a full disk.
 func (p *DiskProbe) beginFile() error {
 	f, err := os.CreateTemp(p.Dir, ".doctor-*")
 	if err != nil {

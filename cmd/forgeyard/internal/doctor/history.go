@@ -144,7 +144,7 @@ func (e event) change(node string) diagnosis.Change {
 	return c
 }
 
-// reasonAfter infers the reason for a change of owner that has no recorded reason.
+// reasonAfter infers why a member changed or a role was granted, for an event that records no reason.
 func (e event) reasonAfter(before, now diagnosis.Change, leaderEpoch fsm.Epoch) string {
 	switch {
 	case e.kind == "member.changed" && before.To == now.To:

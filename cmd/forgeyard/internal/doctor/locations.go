@@ -32,7 +32,8 @@ type Standbys struct {
 	Missing   []string // Missing lists the standbys in the connection string that do not follow the primary.
 }
 
-// setReplication fills in the standbys, and also the primary if it is still unknown. The function machine maps a host of the connection string to a machine.
+// setReplication fills in the standbys, and also the primary if it is still unknown. The callback maps
+// a host name from the connection string to a machine.
 func (l *Locations) setReplication(r store.Replication, machine func(host string) string) {
 	l.Standbys = Standbys{Count: streamingStandbys(r), Required: r.Required}
 	for _, s := range r.Servers {
@@ -146,7 +147,8 @@ func (l Locations) postgresWithout(isLost func(address string) bool) diagnosis.E
 	losesHost := len(remaining) < len(l.PostgresHosts)
 	lostStandbys := len(l.Standbys.Streaming) - len(slices.DeleteFunc(slices.Clone(l.Standbys.Streaming), isLost))
 	standbys := l.Standbys.Count - lostStandbys
-	// Two servers are normally configured to continue without a standby after a failover, but a larger group may block commits until it has one.
+	// A pair of PostgreSQL servers is normally configured to continue without a standby after a failover.
+	// In a larger group, the new primary may block commits until it has a standby.
 	promotionBlocks := len(l.Standbys.Missing)+lostStandbys > 0 && standbys-1 < l.Standbys.Required
 	var missing string
 	for _, host := range l.Standbys.Missing {

@@ -77,7 +77,7 @@ func measureDisk(m *diagnosis.MachineFacts) error {
 func newestSnapshot(raftDir string) (newest diagnosis.Snapshot) {
 	dirs, _ := os.ReadDir(filepath.Join(raftDir, "snapshots")) // The directory may not exist yet.
 	for _, d := range dirs {
-		// The name is TERM-INDEX-MILLISECONDS, with ".tmp" while it is written.
+		// A snapshot's directory is named TERM-INDEX-MILLISECONDS, with the suffix ".tmp" while it is being written.
 		parts := strings.Split(d.Name(), "-")
 		if len(parts) != 3 {
 			continue

@@ -47,7 +47,7 @@ type Parts struct {
 
 // Examiner implements Source for a running daemon.
 type Examiner struct {
-	// Services reads where the services run. It must be set before Bind.
+	// Services returns which hosts run which environments. It must be set before Bind.
 	Services func(context.Context) (diagnosis.Placement, error)
 
 	host    module.Host

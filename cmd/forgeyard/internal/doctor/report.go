@@ -37,7 +37,8 @@ func Examine(in Input) diagnosis.Report {
 	return r
 }
 
-// causeFirst moves the given categories to the front if they have a failure, because other failures follow from theirs.
+// causeFirst moves the checks of the given categories to the front of the report, if the category has
+// a failure. Failures in these categories are the likely cause of others.
 func causeFirst(r diagnosis.Report, causes ...diagnosis.Category) {
 	failing := slices.DeleteFunc(slices.Clone(causes), func(c diagnosis.Category) bool {
 		return r.Only([]diagnosis.Category{c}).Count(diagnosis.Result(failure)) == 0

@@ -28,7 +28,7 @@ func lacksSpace(m diagnosis.MachineFacts) bool {
 	return s.Size > 0 && s.Free < diskWarning || s.Inodes > 0 && s.FreeInodes < fewInodes
 }
 
-// hostDisk returns the disk of a host that is the same as one that a node has measured.
+// hostDisk looks for the disk s, which a node has measured, among the disks that the hosts have reported.
 func (in Input) hostDisk(node string, s diagnosis.Space) (_ diagnosis.HostDisk, found bool) {
 	within := func(a, b, margin uint64) bool { return max(a, b)-min(a, b) <= margin }
 	for _, d := range in.HostDisks {
@@ -61,8 +61,8 @@ func dataDisks(in Input) []health.Finding {
 	return found
 }
 
-// hasOtherAlarm reports whether a finding about disk space is already covered by another alarm for the same disk. A host's alarm covers the
-// artifact store and the data directories on its disk, and the store's alarm covers the data directories on the store's disk.
+// hasOtherAlarm reports whether another alarm for the same disk already covers a finding about disk space. On one disk, a
+// host's alarm covers the artifact store and the data directories. The artifact store's alarm covers the data directories.
 func (in Input) hasOtherAlarm(f health.Finding) bool {
 	return slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool {
 		switch own := n.Machine.DiskSpace; {

@@ -83,7 +83,7 @@ func (m machines) has(name, address string) bool {
 	return slices.Contains(m.names, name) || slices.Contains(m.addresses, address)
 }
 
-// Lose says what would happen if the named machines stopped now. A daemon and a host with one name or address are one machine.
+// Lose predicts what would happen if the named machines stopped now. A daemon and a host count as one machine if they share a name or an address.
 func (s Survey) Lose(status health.ClusterStatus, v fsm.View, refs []string) (diagnosis.WhatIf, error) {
 	var lost machines
 	var daemons, hosts, servers []string
@@ -139,7 +139,7 @@ func (s Survey) Lose(status health.ClusterStatus, v fsm.View, refs []string) (di
 	return w, nil
 }
 
-// isOn reports whether a location is one of the machines. It asks DNS only if the names do not decide that.
+// isOn reports whether location refers to one of the machines in m. It compares names first, and uses DNS only if that is inconclusive.
 func (s Survey) isOn(m machines, location string, v fsm.View) bool {
 	if m.has(location, location) {
 		return true

@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// methodSymptoms asks a node for the findings that only it can see. Releases before 0.3.0 do not implement it.
+// methodSymptoms asks a node for the findings that only it can see. Forgeyard versions before 0.3.0 do not implement it.
 const methodSymptoms = "symptoms"
 
 const (
@@ -56,7 +56,8 @@ func (e *Examiner) watchSymptoms() {
 			return symptoms.Channels(ctx, e.host.Store, e.cfg.Publishers, func() fsm.View { return e.host.Coordination.View().View })
 		}),
 		alarms: &symptoms.Look{Find: func(ctx context.Context) []health.Finding {
-			// Leave this finding out: each daemon exports its own metric for its use of the store, whose alert names that daemon.
+			// Omit the finding about the artifact store. Each daemon exports its own metric for the store, and the
+			// alert on that metric names the daemon.
 			return slices.DeleteFunc(e.Alarms(ctx).Active, func(f health.Finding) bool { return f.Code == CodeContentStore })
 		}},
 		peers: &symptoms.Look{MaxAge: often, Find: e.askSymptoms},

@@ -105,7 +105,8 @@ func (w *watched) text(n *bubble.Node, path string) string {
 	return string(body)
 }
 
-// shows waits until a follower's status has a finding, and then asserts that doctor, the console and the alert's metric show it too.
+// shows waits until a Raft follower's cluster status has a finding with the given code. It then
+// asserts that doctor, the console and the alert metric report the finding too.
 func (w *watched) shows(code string) health.Finding {
 	w.t.Helper()
 	is := func(f health.Finding) bool { return f.Code == code && f.Severity != health.SeverityNote }

@@ -28,13 +28,14 @@ const retentionAdvice = `retention: (releases: "720h")`
 
 // Settings are the facts that doctor takes from the configuration of the daemon that was asked.
 type Settings struct {
-	Installed        bool // Installed is set for a fleet from forgeyard init. A development fleet needs no receiver.
+	// Installed is true if `forgeyard init` created the fleet. It is false for a development fleet, which needs no notification receiver.
+	Installed        bool
 	ReportsFailures  bool // some notification receiver is subscribed to findings about the fleet
 	KeepsAllReleases bool
 	StoreDir         string // "" unless the artifact store is a directory
 }
 
-// SettingsOf returns the facts of a configuration.
+// SettingsOf extracts from cfg the settings that doctor checks.
 func SettingsOf(cfg config.Config) Settings {
 	s := Settings{Installed: strings.HasSuffix(cfg.DataDir, "/var/lib/forgeyard"), KeepsAllReleases: cfg.Retention.Releases == 0}
 	for _, r := range cfg.Notify.Receivers {

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// File is the ticket's name in the data directory.
+// File is the name of the file in the data directory that holds the Ticket.
 const File = "first-start.json"
 
 // Ticket tells a node at its first start how to become a cluster member. Only one of its fields is set.
@@ -24,7 +24,7 @@ type Ticket struct {
 	Restore *Restoring `json:"restore,omitempty"`
 }
 
-// Restoring lets a node without Raft state become the only voter of a cluster that forgeyard fleet restore brings back.
+// Restoring lets a node without Raft state become the cluster's only voter during `forgeyard fleet restore`.
 type Restoring struct {
 	State  []byte         `json:"state"`  // an exported snapshot
 	Above  fsm.Generation `json:"above"`  // The restored cluster's generation must be higher than this one.

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/term"
 )
 
-// Handle logs each SIGHUP, and lets the process continue. If the process logs to a terminal, the signal means that the terminal was closed, and
-// Handle calls stop instead. Under nohup the signal stays ignored. Calling the returned function release removes the handler.
+// Handle makes the process log SIGHUP and keep running. If the process logs to a terminal, SIGHUP means that the terminal
+// was closed, so Handle calls stop instead. Under nohup the signal stays ignored. The returned function removes the handler.
 func Handle(log *slog.Logger, stop func()) (release func()) {
 	if signal.Ignored(syscall.SIGHUP) {
 		return func() {}

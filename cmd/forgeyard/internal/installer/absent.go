@@ -12,9 +12,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// withoutAbsent moves the machines that are off from f.Machines to f.LeftOut, if the command concerns the whole fleet. A machine is
-// off if ssh does not reach it, and the daemons know it but have lost contact too. A wrong address or a broken login therefore
-// still stops the command. A command that adds machines needs only those, so it leaves out any other one that the daemons know.
+// withoutAbsent moves offline machines from f.Machines to f.LeftOut, if the command applies to the whole fleet. A machine is
+// offline if ssh cannot reach it and the daemons list it as disconnected. So a wrong address or a broken login still stops the
+// command. A command that adds machines needs only the new ones, so it skips any other unreachable machine that the daemons know.
 func (in Installer) withoutAbsent(ctx context.Context, f plan.Facts, added []string, command string) plan.Facts {
 	if len(f.Machines) < len(in.Folder.Machines()) || in.restoring != nil {
 		return f

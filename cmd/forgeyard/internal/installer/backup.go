@@ -22,7 +22,7 @@ var errBackup = &cluster.Error{
 // Backups manages the backup of an installer's fleet.
 type Backups struct {
 	Installer Installer
-	Overwrite bool // Overwrite replaces the daemons' copy of the folder, even if it came from another folder.
+	Overwrite bool // Overwrite replaces the daemons' copy of the fleet's folder, even if that copy was uploaded from a different folder.
 }
 
 func (b Backups) files() setup.Backup { return b.Installer.Folder.Backup() }
@@ -37,7 +37,7 @@ func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
 	return state, err
 }
 
-// archive packs the folder. It fails if the daemons' copy may have changes that this folder lacks.
+// archive packs the fleet folder for the backup. It fails if the copy that the daemons already hold may have changes that the local folder lacks.
 func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.FolderArchive, error) {
 	if state.Repository != "" && !b.Overwrite && !b.files().Descends(state.FolderDigest) {
 		return model.FolderArchive{}, plan.ErrBlocked.Because("the backup holds another copy of the fleet folder, so %s may be outdated",
@@ -63,7 +63,7 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 	}
 	folder, err := b.archive(r, state)
 	// The key and the password must be saved before the daemons use them.
-	neverUsed := state.FolderKey == "" // A backup that was only switched off counts as used, because the saved password still opens its snapshots.
+	neverUsed := state.FolderKey == "" // Backups that were set up and later disabled count as used, because the saved password still opens their snapshots.
 	if err == nil && (neverUsed || !b.files().HasRecoveryFile()) {
 		err = r.Write(b.files().RecoveryFile())
 	}
@@ -133,7 +133,7 @@ func (b Backups) Request(ctx context.Context, request model.FleetBackupRequest) 
 	return call1(ctx, b.Installer, API.RequestFleetBackup, request)
 }
 
-// Await waits for the pending backup that the parameter state describes, and returns an error unless it succeeds.
+// Await waits for the fleet backup numbered state.Requested, and returns an error unless it succeeds.
 func (b Backups) Await(ctx context.Context, state model.FleetBackup) (model.FleetBackup, error) {
 	return callWithoutTimeout(ctx, b.Installer, b.Installer.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
 		began, seen, runner := time.Now(), time.Now(), ""

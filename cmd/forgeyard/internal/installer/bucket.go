@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// trialTimeout limits the test of a bucket, whose failure is only a warning.
+// trialTimeout is the timeout for testing access to a bucket. A failed test causes only a warning.
 const trialTimeout = 30 * time.Second
 
 // bucketAccess holds an artifact store's URL, and the AWS environment variables with which to access it.
@@ -37,7 +37,7 @@ func (b bucketAccess) isBucket() bool { return strings.HasPrefix(b.url, "s3:") }
 // hasKeys reports whether S3 keys are set. They are not if the daemons use their machines' IAM role, which the operator's machine does not have.
 func (b bucketAccess) hasKeys() bool { return b.getenv("AWS_ACCESS_KEY_ID") != "" }
 
-// resolve returns the arguments with which the package artifact opens the bucket.
+// resolve returns the URL and the options for opening the bucket with package artifact.
 func (b bucketAccess) resolve() (string, artifact.Options) {
 	var options artifact.Options
 	if b.hasKeys() {
@@ -62,8 +62,8 @@ func (b bucketAccess) try(ctx context.Context) error {
 	return artifact.TryBucket(ctx, address, options)
 }
 
-// warnings tests the bucket if there are keys for it. A failure is only a warning, because the bucket may accept
-// requests only from the daemons' network.
+// warnings tests the artifact store's bucket, if credentials for it are available. A failure is only a
+// warning, because the bucket may accept requests only from the daemons' network.
 func (b bucketAccess) warnings(ctx context.Context) []string {
 	if !b.isBucket() || !b.hasKeys() {
 		return nil
@@ -89,7 +89,8 @@ func withHint(err error) string {
 	return err.Error()
 }
 
-// StaleKeysWarning returns a warning if the daemons reach their bucket with the keys that the backup has just replaced, or "".
+// StaleKeysWarning is called after the backup's access keys have changed. It returns a warning if the
+// daemons still use the old keys for the artifact store, and "" otherwise.
 func (b Backups) StaleKeysWarning(old, current setup.Recovery) string {
 	daemons := daemonsAccess(b.Installer.Folder)
 	shares := func(r setup.Recovery) bool {

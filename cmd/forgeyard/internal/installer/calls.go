@@ -56,8 +56,8 @@ func poll(ctx context.Context, limit time.Duration, try func() (final bool, err 
 	}
 }
 
-// member asks the given daemons for the members, and returns the row of a host's daemon. The row's Node is zero if that
-// daemon is not a member.
+// member fetches the member list from the given daemons, and returns the row of the daemon on one
+// machine. The row's Node is zero if that daemon is not a member.
 func (in Installer) member(ctx context.Context, host string, asked []string) (row health.MemberRow, all []health.MemberRow, err error) {
 	subject, err := in.Folder.Certificates().Subject(host, setup.Daemon)
 	if err != nil {
@@ -75,7 +75,7 @@ func countVoters(members []health.MemberRow) int {
 	return len(slices.DeleteFunc(slices.Clone(members), func(m health.MemberRow) bool { return m.Role != fsm.Voter }))
 }
 
-// label returns the name of a deploy host in the fleet.
+// label returns the name under which the daemons know a host.
 func (in Installer) label(host string) string { return setup.Label(in.Folder.NameOf(host)) }
 
 // link returns the daemons' record of a deploy host, or the zero Host if it has never connected.

@@ -62,7 +62,7 @@ func persist[T any](ctx context.Context, request func(context.Context) (T, error
 	return answer, err
 }
 
-// await polls until the function done returns true or an error. It prints each new status text that this function returns.
+// await polls the callback until it returns true or an error. It prints the callback's status text whenever that changes.
 func await[T any](ctx context.Context, note func(string, ...any), read func(context.Context) (T, error), done func(T) (bool, string, error)) (T, error) {
 	for began, shown := time.Now(), ""; ; {
 		value, err := persist(ctx, read)
@@ -232,8 +232,8 @@ func (s environments) backUp(ctx context.Context, name string) error {
 // parallelTurns limits how many environments a command changes at a time.
 const parallelTurns = 4
 
-// inTurns calls the function do for each environment in a list of turns, after the turns on which it depends have succeeded. A failure stops only the turns
-// that depend on it. The error describes all failures.
+// inTurns calls do(i) for the environment of each turns[i], in dependency order. An environment's call starts once those
+// of its dependencies have succeeded, so a failure blocks only its dependents. The returned error describes all failures.
 func inTurns(ctx context.Context, turns []plan.Turn, do func(i int) error) error {
 	errs, ended, slots := make([]error, len(turns)), make([]chan struct{}, len(turns)), make(chan struct{}, parallelTurns)
 	var running sync.WaitGroup
@@ -276,7 +276,7 @@ func explain(err error) string {
 	return err.Error()
 }
 
-// independent returns a turn for each environment, without any dependencies, so that all of them may run concurrently.
+// independent returns one plan.Turn per environment. They have no dependencies, so all of them may run concurrently.
 func independent(names []string) (turns []plan.Turn) {
 	for _, name := range names {
 		turns = append(turns, plan.Turn{Environment: name})

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// hasOtherHostKey reports whether an ssh server answers at an address with a host key other than this machine's own keys, which are in dir.
+// hasOtherHostKey reports whether the SSH server at an address has a different host key from this machine. This machine's keys are read from dir.
 func hasOtherHostKey(ctx context.Context, address netip.AddrPort, dir string) bool {
 	key := hostKeyAt(ctx, address)
 	files, _ := filepath.Glob(filepath.Join(dir, "*.pub")) // The error is ignored, because Glob fails only for a malformed pattern.

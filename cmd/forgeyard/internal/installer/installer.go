@@ -33,7 +33,7 @@ type Installer struct {
 	Outside
 	Note func(format string, args ...any) // reports progress
 	Show func(text string)                // shows lines that a machine has written
-	// LeftOut, if it is set, is called for each machine that a command continues without, because the machine is off.
+	// LeftOut, if set, is called for each machine that is skipped because it is powered off.
 	LeftOut func(host string)
 
 	JobWait       time.Duration // how long an agent's jobs may run before it is restarted
@@ -43,7 +43,7 @@ type Installer struct {
 	RestartKeepers bool
 
 	restoring *firststart.Restoring // the first-start ticket of a restore; see setup.Tickets
-	adding    []string              // adding lists the machines to which the command gives a new role.
+	adding    []string              // adding lists the machines that this command adds as a daemon, agent or host.
 }
 
 // Select validates the hosts that a user has named. An empty list selects all hosts.
@@ -90,8 +90,8 @@ func (in Installer) Apply(ctx context.Context, hosts []string) error {
 	return e.carryOut(ctx, hosts, in.applying(ctx, nil))
 }
 
-// ApplyAll adds the machines in the parameter more to the folder, applies the folder to all machines, and returns their names. If
-// the folder is from an earlier release, it also gets the key for stored secrets that every daemon needs.
+// ApplyAll adds the given machines to the fleet folder, applies the folder to all machines, and returns their
+// names. A folder from an earlier Forgeyard version also gets the key that every daemon needs for stored secrets.
 func (in Installer) ApplyAll(ctx context.Context, more setup.Fleet) ([]string, error) {
 	needsKey := in.needsFirstKey(ctx)
 	if !needsKey && len(more.Machines()) == 0 {
@@ -123,7 +123,8 @@ func (in Installer) Move(ctx context.Context, addresses map[string]string) error
 	return err
 }
 
-// applyChange changes the folder and applies it. It tries the change on a temporary copy first, so that a refusal leaves the folder as it is.
+// applyChange edits the fleet folder, and applies the result to the machines. It tries the edit on a
+// temporary copy first, so that a refused edit leaves the folder unchanged.
 func (in Installer) applyChange(ctx context.Context, moved []string, change func(setup.Fleet) error) (machines []string, err error) {
 	draft, discard, err := setup.Draft(in.Folder, change)
 	defer discard()
@@ -168,7 +169,7 @@ func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) e
 	})
 }
 
-// Renew issues and installs new certificates for machines. If the parameter admin is true, it also renews the folder's admin certificate.
+// Renew issues and installs new certificates for machines. If admin is true, it also renews the admin certificate in the fleet's folder.
 func (in Installer) Renew(ctx context.Context, hosts []string, admin bool) error {
 	if _, err := in.Folder.Certificates().Admin(); err != nil && admin {
 		return err
@@ -179,7 +180,7 @@ func (in Installer) Renew(ctx context.Context, hosts []string, admin bool) error
 	})
 }
 
-// Remove takes a machine out of the fleet and uninstalls it. A lost machine is not contacted.
+// Remove takes a machine out of the fleet and uninstalls Forgeyard from it. If lost is true, the machine is not contacted.
 func (in Installer) Remove(ctx context.Context, host string, lost bool) error {
 	in.Folder.Hosts = slices.DeleteFunc(slices.Clone(in.Folder.Hosts), func(other string) bool { return other == host })
 	removal, err := observer{in}.removal(ctx, host, lost)

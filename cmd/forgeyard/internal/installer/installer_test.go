@@ -88,8 +88,8 @@ func (w *memory) requireCurrent(dir string) {
 	}
 }
 
-// interruptEverywhere calls prepare, runs a command, interrupts it after its first change, runs it again and checks the result. It repeats
-// that with an interruption after each later change. It returns the changes that an uninterrupted command makes.
+// interruptEverywhere tests that a command can be interrupted after any change that it makes. For each change it calls prepare,
+// interrupts the command there, reruns the command and checks the result. It returns the changes of an uninterrupted run.
 func (w *memory) interruptEverywhere(prepare func(), command func(context.Context) error, check func()) []string {
 	for n := 1; ; n++ {
 		prepare()

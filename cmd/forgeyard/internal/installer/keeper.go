@@ -17,8 +17,7 @@ import (
 // handOverWithin is how long an upgrade waits for a keeper to finish its rollouts, watch periods and commands.
 const handOverWithin = 5 * time.Minute
 
-// upgradeKeeper switches a keeper to the new binary. It runs after the host's link process, which connects to the daemons,
-// was upgraded, which has shown that the new binary works.
+// upgradeKeeper switches a keeper to the new binary. The host's link process is upgraded first, which shows that the new binary works.
 func (u units) upgradeKeeper(ctx context.Context, host string) error {
 	ask := func(args ...string) (string, error) {
 		out, err := u.in.change(ctx, host, machine.Keeper, nil, args...)

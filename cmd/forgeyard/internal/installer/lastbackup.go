@@ -25,7 +25,7 @@ import (
 
 const finishOrResume = "fix the cause, and repeat forgeyard fleet backup --last; or start the sites again: forgeyard fleet backup --resume"
 
-// Move is a planned move of an installer's fleet, whose folder was opened with setup.OpenDuringMove.
+// Move carries out a planned move of a fleet to another server. The fleet's folder must have been opened with setup.OpenDuringMove.
 type Move struct {
 	in   Installer
 	last *setup.LastBackup // last is the move's saved progress. It is nil until the move has changed something.
@@ -56,7 +56,7 @@ func (m *Move) save(last setup.LastBackup) error {
 // Plan runs all checks that could refuse the final backup before a move. It changes nothing.
 func (m *Move) Plan(ctx context.Context) (plan.Departure, error) {
 	d, err := m.depart(ctx)
-	// Replace the error's advice, because the commands that it suggests are refused in this folder during a move.
+	// Replace the error's hint if a move has begun. The commands that the original hint suggests are not allowed during a move.
 	if refusal, ok := errors.AsType[*cluster.Error](err); ok && m.last != nil {
 		return d, refusal.Hinted(finishOrResume)
 	}
@@ -246,8 +246,8 @@ func (m *Move) freeze(ctx context.Context, s environments, d plan.Departure) err
 	return plan.CheckStillStopped(list, stops)
 }
 
-// closeAndStop stops an environment, after showing its maintenance page if the parameter closes is true. It returns the ID of the stopping rollout once all
-// processes have exited.
+// closeAndStop stops an environment, waits for all its processes to exit, and returns the ID of the
+// rollout that stopped it. If the parameter closes is true, it first turns on the maintenance page.
 func (s environments) closeAndStop(ctx context.Context, name string, closes bool) (stop string, err error) {
 	if closes {
 		s.note("%s: showing the maintenance page", name)
@@ -286,8 +286,8 @@ func (m *Move) takeSnapshot(ctx context.Context) error {
 	return m.save(last)
 }
 
-// Successor describes the fleet that has restored the final backup on another server. It returns nil if there is none, and an error if the backup
-// repository cannot tell.
+// Successor describes the copy of this fleet that was restored from the final backup on another server. It
+// returns nil if there is no such copy, and an error if the backup repository does not show whether there is one.
 func (m *Move) Successor(ctx context.Context) (*plan.Successor, error) {
 	if m.Snapshot() == "" {
 		return nil, nil
@@ -337,7 +337,7 @@ func (m *Move) Resume(ctx context.Context) error {
 			return err
 		}
 	}
-	// Clear the record of the final snapshot first. That snapshot will be outdated once the applications write again.
+	// Clear the record of the final backup first, because that backup will be outdated once the applications write again.
 	if err := m.save(setup.LastBackup{Stopped: m.last.Stopped, Closed: m.last.Closed, Changed: m.last.Changed}); err != nil {
 		return err
 	}
@@ -366,7 +366,7 @@ func (m *Move) Resume(ctx context.Context) error {
 	case err != nil:
 		return errHost.Wrap(err, "").Hinted("repeat forgeyard fleet backup --resume")
 	}
-	// Delete the record of the move even after a failure, because it would block the commands that a repair may need.
+	// Delete the record of the planned move even after a failure. The record would block commands that the operator may need for a repair.
 	if err := m.in.Folder.Backup().ForgetLast(); err != nil {
 		return err
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 )
 
-// lock takes a lock on each reachable host of a daemon, so it also excludes a command that runs on another machine with a copy
-// of the folder. A lock is released when its connection closes, and therefore also when the command is killed.
+// lock takes a lock on each reachable machine that runs a daemon. This also excludes a command that is run elsewhere from
+// a copy of the fleet's folder. A lock is released when its connection closes, so a killed command leaves none behind.
 func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 	var held []func()
 	unlock = func() {

@@ -26,7 +26,8 @@ type Restored struct {
 
 	Moved   bool     `json:"moved,omitempty"`   // Moved is set if the snapshot is the last backup before a planned move.
 	Revived []string `json:"revived,omitempty"` // Revived lists the environments that the restore has brought back.
-	Domains []string `json:"domains,omitempty"` // Domains lists the names of all sites, and that of a single server.
+	// Domains lists the domain names of all sites. For a single-server fleet, it includes the server's own name.
+	Domains []string `json:"domains,omitempty"`
 }
 
 func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
@@ -62,8 +63,8 @@ func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
 	return nil
 }
 
-// recovery plans how to start the environments again after a restore. It asks the hosts for their files after it has listed the environments, so that a
-// repeated restore sees everything that has been written since the first one.
+// recovery plans how to restart the environments after a restore. It inspects the hosts' volumes only after
+// the environments were listed, so that a rerun of the restore sees all data written since the first attempt.
 func (r *Restore) recovery(ctx context.Context, list []service.Environment) plan.Recovery {
 	hosts := plan.Hosts{Volumes: r.progress.Volumes, VolumesNow: observer{r.in}.volumes(ctx, r.in.Folder.DeployHosts), Successors: map[string]string{}}
 	if hosts.Volumes == nil { // The restore was begun by a Forgeyard release before 0.8.0, which did not record the hosts' volumes.
@@ -122,7 +123,7 @@ func (r *Restore) revive(ctx context.Context) error {
 	if r.progress.Move == nil {
 		return nil
 	}
-	// In the first snapshot after a move, everything is still stopped.
+	// Take another backup, because the first one after a move shows everything as still stopped.
 	if err := r.in.Folder.Backup().ForgetLast(); err != nil {
 		return err
 	}

@@ -54,12 +54,12 @@ type memory struct {
 	labels   map[string][]string
 	revoked  map[string]bool
 	backup   model.FleetBackup
-	snapshot []byte // the folder's archive
+	snapshot []byte // the archive of the fleet's folder
 	recovery setup.Recovery
 
 	newerSnapshot []byte // the archive in a later snapshot, which is fetched only by its id
 
-	off       map[string]*memoryMachine // off holds the machines that the daemons know, but that have no power.
+	off       map[string]*memoryMachine // the machines that are powered off, but still known to the daemons
 	oneServer bool                      // oneServer makes `cluster whatif` answer as for a fleet with one voter and no PostgreSQL standby.
 	rollout   time.Time                 // rollout is when the running rollout finishes.
 
@@ -73,7 +73,7 @@ type memory struct {
 	interrupt   context.CancelFunc
 }
 
-// newMemory returns empty machines, and a folder for the daemon a with an agent, the daemons b and c, and the host h.
+// newMemory returns empty in-memory machines and a fleet folder. The folder lists the daemons "a", "b" and "c", an agent on "a", and the host "h".
 func newMemory(t *testing.T) (w *memory, dir string) {
 	w = &memory{t: t, machines: map[string]*memoryMachine{}, members: map[string]bool{}, labels: map[string][]string{}, revoked: map[string]bool{}}
 	w.wipe("a", "b", "c", "h", "spare")
@@ -112,8 +112,8 @@ func (w *memory) open(dir string) (in Installer) {
 	return in
 }
 
-// change applies one change to the simulated fleet, unless the command has been interrupted. If the interruption comes at
-// this change, it takes effect but its response is lost.
+// change applies one change to the simulated fleet, unless the command has been interrupted. If the
+// command is interrupted at exactly this change, the change takes effect but its response is lost.
 func (w *memory) change(ctx context.Context, what string, do func()) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -158,7 +158,7 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 		return []byte(w.memoryApps.volumes()), nil
 	case script == machine.Volumes:
 		return []byte(m.volumes), nil
-	case script == machine.Probe: // In tests, a binary's content is its version description.
+	case script == machine.Probe: // A fake binary contains just its version description, so echo it.
 		return io.ReadAll(input)
 	}
 	return nil, w.change(ctx, fmt.Sprint(script, " ", host), func() {

@@ -28,7 +28,7 @@ type memoryApp struct {
 type memoryApps struct {
 	apps      map[string]memoryApp
 	cluster   model.Maintenance
-	writes    map[string]int // writes counts the writes in each environment's volumes. An environment without an entry has lost them.
+	writes    map[string]int // writes counts the writes in each environment's volumes. A missing entry means that the environment has lost its volumes.
 	backedUp  map[string]int
 	broken    map[string]bool // broken has the environments whose backups and restores fail.
 	requests  int
@@ -37,7 +37,7 @@ type memoryApps struct {
 
 	credentials string // credentials is the output of credentials.sh.
 
-	savedApps    map[string]memoryApp // savedApps and savedCluster are in the fleet's newest snapshot.
+	savedApps    map[string]memoryApp // the environments in the fleet's newest backup, which also contains savedCluster
 	savedCluster model.Maintenance
 }
 

@@ -30,7 +30,7 @@ const parallelLogins = 8
 
 type observer struct{ in Installer }
 
-// facts observes the given machines, and all daemons.
+// facts collects the current state of the given machines and of all daemons.
 func (o observer) facts(ctx context.Context, hosts []string) (plan.Facts, error) {
 	folder := o.in.Folder
 	f := plan.Facts{
@@ -187,7 +187,8 @@ func (o observer) volumes(ctx context.Context, hosts []string) map[string][]stri
 // environmentsIn parses the output of volumes.sh into the names of environments.
 func environmentsIn(out []byte) []string { return valuesOf("files", out) }
 
-// valuesOf returns the rest of each line of a script's output that begins with a keyword. Other lines, such as a login banner, are ignored.
+// valuesOf finds the lines of a script's output that begin with a keyword, and returns the text after
+// the keyword. Other lines, such as a login banner, are ignored.
 func valuesOf(keyword string, out []byte) []string {
 	values := []string{}
 	for line := range strings.Lines(string(out)) {
@@ -198,9 +199,8 @@ func valuesOf(keyword string, out []byte) []string {
 	return values
 }
 
-// features returns the latest feature version of a binary, and the fleet's active one. It runs the binary on a daemon's
-// machine, because the operator's may have another platform. If that fails, the upgrade's rollback still protects the
-// fleet.
+// features returns the latest feature version that a binary supports, and the one active in the fleet. It runs the binary on a daemon's
+// machine, because the operator's machine may be a different platform. If this check cannot run, a failed upgrade is still rolled back.
 func (o observer) features(ctx context.Context, f plan.Facts, image []byte) (supported, active fsm.FeatureVersion) {
 	digest := setup.Digest(image)
 	i := slices.IndexFunc(f.Machines, func(m plan.Machine) bool { return m.Standing != plan.Silent && m.State.Image != digest })

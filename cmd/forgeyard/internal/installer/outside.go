@@ -25,7 +25,8 @@ import (
 // Outside provides access to the machines, the daemons, PostgreSQL and the fleet's backup.
 type Outside struct {
 	Machines machine.Machines
-	// Dial returns a client that asks the daemons on these hosts, in turn, as the folder's admin.
+	// Dial returns an API client that tries the daemons on the given hosts in turn. It authenticates with
+	// the admin credentials in the fleet's folder.
 	Dial      func(folder setup.Fleet, hosts []string) (API, error)
 	Database  Database
 	Snapshots Snapshots

@@ -21,19 +21,19 @@ const continueWithin = 24 * time.Hour
 
 // RebootOptions configures Reboot.
 type RebootOptions struct {
-	// Wait limits each wait: until the fleet can spare a machine, and until the machine is back in service.
-	// A deploy host gets the fleet's balancer_wait in addition.
+	// Wait is the timeout for each of two waits: until the fleet can spare a machine, and until the
+	// machine is back in service. For a host that runs services, balancer_wait is added.
 	Wait time.Duration
 	// Settle is how long a machine must stay in service after its reboot, so that a load balancer starts using it again.
 	Settle time.Duration
-	// Confirm is called once, before the first reboot, if something would stop. An error cancels the run.
+	// Confirm is called once, before the first reboot, if the reboots would cause an outage. An error cancels all reboots.
 	Confirm func(outages string) error
 }
 
 // Rebooted is the result of Reboot.
 type Rebooted struct {
 	Hosts []string // Hosts lists the machines that have been rebooted, including Local.
-	Local string   // Local is the command's own machine if it is about to reboot, and otherwise empty.
+	Local string   // Local names the machine on which the CLI is running, if that is about to reboot. Otherwise it is empty.
 }
 
 // rebooter holds the state of one `fleet reboot` command.
@@ -96,7 +96,7 @@ func (r *rebooter) resume(ctx context.Context, hosts []string) (err error) {
 	return r.finish(ctx)
 }
 
-// prepare returns the remaining machines in order, and the outages that the operator has accepted for each.
+// prepare returns the reboots that remain to be done, in order. It also returns the outages that the operator has accepted for each machine.
 func (r *rebooter) prepare(ctx context.Context) (reboots []plan.Reboot, accepted map[string][]plan.Outage, err error) {
 	facts, err := observer{r.in}.facts(ctx, r.progress.Machines)
 	if err != nil {
@@ -147,7 +147,7 @@ func (r *rebooter) refusal(ctx context.Context, host string, cause error) error 
 	return plan.ErrBlocked.Because("%s cannot be rebooted now: %v", host, cause)
 }
 
-// reboot reboots one machine. It waits for the machine's return, unless the command runs on it.
+// reboot reboots one machine and waits for it to come back. It does not wait if that is the machine on which this command runs.
 func (r *rebooter) reboot(ctx context.Context, next plan.Reboot, accepted []plan.Outage) error {
 	before, stoppedAgents, err := r.release(ctx, next, accepted)
 	if err == nil {
@@ -168,8 +168,8 @@ func (r *rebooter) reboot(ctx context.Context, next plan.Reboot, accepted []plan
 	return r.finish(ctx)
 }
 
-// release prepares a machine for its reboot. It waits until the machine has no jobs and the fleet can do without it. It then stops the agents and
-// undrains them right away, because the daemons or this command may be gone after the reboot, and nothing would undrain them.
+// release prepares a machine for its reboot. It drains the machine's agents, waits until the fleet can do without the machine, and
+// stops the agents. It undrains them before the reboot, because afterwards neither this command nor the daemons may be running.
 func (r *rebooter) release(ctx context.Context, next plan.Reboot, accepted []plan.Outage) (before setup.Rebooting, stopped []setup.Unit, err error) {
 	agents := slices.DeleteFunc(slices.Clone(next.Roles), func(role setup.Role) bool { return !role.IsAgent() })
 	for _, role := range agents {
@@ -179,7 +179,7 @@ func (r *rebooter) release(ctx context.Context, next plan.Reboot, accepted []pla
 			return before, nil, failed
 		}
 	}
-	// This check comes after the wait for jobs, which may have taken an hour.
+	// Check only now that the fleet can spare the machine, because waiting for its jobs may have taken an hour.
 	err = r.await(ctx, next.Host, r.Wait, func() (err error) {
 		before, err = r.checkSpare(ctx, &next, accepted)
 		return err

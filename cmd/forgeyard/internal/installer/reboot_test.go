@@ -46,7 +46,7 @@ func (p power) stopping() bool { return p.reboots > 0 && time.Since(p.rebootedAt
 
 func (p power) answers() bool { return p.stopping() || p.since(bootTime) }
 
-// reboot fails the test if another machine has not recovered and settled, or if this one is busy.
+// reboot simulates a reboot of m. It fails the test if m is busy, or if another machine has not had enough time to recover.
 func (w *memory) reboot(m *memoryMachine) {
 	for host, other := range w.machines {
 		recovery := serviceTime
@@ -108,7 +108,7 @@ func (w *memory) WhatIf(_ context.Context, lose []string) (answer diagnosis.What
 	return answer, nil
 }
 
-// site returns an environment on the host h.
+// site returns one simulated environment, which runs on the machine named "h".
 func (w *memory) site() []service.Environment {
 	m := w.machines["h"]
 	if m == nil {
@@ -125,7 +125,7 @@ func (w *memory) site() []service.Environment {
 
 var errDeclined = errors.New("declined")
 
-// rebootAll runs fleet reboot, and declines every outage.
+// rebootAll runs `fleet reboot`, and answers no if it is asked to confirm an outage.
 func (w *memory) rebootAll(ctx context.Context, dir string) (Rebooted, error) {
 	in := w.open(dir)
 	decline := func(outages string) error { return fmt.Errorf("%w: %s", errDeclined, outages) }
@@ -238,7 +238,7 @@ func TestDisruptiveRebootIsRefusedOrNeedsConfirmation(t *testing.T) {
 		_, err := w.open(dir).Reboot(ctx, []string{"a"}, accept)
 		require.NoError(t, err)
 
-		// An outage that appears only during the run has not been accepted by the operator.
+		// The operator's confirmation does not cover an outage that becomes apparent only after the command has begun.
 		w.oneServer, w.machines["c"].aptUntil = false, time.Now().Add(time.Minute)
 		in := w.open(dir)
 		in.Note = func(string, ...any) { w.oneServer = true }
@@ -258,7 +258,8 @@ func TestFleetCommandsSkipAnOfflineMachine(t *testing.T) {
 			return in
 		}
 		delete(w.machines, "h")
-		// A machine that has never connected to the daemons is not skipped as switched off, so the command fails.
+		// The command skips a switched-off machine only if that machine has connected to the daemons before.
+		// This one never has, so the command fails.
 		w.refuses(dir, "h: cannot be inspected", func() error { return w.apply(ctx, dir) })
 
 		w.off = map[string]*memoryMachine{"h": h}

@@ -65,8 +65,8 @@ func (r *rebooter) forecast(ctx context.Context, host string) (diagnosis.WhatIf,
 	if lose != nil {
 		return call1(ctx, r.in, API.WhatIf, lose)
 	}
-	// The daemons know an agent's machine only if PostgreSQL or the artifact store is at its address. Otherwise they refuse
-	// the name, or misread it as the prefix of a daemon's name.
+	// The daemons recognize an agent's machine only if PostgreSQL or the artifact store also runs there.
+	// Otherwise they reject the host name, or mistake it for a prefix of a daemon's name.
 	w, err := call1(ctx, r.in, API.WhatIf, []string{host})
 	refused, _ := errors.AsType[*client.Error](err)
 	if err == nil && !slices.Contains(w.Lose, host) || refused != nil && refused.Problem.Code == membership.ErrNoMember.Code {
@@ -75,7 +75,8 @@ func (r *rebooter) forecast(ctx context.Context, host string) (diagnosis.WhatIf,
 	return w, err
 }
 
-// checkSpare returns the machine's present state, or the reason why it must not reboot yet. It updates the forecast.
+// checkSpare checks that the fleet can do without a machine while it reboots. It returns the machine's
+// current state, or an error that says why the reboot must wait. It also updates the forecast of outages.
 func (r *rebooter) checkSpare(ctx context.Context, next *plan.Reboot, accepted []plan.Outage) (before setup.Rebooting, err error) {
 	boot, err := r.in.Machines.Boot(ctx, next.Host)
 	if err != nil {
@@ -141,7 +142,7 @@ func (r *rebooter) checkRebooted(ctx context.Context, before setup.Rebooting) er
 	return nil
 }
 
-// awaitService waits until the machine has been in service for the duration Settle without a break. That time does not count towards the limit.
+// awaitService waits until the machine has been in service continuously for r.Settle. It times out after limit plus that settling time.
 func (r *rebooter) awaitService(ctx context.Context, before setup.Rebooting, limit time.Duration) error {
 	settle := r.Settle
 	if !slices.ContainsFunc(before.Roles, func(role setup.Role) bool { return !role.IsAgent() }) {
@@ -169,8 +170,8 @@ func (r *rebooter) awaitService(ctx context.Context, before setup.Rebooting, lim
 	return err
 }
 
-// checkInService returns nil if everything works that worked before the reboot. The first call that sees the time of the host's last contact
-// stores it in the parameter link, because only the reports after that contact are certain to come from the new boot.
+// checkInService returns nil if everything that worked before the reboot works again. If link.stopped is zero, it sets
+// that field to the time when the host was last seen. Only later reports are certain to come from after the reboot.
 func (r *rebooter) checkInService(ctx context.Context, before setup.Rebooting, link *process) error {
 	if slices.Contains(before.Roles, setup.DeployHost) && link.stopped.IsZero() {
 		host, err := r.in.link(ctx, r.in.label(before.Host))
@@ -210,7 +211,8 @@ func (r *rebooter) readiness(ctx context.Context, host string) (int, error) {
 	return 0, err
 }
 
-// checkReadiness is needed besides checkEnvironments, because an environment that was broken before can delay the host's readiness.
+// checkReadiness checks that a host reports ready to load balancers again, if it did before the reboot.
+// checkEnvironments is not enough, because an environment that was already broken can delay the host's readiness.
 func (r *rebooter) checkReadiness(ctx context.Context, before setup.Rebooting) error {
 	if !before.Ready {
 		return nil

@@ -20,7 +20,7 @@ import (
 
 const (
 	readyWithin = 2 * time.Minute
-	// how long to wait until a daemon can be stopped safely, because the previously restarted one may still be catching up
+	// spareWithin is how long to wait until a daemon can be stopped safely. The daemon that was restarted before it may still be catching up.
 	spareWithin = 20 * time.Second
 	callTimeout = 10 * time.Second
 	pollEvery   = 250 * time.Millisecond
@@ -36,7 +36,7 @@ type process struct {
 	stopped time.Time // the time of a host's last contact with the daemons
 }
 
-// restart restarts a role's unit once the fleet can spare it.
+// restart restarts a role's systemd unit, once the fleet can tolerate the interruption.
 func (u units) restart(ctx context.Context, host string, r setup.Role) error {
 	before, undrain, err := u.spare(ctx, host, r)
 	if err == nil {
@@ -45,7 +45,8 @@ func (u units) restart(ctx context.Context, host string, r setup.Role) error {
 	return errors.Join(err, undrain())
 }
 
-// spare waits until a role's process can be stopped without harming the fleet. The caller must call the returned function undrain, even after an error.
+// spare waits until a role's process can be stopped without harming the fleet. The caller must call
+// the returned undrain function, even after an error.
 func (u units) spare(ctx context.Context, host string, r setup.Role) (before process, undrain func() error, err error) {
 	switch r {
 	case setup.Agent, setup.TrustedAgent:
@@ -70,8 +71,8 @@ func (u units) restartNow(ctx context.Context, host string, r setup.Role, before
 	return u.await(ctx, host, r, before)
 }
 
-// spareDaemon makes the same check as `cluster can-stop`. A fleet with one voter can never spare that voter, so it is
-// restarted anyway.
+// spareDaemon waits until the daemon on host can be stopped safely, using the same check as `cluster
+// can-stop`. The check is skipped in a fleet with one voter, where it could never pass.
 func (u units) spareDaemon(ctx context.Context, host string) (before process, err error) {
 	err = poll(ctx, spareWithin, func() (bool, error) {
 		row, all, err := u.in.member(ctx, host, u.in.Folder.Hosts)
@@ -98,7 +99,7 @@ func (u units) spareDaemon(ctx context.Context, host string) (before process, er
 	return before, err
 }
 
-// spareAgent drains an agent and waits for its jobs. undrain ends the drain, unless somebody else had asked for it.
+// spareAgent drains an agent and waits for its jobs to finish. The returned function undrains the agent, unless someone else had requested the drain.
 func (u units) spareAgent(ctx context.Context, host string, r setup.Role) (before process, undrain func() error, err error) {
 	id, why := r.ID(u.in.Folder.NameOf(host)), runner.AgentRequest{Reason: "forgeyard fleet"}
 	send := func(ctx context.Context, method func(API, context.Context, string, runner.AgentRequest) (runner.AgentDocument, error)) error {
@@ -118,7 +119,8 @@ func (u units) spareAgent(ctx context.Context, host string, r setup.Role) (befor
 	if agent.DrainRequestedAt == nil {
 		undrain = func() error {
 			err := send(context.WithoutCancel(ctx), API.UndrainAgent)
-			if err != nil { // Report this here: the command may print an earlier error instead, and repeating it would not undo the drain.
+			// Warn now, because the CLI may print an earlier error instead of this one. Running the command again would not undrain the agent.
+			if err != nil {
 				u.in.Note("%s: the agent may still be drained; to let it take jobs again: forgeyard agents undrain %s", host, id)
 			}
 			return err
@@ -151,7 +153,7 @@ func (u units) drain(ctx context.Context, host string, r setup.Role) error {
 	return nil
 }
 
-// checkReady is like await, for a role that is probably already in service.
+// checkReady waits until role r is ready on the host. It checks once before it calls await, because the role is probably ready already.
 func (u units) checkReady(ctx context.Context, host string, r setup.Role) error {
 	if u.ready(ctx, host, r, process{}) == nil {
 		return nil
@@ -168,7 +170,7 @@ func (u units) watch(ctx context.Context, host string, unit setup.Unit) error {
 	return nil
 }
 
-// await waits until the fleet has a role's new process in service. It fails at once if a unit exits.
+// await waits until the restarted process for role r on host is ready. It fails at once if one of the role's systemd units exits.
 func (u units) await(ctx context.Context, host string, r setup.Role, before process) error {
 	var watched, told time.Time
 	began := time.Now()

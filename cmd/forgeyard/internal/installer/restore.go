@@ -91,8 +91,8 @@ func (r *Restore) do(ctx context.Context, s plan.Step) (err error) {
 	return fmt.Errorf("unknown step: %s", s)
 }
 
-// restoreData loads the database and copies the artifact store at the same time. If both fail, it returns the database's error
-// and notes the other, because the command line prints only one.
+// restoreData loads the database and copies the artifact store concurrently. The CLI prints only one
+// error, so if both fail, it returns the database's error and prints the other as a note.
 func (r *Restore) restoreData(ctx context.Context) error {
 	copied := tasks.Async(func() error { return r.copyStore(ctx, r.store) })
 	loadErr := r.loadDatabase(ctx)
@@ -213,7 +213,7 @@ func (r *Restore) loadDatabase(ctx context.Context) error {
 	return r.in.Folder.Backup().SaveProgress(r.progress)
 }
 
-// copyStore brings the store's files to the first daemon's machine. It needs no second copy of them if that is this machine.
+// copyStore transfers the artifact store's files to the first daemon's machine. If that is the local machine, it avoids making a second copy.
 func (r *Restore) copyStore(ctx context.Context, from string) error {
 	host, store := r.in.Folder.Hosts[0], r.in.Folder.Store()
 	switch {
@@ -246,7 +246,8 @@ func (r *Restore) copyStore(ctx context.Context, from string) error {
 	return err
 }
 
-// packStore archives the store. The store's marker file comes last, so that store.sh can tell from it that the archive is complete.
+// packStore writes the artifact store in dir as a tar archive. The store's marker file comes last, so
+// that store.sh can tell that the archive is complete.
 func packStore(w io.Writer, dir string) error {
 	last := dir + "-marker"
 	if err := os.MkdirAll(last, 0o700); err != nil {
@@ -264,7 +265,8 @@ func packStore(w io.Writer, dir string) error {
 	return archive.Close()
 }
 
-// oldNodes lists the machines that still have a daemon of the lost fleet. It fails if one runs, there or on a former machine.
+// oldNodes lists the machines on which a daemon of the lost fleet is still installed. It returns an
+// error if such a daemon is running, either on those machines or on one listed in `former`.
 func (r *Restore) oldNodes(ctx context.Context, former []string) ([]string, error) {
 	facts, err := observer{r.in}.facts(ctx, nil)
 	if err != nil {
@@ -287,7 +289,7 @@ func (r *Restore) revokeLost(ctx context.Context) error {
 	return nil
 }
 
-// connect applies the fleet's folder to a machine that has no daemon. It skips a machine that does not answer.
+// connect runs Apply for a machine that has no daemon, to connect it to the restored fleet. It skips a machine that does not answer.
 func (r *Restore) connect(ctx context.Context, host string) error {
 	if _, err := r.in.Machines.Inspect(ctx, host, nil); err != nil {
 		r.outcome.Notes = append(r.outcome.Notes,

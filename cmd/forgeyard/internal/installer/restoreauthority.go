@@ -19,7 +19,8 @@ import (
 const retiredAuthorityNote = "the snapshot brings back a retired certificate authority, which %s no longer trusts. " +
 	"Its key and all its certificates become valid again, so rotate it again after the restore: forgeyard pki rotate start"
 
-// authorityNotes compares the snapshot's CA certificates with those in all sources that may be newer, and returns notes about retired ones.
+// authorityNotes warns if the backup trusts a CA that has since been retired. It compares the backup's
+// CA certificates with every copy that may be newer, such as those on the machines.
 func (r *Restore) authorityNotes(ctx context.Context, machines []plan.Machine) []string {
 	restored := trustedBy(r.in.Folder.Dir)
 	note := func(witness string) []string { return []string{fmt.Sprintf(retiredAuthorityNote, witness)} }
@@ -43,8 +44,8 @@ func trustedBy(dir string) []byte {
 	return bundle
 }
 
-// trustedBySnapshot returns the ca.crt in a snapshot. It returns nil if the snapshot cannot be read, which may be why
-// the operator has chosen another.
+// trustedBySnapshot returns the ca.crt in a fleet backup. It returns nil if the backup is unreadable,
+// since that may be why the operator chose a different one.
 func (r *Restore) trustedBySnapshot(ctx context.Context, id string) []byte {
 	dir, err := os.MkdirTemp(r.scratch.Name(), "newest-")
 	if err != nil {
@@ -62,8 +63,8 @@ func (r *Restore) trustedBySnapshot(ctx context.Context, id string) []byte {
 	return trustedBy(folder.Dir)
 }
 
-// hasRetired reports whether the CA bundle in the parameter other has replaced a CA of the restored bundle. Extending a CA does not count,
-// because it keeps its key. Neither does a bundle that merely predates a rotation, because it has no newer CA.
+// hasRetired reports whether a CA in the bundle "restored" has been replaced in the bundle "other". A CA whose lifetime was only extended
+// does not count, because it keeps its key. A bundle "other" from before a rotation does not count either, because it has no newer CA.
 func hasRetired(restored, other []byte) bool {
 	others := parseBundle(other)
 	return slices.ContainsFunc(parseBundle(restored), func(ca *x509.Certificate) bool {

@@ -21,7 +21,8 @@ const bucketAdvice = "create the bucket, or correct --cas; keys other than the b
 const takeoverNote = "the restored fleet takes over the bucket of the artifact store, and its garbage collection deletes what was stored there " +
 	"after the snapshot; for a rehearsal beside a fleet that will run again, copy the bucket, and name the copy with --cas"
 
-// moveStore points the folder to the store that the operator has asked for, and checks that a bucket can be used.
+// moveStore changes the artifact store in the fleet folder, if the operator has asked for another one.
+// If the store is a bucket, moveStore checks that it is usable.
 func (r *Restore) moveStore(ctx context.Context) (notes []string, err error) {
 	if r.hasBucket() && (r.opts.Store == "" || r.opts.Store == setup.StoreURL(r.in.Folder)) {
 		notes = []string{takeoverNote}
@@ -50,8 +51,8 @@ func (r *Restore) moveStore(ctx context.Context) (notes []string, err error) {
 
 func (r *Restore) hasBucket() bool { return daemonsAccess(r.in.Folder).isBucket() }
 
-// bucketNotes returns a warning if the bucket that the snapshot's fleet used no longer exists. A bucket that the daemons
-// access through their machines' IAM role cannot be checked from here.
+// bucketNotes returns a warning if the backed-up fleet's bucket no longer exists. It cannot check a
+// bucket that the daemons access through their machines' IAM role.
 func (r *Restore) bucketNotes(ctx context.Context) []string {
 	if !r.hasBucket() || !daemonsAccess(r.in.Folder).hasKeys() {
 		return nil
@@ -74,7 +75,8 @@ func (r *Restore) bucketHealth(ctx context.Context) error {
 	return bucket.Health(ctx)
 }
 
-// checkBucket accepts a bucket of this cluster, and an empty one if the snapshot has the files for it.
+// checkBucket checks the bucket of the restored fleet's artifact store. The bucket must belong to this
+// cluster. It may instead be empty, if the backup includes the artifact store.
 func (r *Restore) checkBucket(ctx context.Context) error {
 	err := r.bucketHealth(ctx)
 	switch empty := errors.Is(err, errUnclaimed); {
@@ -90,7 +92,8 @@ func (r *Restore) checkBucket(ctx context.Context) error {
 	return nil
 }
 
-// checkLiveReleases fails if a file of a live application release, which the restored fleet needs at once, is neither in the snapshot nor in the bucket.
+// checkLiveReleases returns an error if a file of a live release is in neither the backup nor the
+// bucket. The restored fleet needs those files at once.
 func (r *Restore) checkLiveReleases(ctx context.Context) (notes []string, err error) {
 	const unchecked = "the bucket was not checked for the files of the live releases: "
 	switch {
@@ -137,7 +140,7 @@ func (r *Restore) openBucket(ctx context.Context, site artifact.Site) (artifact.
 	return artifact.Open(ctx, address, r.opts.Recovery.Cluster, options)
 }
 
-// fillBucket uploads the snapshot's store from a folder.
+// fillBucket uploads the backed-up artifact store from the given folder to its bucket.
 func (r *Restore) fillBucket(ctx context.Context, from string) error {
 	r.in.Note("copying the artifact store into its bucket")
 	files, err := artifact.Open(ctx, (&url.URL{Scheme: "file", Path: from}).String(), r.opts.Recovery.Cluster, artifact.Options{})

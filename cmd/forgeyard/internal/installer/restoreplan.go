@@ -34,15 +34,15 @@ type RestoreOptions struct {
 	OtherPassword string // OtherPassword is tried if the recovery file's password does not open the repository.
 	Snapshot      string // Snapshot defaults to the newest one.
 	Database      setup.Database
-	Store         string            // Store is the new cas.url. It defaults to the snapshot's.
+	Store         string            // Store is the new URL of the artifact store (cas.url). It defaults to the one in the backup.
 	Replace       map[string]string // maps old machine names to new ones; see setup.Progress
-	Binary        string            // Binary defaults to the snapshot's.
+	Binary        string            // Binary defaults to the forgeyard binary in the backup.
 	// OnThisServer means that the fleet's daemon should run on this machine, because the database does.
 	OnThisServer bool
-	Data         bool // Data also brings the environments back.
+	Data         bool // Data is set to restore the environments as well.
 }
 
-// RestorePlan describes a snapshot, and what its restore would do.
+// RestorePlan describes a backup of the fleet, and what restoring it would do.
 type RestorePlan struct {
 	Name       string              `json:"cluster_name"`
 	Snapshot   model.FleetSnapshot `json:"snapshot"`
@@ -58,10 +58,10 @@ type RestorePlan struct {
 type Restore struct {
 	opts     RestoreOptions
 	dir      string    // the fleet's folder
-	in       Installer // in works on the copy in the scratch folder until Run moves that copy to dir.
+	in       Installer // The Installer uses a copy of the fleet folder inside the scratch folder, until Run moves that copy to dir.
 	scratch  *os.File  // scratch is the open, locked scratch folder.
 	snapshot fleetbackup.Snapshot
-	last     *setup.LastBackup // last is the record of a planned move in the snapshot's folder, or nil.
+	last     *setup.LastBackup // last is the record of a planned move that was found in the backed-up fleet folder, or nil.
 	progress setup.Progress
 	began    setup.Phase // began is the phase of the restore when this command started.
 	store    string      // the folder with the snapshot's artifact store
@@ -70,9 +70,9 @@ type Restore struct {
 	borrowsName bool
 }
 
-// NewRestore makes a scratch folder beside the installer's folder, which need not exist.
+// NewRestore returns a Restore, and creates its temporary folder next to the fleet's folder. The fleet's folder need not exist.
 func NewRestore(in Installer, opts RestoreOptions) (r *Restore, err error) {
-	in.UseThisFolder = true // Let the snapshot's folder win, although surviving machines may have changes from after the snapshot.
+	in.UseThisFolder = true // Use the fleet's folder from the backup, even if surviving machines have newer changes.
 	r = &Restore{opts: opts, dir: in.Folder.Dir, in: in}
 	scratch := in.Folder.Dir + ".restoring"
 	if err = os.MkdirAll(scratch, 0o700); err == nil {
@@ -139,7 +139,7 @@ func (r *Restore) explain(ctx context.Context, err error) error {
 	return plan.ErrRestore.Because("%v", err).Hinted("fix the cause; --secrets FILE gives new keys for the bucket, and --repository its new address")
 }
 
-// unpack reads the snapshot, except for its store, and opens its folder.
+// unpack fetches the fleet's backup, without the artifact store, and opens the copy of the fleet's folder that it contains.
 func (r *Restore) unpack(ctx context.Context) (p RestorePlan, err error) {
 	if err := r.fetch(ctx, r.opts.Snapshot); err != nil {
 		return p, err
@@ -226,7 +226,7 @@ func (r *Restore) FolderOnly(ctx context.Context) (RestorePlan, error) {
 	return p, r.placeFolder()
 }
 
-// Plan makes all checks that can refuse the restore, except those of the snapshot's store.
+// Plan runs every check that can reject the restore, except the checks of the backed-up artifact store.
 func (r *Restore) Plan(ctx context.Context) (p RestorePlan, err error) {
 	if entries, _ := os.ReadDir(r.dir); len(entries) > 0 && !r.opts.Recovery.Holds(r.dir) {
 		return p, plan.ErrRestore.Because("%s exists, and is not this fleet's folder", r.dir).Hinted("name a new folder with --dir")
@@ -282,7 +282,8 @@ func (r *Restore) decide(ctx context.Context, drill bool) (p RestorePlan, err er
 	return p, r.prepareFolder(decided, facts.NextRound())
 }
 
-// observe points the scratch folder to the new machines and the new database, and inspects them.
+// observe updates the temporary copy of the fleet's folder to use the new machines and the new
+// database. It then inspects those machines and that database.
 func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFacts, err error) {
 	r.renewAdmin()
 	f = plan.RestoreFacts{Replaced: r.opts.Replace, Answering: observer{r.in}.answering(ctx, r.in.Folder.Hosts)}

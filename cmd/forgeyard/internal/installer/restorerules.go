@@ -39,8 +39,8 @@ func (r *Restore) awaitReports(ctx context.Context) ([]service.Environment, erro
 	return list.Environments, nil
 }
 
-// ruleNotes describes the access rules after a restore: the newer ones that hosts have kept, and those from the snapshot,
-// which are all that a new host gets. last is nil unless a planned move had begun.
+// ruleNotes tells the operator which access and maintenance rules apply after a fleet restore. Surviving hosts may have kept
+// newer rules, whereas new hosts get only those in the backup. The "last" argument is nil unless a planned move had begun.
 func ruleNotes(environments []service.Environment, last *setup.LastBackup) (notes []string) {
 	var open, private []string
 	for _, e := range environments {

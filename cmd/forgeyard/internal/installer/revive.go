@@ -22,7 +22,8 @@ func (s environments) settle(ctx context.Context) ([]service.Environment, error)
 		return nil, err
 	}
 	for _, e := range list {
-		// Wait for a queued rollout only if it moves data. Any other may itself be waiting for the restore that this command has yet to request.
+		// Wait for a queued rollout only if it moves data. Other queued rollouts may be blocked until the data
+		// is restored, and this command has not requested that yet.
 		if r := e.Latest; r != nil && (r.State == service.Running || r.State == service.Waiting && r.Action.MovesData()) {
 			s.note("%s: waiting for its %s to end", e.Name, r.Action)
 			if _, err := s.awaitRollout(ctx, r.ID); err != nil {
@@ -33,7 +34,8 @@ func (s environments) settle(ctx context.Context) ([]service.Environment, error)
 	return s.list(ctx)
 }
 
-// revive carries out the plans for starting the environments. It calls the function done for each environment that serves again, never concurrently.
+// revive starts the environments according to their plans. It calls done() for each environment that
+// is serving again. Those calls are never concurrent.
 func (s environments) revive(ctx context.Context, revivals []plan.Revival, done func(name string) error) error {
 	var turns []plan.Turn
 	for _, r := range revivals {
@@ -53,8 +55,9 @@ func (s environments) revive(ctx context.Context, revivals []plan.Revival, done 
 	})
 }
 
-// beginRestores requests the restores that wait only for other restores, and returns their ids. An application then downloads its
-// files while its database loads. From feature version 10 on, the coordinator delays the application's start until the database is back.
+// beginRestores requests restores early, and returns their IDs. It includes each environment whose dependencies
+// are all being restored too. An application can then download its files while its database is loading. This
+// needs feature version 10, in which the coordinator delays the application's start until the database is back.
 func (s environments) beginRestores(ctx context.Context, revivals []plan.Revival) map[string]string {
 	begun := map[string]string{}
 	if versions, err := persist(ctx, s.api.Versions); err != nil || versions.Active < fsm.Feature10 {
@@ -65,7 +68,8 @@ func (s environments) beginRestores(ctx context.Context, revivals []plan.Revival
 		if waits || r.Obstacle != "" || !slices.Contains(r.Actions, plan.RestoreVolumes) {
 			continue
 		}
-		if rollout, err := s.requestRestore(ctx, r); err == nil { // After a failure, the environment's turn tries again.
+		// An error is ignored, because the restore is requested again when this environment is processed.
+		if rollout, err := s.requestRestore(ctx, r); err == nil {
 			begun[r.Environment] = rollout.ID
 		}
 	}
@@ -80,7 +84,8 @@ func (s environments) requestRestore(ctx context.Context, r plan.Revival) (servi
 	})
 }
 
-// reviveOne takes a revival's actions. The parameter restore is the id of its restore, if that has been requested already.
+// reviveOne runs the actions in r, which bring one environment back up. If its data restore has
+// already been requested, the parameter restore is that request's id.
 func (s environments) reviveOne(ctx context.Context, r plan.Revival, restore string) error {
 	if r.Obstacle != "" {
 		return errors.New(r.Obstacle)
@@ -90,7 +95,7 @@ func (s environments) reviveOne(ctx context.Context, r plan.Revival, restore str
 			return err
 		}
 	}
-	// The site opens as soon as one host serves it, but the revival succeeds only when all hosts do.
+	// End maintenance as soon as one host serves the environment, but report success only when all hosts do.
 	if _, err := s.awaitHosts(ctx, r.Environment, startLimit, isServed); err != nil {
 		return err
 	}
@@ -152,7 +157,7 @@ func (s environments) takeEmptyVolumes(ctx context.Context, r plan.Revival) erro
 	return err
 }
 
-// withWarning adds a host's warning to a failure, because the cause on a new server is often a missing rule of its firewall.
+// withWarning appends a host's warning, if any, to the failure. On a new server the warning often shows the cause, a missing firewall rule.
 func (s environments) withWarning(ctx context.Context, name string, failure error) error {
 	asking, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -84,7 +84,7 @@ func (ro roster) completeVoters(ctx context.Context, asked string) error {
 		if err != nil || countVoters(all) >= ro.in.Folder.Voters() || len(learners) == 0 {
 			return false, err
 		}
-		// Use the order of fleet.yaml, in which the daemons also ask for their own promotion.
+		// Promote learners to voters in the order of fleet.yaml. The daemons use the same order when they ask to become voters.
 		for _, host := range ro.in.Folder.Hosts {
 			if row, _, _ := ro.in.member(ctx, host, []string{asked}); row.Role == fsm.Learner {
 				_, err = call1(ctx, ro.in, API.PromoteMember, model.PromoteRequest{Node: row.Node.String()})

@@ -56,8 +56,7 @@ func (in Installer) decide(ctx context.Context, hosts []string, decide decision)
 	return plan.Versioned(facts, decide(facts)), nil
 }
 
-// carryOut plans a command and runs its steps. It takes the lock first, so that no other command can invalidate the
-// facts.
+// carryOut plans a command and runs its steps. It takes the lock first, so that no other command can change the state on which the plan is based.
 func (e *executor) carryOut(ctx context.Context, hosts []string, decide decision) error {
 	unlock, busy := e.in.lock(ctx)
 	if busy != nil {
@@ -174,7 +173,8 @@ func (e *executor) installCertificates(ctx context.Context, host string) error {
 	return err
 }
 
-// fetchImage makes sure that a new machine gets the same binary as the daemons, in whichever way they were upgraded.
+// fetchImage fetches the daemons' current binary from the given machine, unless the fleet's folder
+// already has it. A new machine thus gets the same binary as the daemons, however they were upgraded.
 func (e *executor) fetchImage(ctx context.Context, from string) error {
 	files := e.in.Folder.HostFiles()
 	image, err := os.ReadFile(files.Image())
@@ -216,7 +216,7 @@ func (e *executor) push(ctx context.Context, host string, options ...string) err
 	return err
 }
 
-// uninstallAt uninstalls the roles of host from the machine at an address.
+// uninstallAt connects to the machine at address, and uninstalls everything that the fleet's folder lists as installed for host.
 func (e *executor) uninstallAt(ctx context.Context, address, host string) error {
 	e.in.Note("%s: uninstalling", address)
 	args := []string{e.in.Folder.Store()}

@@ -25,8 +25,9 @@ func (in Installer) SecretsActive(ctx context.Context) error {
 	return err
 }
 
-// needsFirstKey reports whether the folder is that of an earlier release, and the fleet now supports stored secrets. A fleet that
-// has a key, or whose secrets need one, gets no second key. If the fleet does not answer, the next command asks again.
+// needsFirstKey reports whether a first encryption key for stored secrets must be created. That is the case if an older Forgeyard
+// version created the fleet's folder, and the fleet now supports stored secrets. It returns false if the fleet already has a key,
+// or has secrets that need an existing one. It also returns false if the fleet does not answer; the next command checks again.
 func (in Installer) needsFirstKey(ctx context.Context) bool {
 	if in.Folder.SecretKeys().Exist() || in.SecretsActive(ctx) != nil {
 		return false
@@ -71,7 +72,7 @@ func (e *executor) rotate(ctx context.Context, s plan.Step) (err error) {
 	case plan.InstallKeys:
 		return e.installKeys(ctx, s.Host)
 	}
-	err = poll(ctx, readyWithin, func() (final bool, err error) { // A call that times out has still made progress.
+	err = poll(ctx, readyWithin, func() (final bool, err error) { // Retry after a timeout, because each call re-encrypts some more of the secrets.
 		e.rotation.result, err = call1(ctx, e.in, API.EncryptSecrets, e.rotation.key)
 		var refused *client.Error
 		return errors.As(err, &refused) && refused.Status/100 == 4, err
@@ -82,7 +83,7 @@ func (e *executor) rotate(ctx context.Context, s plan.Step) (err error) {
 	return keys.EndRotation()
 }
 
-// installKeys installs the folder's keys, and asks the daemon to confirm that it has them.
+// installKeys copies the secret encryption keys from the fleet's folder to a machine, and checks that its daemon has them.
 func (e *executor) installKeys(ctx context.Context, host string) error {
 	if err := e.push(ctx, host, "--secret-keys"); err != nil {
 		return err

@@ -25,8 +25,9 @@ var errServer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-INIT-
 // serverPorts lists the ports that the sites, the daemon and the API need, in the notation of the program ss.
 var serverPorts = []string{"tcp 80", "tcp 443", "tcp 7443", "tcp 7480", "udp 7443", "udp 7444"}
 
-// CheckServer refuses a name that does not lead to this machine, a name or a folder other than the installed one, and a machine on which the first
-// installation would fail. If it accepts a name behind NAT, it records the address and reports that through the function note.
+// CheckServer checks that a single-server fleet can be installed on this machine. The host name must lead to this
+// machine, and both it and dir must match any existing installation. The machine must also meet the requirements of a
+// first installation. If the machine is behind NAT, CheckServer records the address and reports it by calling note().
 func CheckServer(ctx context.Context, dir, name string, note func(format string, args ...any)) error {
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
 		return errServer.Because("systemd does not run on this machine").
@@ -63,7 +64,8 @@ func claimName(ctx context.Context, name string, note func(format string, args .
 	if err != nil || !address.IsValid() {
 		return err
 	}
-	if installedAs() != "" { // Do not claim the name on an installed machine, because it may have moved to a new server, or belong to another fleet.
+	// If Forgeyard is already installed here, do not claim the DNS name. The name may have moved to a new server, or belong to another fleet.
+	if installedAs() != "" {
 		return errServer.Because("%s resolves to %s, an address that this machine has not had before", name, address).Hinted("%s", foreignHint(address))
 	}
 	// Nothing listens on these ports of a new server, so whatever answers is another machine.
@@ -77,8 +79,8 @@ func claimName(ctx context.Context, name string, note func(format string, args .
 	return nil
 }
 
-// translatedAddress returns the address of a name that may lead to this machine through NAT, or the zero address if all of them are
-// known to be its own. It returns an error for a name that leads elsewhere.
+// translatedAddress checks the addresses that name resolves to. It returns the zero address if all are known to belong to
+// this machine. Otherwise it returns one that may reach this machine through NAT, or an error if name points elsewhere.
 func translatedAddress(name string, addresses []netip.Addr, own setup.OwnAddresses) (address netip.Addr, err error) {
 	notOnInterface := setup.OwnAddresses{Interfaces: own.Interfaces}.Foreign(addresses)
 	switch foreign := own.Foreign(addresses); {
@@ -127,8 +129,8 @@ func answersAt(ctx context.Context, address netip.Addr, ports ...uint16) bool {
 	return answered.Load()
 }
 
-// RetainPrograms makes the programs that a fleet needs start at boot, and keeps them installed if the package that pulled
-// them in is removed. It does nothing unless this machine is one of the daemons.
+// RetainPrograms makes the programs that a fleet needs start at boot. It also keeps the package manager
+// from removing them as unused dependencies. It does nothing unless this machine runs one of the daemons.
 func RetainPrograms(ctx context.Context, in Installer) error {
 	folder, err := setup.Open(in.Folder.Dir) // Read the folder again, because a restore has only just written it.
 	if err != nil {
@@ -173,7 +175,7 @@ func takenPorts(sockets string) (taken []string) {
 	return taken
 }
 
-// LabelIfBare gives labels to a deploy host that has none, so that a repeated command does not undo the user's choice.
+// LabelIfBare sets a host's labels only if it has none, so that repeating the command does not overwrite the user's labels.
 func LabelIfBare(ctx context.Context, in Installer, host string, labels []string) error {
 	link, err := in.link(ctx, in.label(host))
 	if err == nil && len(link.Labels) == 0 {

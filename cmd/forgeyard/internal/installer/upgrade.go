@@ -11,14 +11,15 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// switchImage restarts a role with a new binary, and goes back to the previous one unless the role becomes ready.
+// switchImage restarts the Forgeyard process of kind r, such as a daemon or an agent, with a new
+// binary. If the process does not become ready, the previous binary is restored.
 func (u units) switchImage(ctx context.Context, host string, r setup.Role, image []byte) (err error) {
 	digest := setup.Digest(image)
 	u.in.Note("%s: copying the binary", host)
 	if _, err := u.in.change(ctx, host, machine.Stage, bytes.NewReader(image), digest); err != nil {
 		return err
 	}
-	// An agent stays drained until the function returns, including during a rollback of its binary.
+	// Keep an agent drained until switchImage returns, even while its binary is being rolled back.
 	before, undrain, err := u.spare(ctx, host, r)
 	defer func() { err = errors.Join(err, undrain()) }()
 	if err != nil {

@@ -31,7 +31,7 @@ func qualified(t reflect.Type) string {
 	return owner + "." + t.Name()
 }
 
-// releasedNames maps types of cluster/model to the schema names that earlier releases published for them.
+// releasedNames maps types of cluster/model to the schema names under which earlier Forgeyard versions published them.
 var releasedNames = map[string]string{
 	"ActivateRequest":         "admin.ActivateRequest",
 	"Activation":              "admin.Activation",

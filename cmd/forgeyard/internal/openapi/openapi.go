@@ -169,7 +169,7 @@ func (b builder) body(description string, c access.Content) *body {
 	return out
 }
 
-// Route returns the route that serves the OpenAPI document. The function mounted supplies the routes to describe.
+// Route returns the route that serves the OpenAPI document. The callback supplies the routes to describe.
 func Route(mounted func() []access.Route, version string) access.Route {
 	doc := &access.Doc{Summary: "This document", Response: access.JSONOf[map[string]any]()}
 	return access.Route{Method: http.MethodGet, Pattern: Path, Permission: access.ClusterRead, Doc: doc,

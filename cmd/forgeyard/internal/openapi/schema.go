@@ -35,7 +35,7 @@ type schemas map[string]*schema
 // empty, and may gain new ones. A request must not have unknown fields.
 type builder struct {
 	all     schemas
-	answers schemas // answers is set when building requests, and holds the names that responses use.
+	answers schemas // answers holds the schemas that responses use. It is set only while the schemas of requests are built.
 }
 
 func (b builder) forRequests() bool { return b.answers != nil }

@@ -89,7 +89,7 @@ func fieldComments(s *ast.StructType) map[string]string {
 	return comments
 }
 
-// textOf returns the first comment that is there, on one line.
+// textOf returns the text of the first non-nil comment, joined into one line.
 func textOf(comments ...*ast.CommentGroup) string {
 	for _, c := range comments {
 		if c != nil {

@@ -118,7 +118,7 @@ type verification struct {
 	at, expires time.Time
 }
 
-// reverifyAfter is how long a verification is cached, and so how late the expiry of the CA may be noticed.
+// reverifyAfter is how long the result of a certificate verification is cached. The CA's expiry may go unnoticed for that long.
 const reverifyAfter = 15 * time.Second
 
 func (v verification) holds(revision pki.Revision, now time.Time) bool {

@@ -11,15 +11,15 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Removal stops a removed daemon, which could otherwise keep serving agents and a view that never changes. It is created
-// before the module, because the first handshake may report the removal.
+// Removal stops this daemon once it has been removed from the cluster. Otherwise it could keep serving agents, and serving
+// a frozen view. A Removal is created before the daemon module, because the very first handshake may report the removal.
 type Removal struct {
 	End     func(error) // End stops the daemon.
 	removed atomic.Bool
 }
 
-// Refused handles a peer's rejection, which is how a removed node finds out, since it no longer receives the log. Only
-// members are trusted, because otherwise a removed node could stop the others.
+// Refused stops this node if a peer rejects it as removed from the cluster. A removed node has no other way to find out,
+// because it no longer receives the Raft log. Only a member's rejection counts, or a removed node could stop the others.
 func (r *Removal) Refused(backend cluster.Backend, peer pki.Subject, err *transport.Error) {
 	node, isNode := peer.NodeID()
 	if !err.Remote || err.Code != transport.CodeRemoved || !isNode {

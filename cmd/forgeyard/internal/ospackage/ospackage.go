@@ -3,7 +3,7 @@ package ospackage
 
 import "os/exec"
 
-// Manager is the program of a package manager.
+// Manager is the name of a package manager's executable.
 type Manager string
 
 // These are the known package managers. Unknown stands for any other.

@@ -8,8 +8,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 )
 
-// Budget compares the connections that a fleet needs with those available. Every daemon counts with its maximum number of
-// connections, because the sessions of a dead one stay open for a minute while the others take over its work.
+// Budget compares the PostgreSQL connections that a fleet needs with those available. It assumes that every
+// daemon uses its maximum. A dead daemon's sessions stay open for a minute, while the others take over its work.
 type Budget struct {
 	Available int // Available includes the connections that the daemons hold now.
 	Daemons   int

@@ -55,7 +55,7 @@ func secret(ref config.SecretRef) (string, error) {
 	return strings.TrimSpace(string(userinput.Text(text))), err
 }
 
-// Pointer is the result of reading one channel's pointer from one publisher.
+// Pointer is the result of asking one publisher which release a channel points to.
 type Pointer struct {
 	Channel   store.Channel
 	Publisher string

@@ -42,7 +42,7 @@ type App struct {
 	Worker string
 	// Static lists static file mappings of the form PREFIX=PATH, where PATH is a folder in the image.
 	Static []string
-	// Repository is restic's address for the backups of the volumes, or "".
+	// Repository is the address of the restic repository for the volumes' backups, or "".
 	Repository string
 }
 
@@ -116,7 +116,7 @@ func (a App) DatabaseHasBackup() bool {
 // VolumePaths returns the path of each well-formed volume, by its name.
 func (a App) VolumePaths() map[string]string { return namedPaths(a.Volumes) }
 
-// StaticPaths returns the path of each well-formed static folder, by its prefix.
+// StaticPaths parses the PREFIX=FOLDER entries of a.Static into a map. It skips malformed entries.
 func (a App) StaticPaths() map[string]string { return namedPaths(a.Static) }
 
 func namedPaths(entries []string) map[string]string {

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// CISystem is a system that runs jobs. Its value is the folder of its template.
+// CISystem identifies a CI system. Its value is the name of the folder with that system's template.
 type CISystem string
 
 // These are the supported CI systems.
@@ -24,7 +24,7 @@ const (
 	GitLab CISystem = "gitlab"
 )
 
-// Architecture is the kind of a server's processor, under Go's name for it.
+// Architecture is a server's CPU architecture, as a GOARCH name.
 type Architecture string
 
 // The architectures for which Forgeyard is built.
@@ -33,7 +33,7 @@ const (
 	ARM64 Architecture = "arm64"
 )
 
-// runnerSettings has the line of a job that selects a hosted runner of each architecture.
+// runnerSettings holds the YAML line that selects a hosted runner, for each CI system and architecture.
 var runnerSettings = map[CISystem]map[Architecture]string{
 	GitHub: {AMD64: "runs-on: ubuntu-latest", ARM64: "runs-on: ubuntu-24.04-arm"},
 	GitLab: {AMD64: "tags: [saas-linux-small-amd64]", ARM64: "tags: [saas-linux-small-arm64]"},
@@ -99,7 +99,7 @@ func (c CI) Endpoints() string {
 // Image returns the local name of the image that the job builds.
 func (c CI) Image() string { return path.Dir(c.Environment) + ":ci" }
 
-// Runner returns the line of the job that selects its runner.
+// Runner returns the line of the CI job's definition that selects its runner.
 func (c CI) Runner() string { return runnerSettings[c.System][c.Architecture] }
 
 func (c CI) otherArchitecture() Architecture {
@@ -109,8 +109,9 @@ func (c CI) otherArchitecture() Architecture {
 	return ARM64
 }
 
-// downloadCLI is the shell script that downloads the forgeyard binary from the first daemon that answers. It is a format string whose arguments are
-// the line that writes the CA certificate, curl's flag for that certificate, and the other architecture with its runner.
+// downloadCLI is a shell script that downloads the forgeyard binary from the first daemon that answers. It is a
+// format string. The first two arguments are the line that writes the CA certificate, and curl's flag for that
+// certificate. The last two are for the error message: the other CPU architecture, and the CI runner for it.
 const downloadCLI = `# The CLI comes from the fleet, so the versions match.
 %sfor url in $(echo "$FORGEYARD_ENDPOINTS" | tr , " "); do
   curl -sS --fail-with-body --connect-timeout 5 --speed-time 20 --compressed%s --oauth2-bearer "$FORGEYARD_TOKEN" \

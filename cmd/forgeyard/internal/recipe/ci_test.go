@@ -20,7 +20,7 @@ func plainJob(system CISystem) CI {
 	return CI{System: system, Environment: "shop/live", Servers: []string{"a.example.org"}, Branch: "main", Architecture: AMD64}
 }
 
-// job has the fields that the tests read from a job of either system.
+// job holds the fields that the tests read from a job of either CI system.
 type job struct {
 	Stage, Needs string
 	Tags         []string

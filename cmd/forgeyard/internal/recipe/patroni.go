@@ -43,7 +43,7 @@ type Patroni struct {
 	Addresses []string
 	// Labels select the hosts that run the application. HAProxy and the dumps run on the same hosts.
 	Labels []string
-	// Repository is restic's address for the dumps.
+	// Repository is the address of the restic repository that stores the database dumps.
 	Repository string
 }
 
@@ -78,7 +78,7 @@ func (p Patroni) Check() error {
 	return checkRepository("--dumps", p.Repository)
 }
 
-// Servers returns each address between a prefix and a suffix, separated by commas.
+// Servers returns p.Addresses as a comma-separated list, with the prefix and the suffix added to each address.
 func (p Patroni) Servers(prefix, suffix string) string {
 	return prefix + strings.Join(p.Addresses, suffix+","+prefix) + suffix
 }

@@ -28,7 +28,7 @@ func shop() Patroni {
 	}
 }
 
-// write runs a recipe, and returns the paths below dir by their state.
+// write writes a recipe's files into dir, and returns their relative paths, grouped by State.
 func write(t *testing.T, dir string, r Recipe) map[State][]string {
 	outcomes, err := Write(dir, r)
 	require.NoError(t, err)

@@ -122,7 +122,7 @@ func flowLimits(l model.Limits) (string, error) {
 	return string(text), err
 }
 
-// shellWord returns a text as one word of a shell.
+// shellWord quotes text as a single shell word.
 func shellWord(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
 // yamlList returns a list on one line. It quotes each item that YAML could misread.

@@ -42,7 +42,8 @@ func (s Staging) OriginalUses() string {
 
 func (c *environmentCopy) baseName() string { return strings.Replace(c.Name, "/", "-", 1) }
 
-// File returns the name of the staging copy's settings file. The recipe's scripts derive this name, and those from the next two methods, in the same way.
+// File returns the name of the staging copy's settings file. The generated scripts compute this name
+// too, as they do for the next two methods, so both must agree.
 func (c *environmentCopy) File() string { return c.baseName() + ".yaml" }
 
 // PasswordFile returns the path of the file with the generated password, which is a database server's or that of the application's site.
@@ -67,7 +68,7 @@ func (c *environmentCopy) settingsFile() (File, error) {
 	return File{Path: c.File(), Content: files[0].Content}, nil
 }
 
-// missingSecrets returns the secrets that the staging copy's service uses, and for which the user must choose values.
+// missingSecrets returns the secrets of the staging copy that need a value from the user.
 func (s Staging) missingSecrets(c *environmentCopy) []string {
 	return slices.DeleteFunc(slices.Clone(c.secrets), func(name string) bool {
 		isURL := slices.ContainsFunc(c.URLs, func(u serverURL) bool { return u.Variable == name })

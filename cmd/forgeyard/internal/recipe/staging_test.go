@@ -54,7 +54,8 @@ func enterProject(t *testing.T) scriptFolder {
 	return f
 }
 
-// writeCopy writes the recipe into the folder of its name, and returns the settings of its copies, and what it tells the user.
+// writeCopy writes a staging recipe into a folder named after the new environment. It returns the
+// settings of the copied environments, and the recipe's messages to the user.
 func writeCopy(t *testing.T, in StagingRequest) (map[string]model.Settings, string) {
 	in.From = append([]string{"production.yaml"}, in.From...)
 	r, err := NewStaging(in)

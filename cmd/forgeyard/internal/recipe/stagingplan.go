@@ -24,16 +24,17 @@ import (
 type StagingRequest struct {
 	// Environment is the name of the application's staging environment.
 	Environment string
-	// From lists the path of the application's settings file, followed by the files of any environments that it uses and that are not stored next to it.
+	// From lists settings files. The first is the application's. The rest belong to environments that the
+	// application uses, and are listed only if they are not stored next to the first.
 	From []string
 	// Domain is "" for a staging copy that listens only on loopback.
 	Domain string
 	Shared []string
-	// Labels replace those of each original, unless they are empty.
+	// Labels, if not empty, are the host labels that each staging copy uses instead of the original environment's.
 	Labels []string
 }
 
-// serverKind describes a server whose password and URL the recipe can generate. The zero value is any other service.
+// serverKind describes a known kind of server, for which the recipe can generate a password and a URL. The zero value stands for any other service.
 type serverKind struct {
 	// Secret is the name of the secret with the server's password. A service that uses this secret is recognized as this kind of server.
 	Secret string
@@ -65,7 +66,7 @@ type environmentCopy struct {
 	Labels         []string
 	Domain, Listen string
 	Uses, Env      map[string]string
-	// Withheld names the original's variables that were not copied into Env.
+	// Withheld names the variables of the original environment that were not copied into Env.
 	Withheld []string
 	URLs     []serverURL
 	// secrets lists the secrets that the service file uses.
@@ -81,7 +82,7 @@ type stagingPlanner struct {
 	result     Staging
 }
 
-// NewStaging reads the files of the originals, and plans their copies. Its error names the first invalid flag or file.
+// NewStaging reads the files of the original environments, and plans a staging copy of each. An error names the first invalid flag or file.
 func NewStaging(in StagingRequest) (Staging, error) {
 	p := stagingPlanner{in: in, copyOf: map[string]*environmentCopy{}, ports: map[int]bool{}, result: Staging{Shared: in.Shared}}
 	if err := checkEnvironment("ENV", in.Environment); err != nil {
@@ -93,7 +94,8 @@ func NewStaging(in StagingRequest) (Staging, error) {
 	if err := p.check(); err != nil {
 		return Staging{}, err
 	}
-	service, _ := p.given[0].service() // An error is ignored, because the file is read only to name the secrets early. The script asks the fleet for them.
+	// Ignore the error. The service file is read only to list the secrets' names early, and the script later gets them from the fleet.
+	service, _ := p.given[0].service()
 	_, err := p.addCopy(p.given[0], service)
 	return p.result, err
 }
@@ -183,8 +185,8 @@ var (
 	plainValue = regexp.MustCompile(`^([A-Za-z_]{0,16}|[0-9]{1,4}|[A-Z][a-z]+/[A-Za-z_]+|(C|[a-z]{2}_[A-Z]{2})\.UTF-8)$`)
 )
 
-// copyVariables copies a variable to the staging environment only if its value is a word, a small number, a time zone or a locale, and its name suggests
-// neither an address nor a credential.
+// copyVariables copies only harmless variables to the staging environment. The value must be a word, a
+// small number, a time zone or a locale. The name must not suggest an address or a credential.
 func (c *environmentCopy) copyVariables() {
 	for _, name := range slices.Sorted(maps.Keys(c.Original.Env)) {
 		value := c.Original.Env[name]
@@ -204,8 +206,8 @@ func portOf(listen string) int {
 	return n
 }
 
-// chooseAddress chooses the staging copy's port. It keeps the one from an earlier run, or else takes the first port above the original's that no other
-// environment file uses.
+// chooseAddress chooses the staging copy's port. It keeps the port if one was chosen before. Otherwise
+// it searches upwards from the original environment's port for one that no environment file uses.
 func (p *stagingPlanner) chooseAddress(c *environmentCopy) {
 	host, port := model.PrivateAddress, portOf(c.Original.Listen)
 	if c.IsApplication {
@@ -238,7 +240,7 @@ func (p *stagingPlanner) addUsed(c *environmentCopy) error {
 	return nil
 }
 
-// usedCopy returns the staging copy of an environment that another one uses, or nil if that environment is not copied.
+// usedCopy returns the staging copy of an environment that is named under `uses`. It returns nil if that environment is not copied.
 func (p *stagingPlanner) usedCopy(name string) (*environmentCopy, error) {
 	if c, planned := p.copyOf[name]; planned {
 		return c, nil

@@ -10,12 +10,12 @@ import (
 // Store describes a server that keeps an application's data on one host.
 type Store struct {
 	Environment string
-	// Application is the environment that gets the server's URL.
+	// Application names the environment that uses this data server and is given its URL.
 	Application string
 	Labels      []string
 	// Port is the port on which the server listens at the host's private address.
 	Port int
-	// Repository is restic's address for the backups, or "".
+	// Repository is the address of the restic repository for backups, or "".
 	Repository string
 }
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// agentFlag returns the last value that a host's agent has for a flag, and whether it has the flag at all.
+// agentFlag returns the last value given for a flag of a machine's agent, and whether the flag is set at all.
 func (h HostFiles) agentFlag(host, name string) (value string, given bool) {
 	args := slices.Concat(h.fleet.agentFlags["all"], h.fleet.agentFlags[host])
 	if text, edited := h.editedAgentUnit(host); edited {
@@ -51,8 +51,8 @@ func (h HostFiles) secretsFolder(host string) string {
 	return ""
 }
 
-// withholdSecrets removes the folder "secrets" and other agents' secret folders from a host's files, keeping only the
-// host's own. Builds that may not use secrets run on the agents without --secrets-dir, and can read every file there.
+// withholdSecrets removes from files every secrets folder that this machine's agent does not use, including the one named
+// "secrets". An agent without --secrets-dir runs builds that have no right to secrets, and those builds can read all its files.
 func (h HostFiles) withholdSecrets(host string, files map[string][]byte) {
 	secret := map[string]bool{"secrets": true}
 	for _, other := range h.fleet.Agents {

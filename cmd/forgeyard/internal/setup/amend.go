@@ -23,7 +23,7 @@ func (f Init) ACME() string {
 	return "(email: " + strconv.Quote(f.ACMEEmail) + ", directory: " + strconv.Quote(cmp.Or(f.ACMEDirectory, LetsEncrypt)) + ")"
 }
 
-// notifyFields maps each file of urlFiles to the field of the notify setting that refers to it.
+// notifyFields lists, for each file that urlFiles returns, the `notify` setting that refers to the file.
 var notifyFields = []struct{ file, name, value string }{
 	{"chat.url", "receivers", `[Slack(name: "chat", url_from: File("/etc/forgeyard/chat.url"))]`},
 	{"heartbeat.url", "heartbeat", `File("/etc/forgeyard/heartbeat.url")`},
@@ -50,7 +50,7 @@ func insertAfter(text string, pattern *regexp.Regexp, addition string) string {
 	return text
 }
 
-// amended returns the settings with the fields that they lack. The only existing field that it changes is the console's name.
+// amended returns the settings text with the missing fields added. The only existing field that it changes is the console's name.
 func (f Init) amended(text string) string {
 	for _, field := range notifyFields {
 		if f.urlFiles()[field.file] == "" || hasField(text, field.name) {
@@ -101,7 +101,7 @@ func (f Init) amendSettings() error {
 	return replace(settingsFile(f.Dir), []byte(after), 0o600)
 }
 
-// HasSettings reports whether an init has got as far as writing the settings into dir. The database is then prepared.
+// HasSettings reports whether `forgeyard init` has written the settings file into dir. If so, it has also prepared the database.
 func HasSettings(dir string) bool { return exists(settingsFile(dir)) }
 
 // Settings returns the settings of the folder's first daemon.

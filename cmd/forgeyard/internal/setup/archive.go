@@ -28,13 +28,14 @@ type Backup struct{ fleet Fleet }
 // Backup returns the manager of the folder's backup files.
 func (f Fleet) Backup() Backup { return Backup{fleet: f} }
 
-// historyName is the file that lists the digest of each archive that was made of this fleet folder, or of the folder from which it was copied.
+// historyName is the file that lists the digests of all archives made of this fleet folder. A copy of the folder inherits the list.
 const historyName = "backup.sums"
 
 // maxArchive limits the archive's size, so that it fits into one request to a daemon.
 const maxArchive = 10 << 20
 
-// archived reports whether a path belongs into the archive. The folder of a former standalone daemon also has that daemon's data.
+// archived reports whether a path in the fleet's folder belongs in the archive. Filtering is needed
+// because the folder of a former standalone daemon also contains that daemon's data.
 func archived(name string, info fs.FileInfo) bool {
 	if path.Dir(name) == "." && info.IsDir() {
 		return slices.Contains([]string{"admin", "files", "hosts", "pki", "postgres", "token"}, name)
@@ -122,7 +123,8 @@ func modeOf(name string) int64 {
 	return 0o600
 }
 
-// Descends reports whether the digest matches the current or an earlier state of this folder. If it does not, this folder may be an outdated copy.
+// Descends reports whether digest identifies the current or an earlier state of the local fleet
+// folder. If not, the local folder may be an outdated copy.
 func (b Backup) Descends(digest string) bool {
 	return readDigests(filepath.Join(b.fleet.Dir, historyName))[digest] != ""
 }

@@ -29,17 +29,18 @@ const (
 	machineDays = 5*365 + 1
 	// apiDays is the lifetime of an API certificate. Apple's systems refuse a certificate that is valid for more than 825 days, even from a private
 	// CA. One day less allows for our backdating by an hour.
-	apiDays      = 824
-	adminDays    = 365
-	shortestDays = 90 // a certificate must be due for renewal before doctor warns of its last 30 days
+	apiDays   = 824
+	adminDays = 365
+	// shortestDays is the minimum lifetime of a certificate. It ensures that renewal is due before doctor starts to warn, 30 days before expiry.
+	shortestDays = 90
 )
 
 // authorityNotice is how long before the CA's expiry the fleet commands mention it. Doctor warns from the same day.
 const authorityNotice = 180 * day
 
-// Certificate is a certificate in the folder that one of the folder's authorities has issued.
+// Certificate describes a certificate in the fleet's folder. Its issuer is one of the certificate authorities in the same folder.
 type Certificate struct {
-	File     string // File is the path in the folder.
+	File     string // File is the certificate's path in the fleet's folder.
 	Path     string // Path is the path on the machine. It is empty for the admin's certificate.
 	Expires  time.Time
 	Due      bool // Due is set if half of the lifetime has passed and a new certificate would last longer.
@@ -64,7 +65,7 @@ func (certs Certificates) validity(host string, days int) pki.Validity {
 	return pki.Validity{NotAfter: time.Now().Add(time.Duration(days-place*min(7, days/52)) * day)}
 }
 
-// isDue reports whether a certificate is due for renewal, given that its CA expires at the time limit.
+// isDue reports whether cert should be renewed. The limit argument is the time at which its CA expires.
 func isDue(cert *x509.Certificate, limit, now time.Time) bool {
 	half := cert.NotBefore.Add(cert.NotAfter.Sub(cert.NotBefore) / 2)
 	// An expired certificate is always due, so that the renewal attempt can report if the CA has expired too.
@@ -102,7 +103,7 @@ func (certs Certificates) readAPICertificate(file string) (cert, ca *x509.Certif
 	return cert, ca, unreadable == nil && missing == nil && cert.CheckSignatureFrom(ca) == nil
 }
 
-// Admin returns the certificate with which the folder's commands call the fleet.
+// Admin returns the admin certificate in the fleet's folder, which CLI commands use to call the fleet.
 func (certs Certificates) Admin() (Certificate, error) {
 	return certs.read(filepath.Join(certs.fleet.Dir, "admin", "admin.crt"), certs.validity("", adminDays))
 }
@@ -136,8 +137,8 @@ func (certs Certificates) Renew(certificates ...Certificate) error {
 	return nil
 }
 
-// Record ensures that the CA's directory has a copy of a certificate, which is needed to revoke it later. Releases before
-// 0.7.0 kept no copy of the certificates that they renewed.
+// Record ensures that the CA's directory has a copy of a certificate, which is needed to revoke it
+// later. Forgeyard before 0.7.0 kept no copy of renewed certificates.
 func (certs Certificates) Record(file string) error {
 	cert, err := pki.ReadCertificate(file)
 	if err != nil {
@@ -193,8 +194,8 @@ func (certs Certificates) Subject(host string, r Role) (pki.Subject, error) {
 	return pki.SubjectOf(cert)
 }
 
-// Retire deletes a machine's certificates for some roles, so that the next Open issues new ones, and adds the old ones to the certificates that the restore p
-// will revoke.
+// Retire deletes a machine's certificates for the given roles, so that the next Open issues new ones.
+// It records the old certificates in p, so that the restore revokes them.
 func (certs Certificates) Retire(p *Progress, host string, roles ...Role) error {
 	for _, r := range roles {
 		request, err := certs.Revocation(host, r, "forgeyard fleet restore")

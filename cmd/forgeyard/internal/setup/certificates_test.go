@@ -63,7 +63,8 @@ func TestCertificateIsDueForRenewalAfterHalfOfItsLifetime(t *testing.T) {
 
 func TestRenewalKeepsOldAndNewCertificatesRevocable(t *testing.T) {
 	f := writeFolder(t, "daemons: [a]\nagents: [b]", true)
-	unrecorded, err := pki.Renew(pkiDir(f.Dir), f.Certificates().File("b", Agent), pki.Validity{}) // Renew without a record, as earlier releases did.
+	// Renew without recording the certificate, as earlier Forgeyard versions did.
+	unrecorded, err := pki.Renew(pkiDir(f.Dir), f.Certificates().File("b", Agent), pki.Validity{})
 	require.NoError(t, err)
 	certificates, err := f.Certificates().Of("b")
 	require.NoError(t, err)

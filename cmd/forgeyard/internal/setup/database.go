@@ -31,8 +31,8 @@ type Database struct {
 	tenant string // tenant is the suffix that a pooler requires after each role name, such as .PROJECT.
 }
 
-// withTenant determines whether a dot in the administrator's user name separates a role from a project, as in ROLE.PROJECT
-// for Supabase's pooler, or is part of the role's name.
+// withTenant determines what a dot in the database administrator's user name means. It may be part of
+// the role's name, or a separator, as in the ROLE.PROJECT of Supabase's pooler.
 func (d Database) withTenant(ctx context.Context) Database {
 	cfg, err := pgconn.ParseConfig(d.Admin)
 	if d.Admin == "" || err != nil || !strings.Contains(cfg.User, ".") {
@@ -47,7 +47,8 @@ func (d Database) withTenant(ctx context.Context) Database {
 	return d
 }
 
-// tenantOf returns the project suffix that a pooler requires in the login's user name. If the role is unknown, it guesses from the server's host name.
+// tenantOf returns the ".PROJECT" suffix of the login's user name, which connection poolers such as Supabase's
+// require, or "" if there is none. If role is empty, it recognizes the pooler by the server's host name.
 func tenantOf(login *pgconn.Config, role string) string {
 	dot := strings.LastIndex(login.User, ".")
 	if dot > 0 && (login.User[:dot] == role || role == "" && strings.HasSuffix(login.Host, ".pooler.supabase.com")) {
@@ -85,7 +86,7 @@ func (d Database) logins(dir string) (db *database, err error) {
 			*role.dsn = role.given
 		case exists(role.file):
 			*role.dsn, err = readDSN(role.file)
-			// Rebuild the URL from the administrator's, because an earlier attempt may have saved logins for the wrong server.
+			// Derive the role's URL from the administrator's URL again, because an earlier attempt may have saved one for the wrong server.
 			if err == nil && d.Admin != "" && !exists(filepath.Join(dir, "pki")) {
 				*role.dsn, err = d.roleURL(role.name+d.tenant, passwordOf(*role.dsn))
 			}
@@ -165,7 +166,7 @@ func (db *database) statements() ([]statement, error) {
 	return []statement{
 		role(app, db.app), role(owner, db.owner),
 		{sql: "GRANT " + app + " TO " + owner, done: "SELECT pg_has_role('" + owner + "', '" + app + "', 'USAGE')"},
-		// Only a member of a role may create a database for it.
+		// PostgreSQL lets a user create a database owned by a role only if the user is a member of that role.
 		{sql: "GRANT " + owner + " TO CURRENT_USER", done: created + " OR pg_has_role('" + owner + "', 'USAGE')"},
 		// The server's default encoding may be another one, and only template0 can be copied into any encoding.
 		{sql: "CREATE DATABASE " + pgx.Identifier{cfg.Database}.Sanitize() + " OWNER " + owner + " ENCODING 'UTF8' TEMPLATE template0", done: created},
@@ -220,7 +221,8 @@ func connect(ctx context.Context, dsn string) (*pgx.Conn, error) {
 	return migrations.Connect(ctx, dsn)
 }
 
-// prepare creates what is missing. It needs the administrator only while the roles cannot log in.
+// prepare creates whatever Forgeyard still lacks in PostgreSQL. It needs the administrator's login
+// only if Forgeyard's own database roles cannot log in yet.
 func (d Database) prepare(ctx context.Context, dir string) (*database, error) {
 	db, err := d.withTenant(ctx).logins(dir)
 	if err != nil {

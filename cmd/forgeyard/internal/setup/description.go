@@ -36,14 +36,14 @@ const (
 	Daemon     Role = "daemons"
 	Agent      Role = "agents"
 	DeployHost Role = "deploy_hosts"
-	// TrustedAgent is a second agent on a machine, under a user of its own, which alone gets stored secrets.
+	// TrustedAgent is a second agent on a machine, which runs under its own Unix user. Only this agent gets stored secrets.
 	TrustedAgent Role = "trusted_agents"
 )
 
-// Roles lists the roles in the order in which hosts are installed.
+// Roles returns all Role values, in the order in which their machines are installed.
 func Roles() []Role { return []Role{Daemon, Agent, TrustedAgent, DeployHost} }
 
-// Kind is the kind of the role's certificate.
+// Kind returns the kind of certificate that a machine with Role r gets.
 func (r Role) Kind() pki.Kind {
 	return map[Role]pki.Kind{Daemon: pki.KindNode, Agent: pki.KindAgent, TrustedAgent: pki.KindAgent, DeployHost: pki.KindHost}[r]
 }
@@ -66,7 +66,7 @@ type Fleet struct {
 
 	privateAddresses map[string]string   // by host
 	certificateDays  *int                // certificateDays is nil if the default applies.
-	agentFlags       map[string][]string // by host, or for "all"
+	agentFlags       map[string][]string // the agents' flags, keyed by host name or by "all"
 	dockerAccess     []string            // the agents that may use Docker, named as by agentKey
 	balancers        services.Balancers
 }
@@ -137,8 +137,8 @@ func OpenDuringMove(dir string) (Fleet, error) {
 	return OpenRestored(dir)
 }
 
-// OpenRestored is like Open, for forgeyard fleet restore, which alone may use a folder whose database is not loaded yet. It also accepts
-// an overly broad address range for load balancers, because nobody can correct the fleet.yaml inside a snapshot.
+// OpenRestored is like Open, but accepts a folder whose database has not been loaded yet. Only `forgeyard fleet restore` may use
+// it. It also accepts an overly broad address range for load balancers, because the fleet.yaml inside a backup cannot be corrected.
 func OpenRestored(dir string) (Fleet, error) {
 	f, err := readFolder(dir)
 	if err != nil {
@@ -238,7 +238,7 @@ func editDescription(dir string, edit func(top *yaml.Node)) error {
 	return replace(descriptionFile(dir), out.Bytes(), 0o600)
 }
 
-// valueOf returns the value of a key, which it adds if it is missing or empty.
+// valueOf returns the value of a key in a YAML mapping. If the key is missing or null, it first stores an empty node of the given kind.
 func valueOf(mapping *yaml.Node, key string, kind yaml.Kind) *yaml.Node {
 	for pair := range slices.Chunk(mapping.Content, 2) {
 		if pair[0].Value == key {
@@ -282,7 +282,7 @@ func (f Fleet) Forget(host string) error {
 		access := valueOf(top, "docker_access", yaml.SequenceNode)
 		access.Content = slices.DeleteFunc(access.Content, func(n *yaml.Node) bool { return n.Value == host || n.Value == host+trustedSuffix })
 		deleteKeys(valueOf(top, "agent_flags", yaml.MappingNode), host, host+trustedSuffix)
-		if f.privateAddresses[host] != "" { // Do not add the field needlessly, because a release before 0.7.0 would reject it.
+		if f.privateAddresses[host] != "" { // Write the field only if it is needed, because Forgeyard versions before 0.7.0 reject it.
 			deleteKeys(valueOf(top, "private_addresses", yaml.MappingNode), host)
 		}
 	})
@@ -313,7 +313,7 @@ func (f Fleet) Dropped() (hosts []string) {
 	return hosts
 }
 
-// Rename gives a machine another name in fleet.yaml, and deletes its folder. Without a new name the machine leaves the fleet.
+// Rename renames a machine in fleet.yaml, and deletes the machine's folder. If the new name is empty, the machine is removed from the fleet.
 func (f Fleet) Rename(host, name string) error {
 	if name == "" {
 		return f.Forget(host)

@@ -45,7 +45,8 @@ func (p page) NeedsDockerGroup() bool {
 	return p.HostFiles().dockerUseOf(p.Host, Agent).Access || p.HostFiles().dockerUseOf(p.Host, TrustedAgent).Access
 }
 
-// DockerNotes returns notes on which of a host's agents have root access through Docker, which cannot reach Docker, and what that access exposes.
+// DockerNotes returns notes for the operator about a machine's agents. They say which agents have root
+// access through Docker and what that exposes, and which cannot reach Docker.
 func (h HostFiles) DockerNotes(host string) (notes []string) {
 	for _, r := range []Role{Agent, TrustedAgent} {
 		switch use := h.dockerUseOf(host, r); {

@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// HostFiles generates and reads the folders below hosts.
+// HostFiles generates and reads the per-machine folders in the fleet's "hosts" directory.
 type HostFiles struct{ fleet Fleet }
 
 // HostFiles returns the manager of the hosts' folders.
@@ -72,8 +72,8 @@ func (h HostFiles) page(host string) page {
 	return p
 }
 
-// Endpoints returns the addresses at which the machine's agents and its host process find the daemons. A daemon on the same machine
-// comes first, over loopback, because its name may lead to a NAT address, or a name server may be down.
+// Endpoints returns the daemon addresses for the machine's agents and host process. A daemon on the same machine
+// comes first, and is reached over loopback, because its DNS name may resolve to a NAT address or DNS may be down.
 func (p page) Endpoints() string {
 	hosts := p.Hosts
 	if p.Daemon && p.Listen != p.Host {
@@ -305,7 +305,7 @@ func writeGenerated(dir string, files map[string][]byte) (err error) {
 // Image is the path of the binary that a new host gets.
 func (h HostFiles) Image() string { return filepath.Join(h.fleet.Dir, "bin", "forgeyard") }
 
-// SetImage makes a binary the one that new hosts get.
+// SetImage sets the Forgeyard binary that is installed on new machines.
 func (h HostFiles) SetImage(content []byte) error {
 	err := replace(h.Image(), content, 0o700)
 	for _, host := range h.fleet.Machines() {

@@ -43,7 +43,7 @@ func (f Fleet) keeperFiles() (files []keeperFile) {
 	return files
 }
 
-// balancers returns the checked lists of trusted_proxies and proxy_protocol.
+// balancers validates and returns the settings trusted_proxies and proxy_protocol.
 func (d description) balancers() (services.Balancers, error) {
 	b := services.Balancers{TrustedProxies: d.TrustedProxies, ProxyProtocol: d.ProxyProtocol}
 	if _, err := b.TrustedRanges(); err != nil {

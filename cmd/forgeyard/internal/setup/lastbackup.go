@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 )
 
-// lastBackupName is the record's file. It exists from the start of forgeyard fleet backup --last until that command is
-// undone, or until a new server has started the environments.
+// lastBackupName is the file that stores a LastBackup. `forgeyard fleet backup --last` creates it at the
+// start. It is deleted when that command is undone, or when a new server has started the environments.
 const lastBackupName = "last-backup.json"
 
 // LastBackup records what forgeyard fleet backup --last has changed. It is a stored format.
@@ -23,10 +23,10 @@ type LastBackup struct {
 	Changed []string `json:"changed,omitempty"`
 	// Complete is set once every environment is stopped and backed up, and the fleet accepts no more changes.
 	Complete bool `json:"complete"`
-	// Snapshot is the ID of the fleet's final snapshot. It is empty in the copy of this record that is inside that snapshot.
+	// Snapshot is the ID of the fleet's final backup. That backup contains a copy of this record, in which the field is empty.
 	Snapshot string `json:"snapshot,omitempty"`
-	// Restored is set in the new server's copy of this record, which blocks no command. That copy stays until the environments run again, because a restore
-	// from one of that server's first snapshots must still know what ran.
+	// Restored is true in the new server's copy of this record. That copy does not block any command. It is kept until
+	// the environments run again, so that the new server's first backups also record which environments were running.
 	Restored bool `json:"restored,omitempty"`
 }
 
@@ -46,7 +46,7 @@ func ReadLastBackup(dir string) (*LastBackup, error) {
 	return last, nil
 }
 
-// IsMoving reports whether the archive of a fleet's folder was made during a move, before the new server had finished its restore.
+// IsMoving reports whether an archive of the fleet's folder was made during a move to a new server, before that server finished restoring.
 func (r Recovery) IsMoving(archive []byte) (moving bool, err error) {
 	err = r.walk(archive, func(name string, _ []byte) error {
 		moving = moving || name == lastBackupName
@@ -67,8 +67,8 @@ func (b Backup) SaveLast(last LastBackup) error {
 // ForgetLast deletes the record of `fleet backup --last`.
 func (b Backup) ForgetLast() error { return os.RemoveAll(filepath.Join(b.fleet.Dir, lastBackupName)) }
 
-// refuseAfterLastBackup returns an error if the folder's final backup before a move has begun. That keeps other commands from
-// restarting the old daemons, and from changing the new server, to which the machines' names may now resolve.
+// refuseAfterLastBackup returns an error once `fleet backup --last` has begun for the fleet in dir. This keeps other commands from
+// restarting the old daemons. It also keeps them from changing the new server, which the machines' DNS names may already point to.
 func refuseAfterLastBackup(dir string) error {
 	last, err := ReadLastBackup(dir)
 	switch {

@@ -21,11 +21,12 @@ import (
 	"github.com/forgeyard/forgeyard/migrations"
 )
 
-// LocalPostgres stands for this machine's own PostgreSQL where an administrator's URL is expected.
+// LocalPostgres can be given instead of a database administrator's URL, and selects the PostgreSQL server on this machine.
 const LocalPostgres = "local"
 
 const (
-	// setupRole is a superuser, because PostgreSQL does not drop an ordinary role whose grants are in use.
+	// setupRole is the temporary PostgreSQL role that sets up the database. It is a superuser, because
+	// PostgreSQL refuses to drop an ordinary role whose grants are still in use.
 	setupRole        = "forgeyard_setup"
 	dropSetupRole    = "DROP ROLE IF EXISTS " + setupRole + ";\n"
 	minServerVersion = 15
@@ -46,8 +47,8 @@ func startPostgresHint(manager ospackage.Manager) string {
 	return "start it with: " + start + "; if it is not installed: " + install
 }
 
-// loginHint returns the advice for a failed login over TCP. The line for pg_hba.conf names only Forgeyard's roles, so that other
-// programs log in as before. It avoids the word localhost, which PostgreSQL compares with the first name of the client's address.
+// loginHint returns advice for a failed PostgreSQL login over TCP. The suggested pg_hba.conf line names only Forgeyard's roles, so other programs
+// are unaffected. It uses samehost, because PostgreSQL would match localhost only against the first name to which the client's address resolves.
 func loginHint(failure error, hbaFile string) string {
 	if _, refused := errors.AsType[*pgconn.PgError](failure); !refused {
 		return "add localhost to listen_addresses in its postgresql.conf, and run: sudo systemctl restart postgresql"
@@ -91,8 +92,8 @@ func superuserSQL(ctx context.Context, sql string) (string, error) {
 	return string(out), nil
 }
 
-// BorrowLocalAdmin creates a role in this machine's PostgreSQL, and returns its URL and a function that drops it. The password
-// is stored nowhere, so a role that a killed command leaves behind is useless, and the next command replaces it.
+// BorrowLocalAdmin creates a temporary role in this machine's PostgreSQL. It returns the role's connection URL, and a function that drops
+// the role. If the command is killed, the leftover role is harmless, because its password is stored nowhere. The next command replaces it.
 func BorrowLocalAdmin(ctx context.Context) (url string, drop func() error, err error) {
 	if _, err := exec.LookPath("psql"); err != nil {
 		return "", nil, errLocalPostgres.Because("PostgreSQL is not installed on this machine").

@@ -36,7 +36,7 @@ func (r Role) Units() []Unit {
 	return map[Role][]Unit{Daemon: {DaemonUnit}, Agent: {AgentUnit}, TrustedAgent: {TrustedUnit}, DeployHost: {KeeperUnit, LinkUnit}}[r]
 }
 
-// MainUnit is the unit that connects a role to the fleet, and that a change restarts.
+// MainUnit returns the systemd unit that connects the role to the fleet. This is the unit to restart after a change.
 func (r Role) MainUnit() Unit { return r.Units()[len(r.Units())-1] }
 
 // user returns the system user that runs the role. The role's directory in /etc has the same name.
@@ -44,7 +44,7 @@ func (r Role) user() string {
 	return map[Role]string{Daemon: "forgeyard", Agent: "forgeyard-agent", TrustedAgent: "forgeyard-trusted", DeployHost: "forgeyard-host"}[r]
 }
 
-// File is a line of a host's manifest.
+// File is one entry in the manifest of files to install on a machine.
 type File struct {
 	Owner  string
 	Mode   fs.FileMode
@@ -57,8 +57,9 @@ type File struct {
 const (
 	manifestFile  = "manifest"
 	markFile      = "owner"
-	generatedFile = "generated" // generatedFile holds the digests of the files as last generated, by Source.
-	// releasedFile holds the digests, by Path, of the files that an older release's install script installed. That script kept no record on the host.
+	generatedFile = "generated" // generatedFile holds the digest that each file had when it was last generated, keyed by the file's Source field.
+	// releasedFile holds the digests, keyed by Path, of the files that were installed by an older
+	// Forgeyard version. That version's install script kept no record on the machine.
 	releasedFile = "released"
 )
 
@@ -165,12 +166,12 @@ func (h HostFiles) Owner(host string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// Released returns the digests, by path, of the files that an older release's install script installed on a host.
+// Released returns the digests of the files that an older Forgeyard version's install script put on a host, keyed by path.
 func (h HostFiles) Released(host string) Digests {
 	return readDigests(filepath.Join(h.fleet.HostDir(host), releasedFile))
 }
 
-// Overrides lists the files in a host's folder that somebody has edited there. They are no longer generated.
+// Overrides lists the generated files in a host's folder that somebody has edited. Forgeyard no longer regenerates those files.
 func (h HostFiles) Overrides(host string) (paths []string) {
 	generated := readDigests(filepath.Join(h.fleet.HostDir(host), generatedFile))
 	for _, file := range h.standardFiles(host) {

@@ -22,11 +22,13 @@ const nameFile = "name"
 
 // NameOf returns the name under which the fleet knows a machine: usually the address with which it was installed.
 func (f Fleet) NameOf(host string) string {
-	name, _ := os.ReadFile(filepath.Join(f.HostDir(host), nameFile)) // If this read fails, the owner check on the machine rejects the wrong name.
+	// The error is ignored. If it leads to a wrong name, the ownership check on the machine rejects that name.
+	name, _ := os.ReadFile(filepath.Join(f.HostDir(host), nameFile))
 	return cmp.Or(strings.TrimSpace(string(name)), host)
 }
 
-// nameNewMachine gives a new machine a distinct name if its address is still the name of another machine that has since moved to a new address.
+// nameNewMachine gives a new machine a unique name. A machine is normally named after its address, but
+// one that has moved keeps its old name. If the name is taken in that way, a numeric suffix is added.
 func (h HostFiles) nameNewMachine(host string) error {
 	if exists(h.fleet.HostDir(host)) {
 		return nil
@@ -42,8 +44,8 @@ func (h HostFiles) nameNewMachine(host string) error {
 	return create(filepath.Join(h.fleet.HostDir(host), nameFile), []byte(name+"\n"))
 }
 
-// Move changes a machine's address in a folder, whose fleet.yaml may have the new address already. It can be repeated. The
-// caller must have checked on a Draft that the machine at the new address is this one.
+// Move changes a machine's address in the fleet's folder. It is idempotent, and works even if fleet.yaml already
+// has the new address. The caller must first use a Draft to verify that the new address reaches the same machine.
 func Move(f Fleet, from, to string) error {
 	old, listed := f.HostDir(from), f.Machines()
 	switch known := len(f.Installed(from)) > 0; {
@@ -95,8 +97,8 @@ func (certs Certificates) dropAPICertificate(host string) error {
 	return os.Remove(file)
 }
 
-// Draft returns a temporary copy of a folder with a change, on which a command can be planned before the folder itself is changed.
-// The caller must call discard even after an error.
+// Draft copies the fleet's folder to a temporary directory, and applies change to the copy. A command can
+// then be planned without modifying the real folder. The caller must call discard, even after an error.
 func Draft(f Fleet, change func(Fleet) error) (draft Fleet, discard func(), err error) {
 	draft = f
 	draft.Dir, err = os.MkdirTemp(f.Dir, ".draft-") // Create the copy inside the fleet's folder, so that private keys never leave it.

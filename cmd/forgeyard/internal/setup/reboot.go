@@ -26,13 +26,13 @@ type RebootProgress struct {
 type Rebooting struct {
 	Host         string   `json:"host"`
 	Boot         string   `json:"boot"`
-	Roles        []Role   `json:"roles,omitempty"`        // Roles lists the roles that were in service.
-	Environments []string `json:"environments,omitempty"` // Environments lists the environments that were healthy on the machine.
+	Roles        []Role   `json:"roles,omitempty"`        // Roles lists the machine's roles that were in service before the reboot.
+	Environments []string `json:"environments,omitempty"` // Environments lists the environments that were healthy on the machine before the reboot.
 	Standbys     int      `json:"standbys,omitempty"`     // Standbys is the number of PostgreSQL's standbys that were streaming.
 	Ready        bool     `json:"ready,omitempty"`        // Ready reports that the host passed the check of a load balancer.
 }
 
-// RebootProgress returns the stored progress, or the zero value if no run is unfinished.
+// RebootProgress returns the saved progress of an unfinished `fleet reboot`, or the zero value if there is none.
 func (f Fleet) RebootProgress() (p RebootProgress, err error) {
 	path := filepath.Join(f.Dir, rebootName)
 	text, err := os.ReadFile(path)

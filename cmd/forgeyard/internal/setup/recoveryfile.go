@@ -30,15 +30,15 @@ var errRecoveryFile = &cluster.Error{
 	Hint: "copy its whole text again; forgeyard fleet backup --init wrote it, and the fleet's folder has it as " + recoveryName,
 }
 
-// recoveryName is the folder's copy of the recovery file.
+// recoveryName is the name of the recovery file inside the fleet folder.
 const recoveryName = "backup.recovery"
 
 // Recovery is the content of a recovery file.
 type Recovery struct {
 	Cluster fsm.ClusterID `json:"cluster"`
 	fleetbackup.Repository
-	// Key is the age identity that encrypts the folder. Its public recipient is kept secret too, so that a daemon
-	// cannot forge a folder.
+	// Key is the age private key for the encrypted copy of the fleet's folder. The public key is kept
+	// secret too, so that a daemon cannot forge a folder.
 	Key string `json:"folder_key"`
 }
 
@@ -108,7 +108,7 @@ func ReadRecovery(path string) (r Recovery, err error) {
 	return r, nil
 }
 
-// CheckTarget returns an error if writing the recovery file to path would overwrite something that the new file does not supersede.
+// CheckTarget returns an error if path already exists, unless it is a recovery file with the same key and backup repository as r.
 func (r Recovery) CheckTarget(path string) error {
 	old, err := ReadRecovery(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && old.Key == r.Key && old.Address == r.Address {
@@ -120,7 +120,7 @@ func (r Recovery) CheckTarget(path string) error {
 // Write writes the recovery file.
 func (r Recovery) Write(path string) error { return replace(path, r.text(), 0o600) }
 
-// RecoveryFile is the path of the folder's own copy.
+// RecoveryFile returns the path of the recovery file in the fleet's folder.
 func (b Backup) RecoveryFile() string { return filepath.Join(b.fleet.Dir, recoveryName) }
 
 // HasRecoveryFile reports whether a backup was set up from this folder.
@@ -129,7 +129,7 @@ func (b Backup) HasRecoveryFile() bool {
 	return err == nil
 }
 
-// NewRecovery returns the folder's recovery file, or a new one without a repository.
+// NewRecovery reads the recovery file in the fleet's folder. If there is none, it returns a new Recovery with no backup repository set.
 func (b Backup) NewRecovery() (Recovery, error) {
 	if b.HasRecoveryFile() {
 		return ReadRecovery(b.RecoveryFile())

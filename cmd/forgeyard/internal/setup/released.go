@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// releasedUnits lists the digests of the systemd units that the older release generated, computed without their list of endpoints.
+// releasedUnits lists the digests of the systemd units that an older Forgeyard version generated. The digests omit each unit's list of endpoints.
 var releasedUnits = []string{
 	"2f551468ad7dad1d0a61f551bba5cba89293e373829be4c2cf8535949798ba4a",
 	"4f6cdd07f90b3fa6ac95a91758a7608dd8659d65b3a973cf6a3a19e95f76477b",
@@ -23,8 +23,9 @@ var (
 	seedsList     = regexp.MustCompile(`seeds:\s*\[[^\]]*\]`)
 )
 
-// convertReleased writes settings.ron from the first daemon's configuration, and then fleet.yaml. It changes no other file. A file
-// that differs from what init wrote is not marked as generated, so it is kept as that host's own override.
+// convertReleased upgrades an old fleet folder that has no fleet.yaml. It writes settings.ron from the first
+// daemon's configuration, then writes fleet.yaml, and changes no other file. A host's file that differs from
+// what `forgeyard init` wrote is not marked as generated, so it is kept as an override for that host.
 func convertReleased(dir string) error {
 	if exists(descriptionFile(dir)) || !exists(filepath.Join(dir, "hosts")) {
 		return nil
@@ -70,13 +71,14 @@ func (h HostFiles) withPlaceholders(host string) (string, error) {
 	).Replace(seedsList.ReplaceAllLiteralString(string(text), "seeds: [${SEEDS}]")), err
 }
 
-// recordReleased records which files the older release's script installed on the host, and which of them are unedited in the folder.
+// recordReleased records which files an older Forgeyard version's install script put on the host. It
+// also records which of them are still unedited in the fleet's folder.
 func (h HostFiles) recordReleased(host, settings string) error {
 	installed, generated := Digests{}, Digests{}
 	for _, file := range h.standardFiles(host) {
 		text, err := os.ReadFile(filepath.Join(h.fleet.HostDir(host), file.Source))
 		if err != nil {
-			continue // The older release did not have this file.
+			continue // The older Forgeyard version did not have this file.
 		}
 		installed[file.Path] = Digest(text)
 		switch filepath.Ext(file.Source) {

@@ -30,7 +30,7 @@ type Progress struct {
 	Loaded      bool                  `json:"loaded"`           // Loaded is set once the dump has been loaded.
 
 	Names map[string]string `json:"names,omitempty"` // Names holds Fleet.NameOf for each replaced machine.
-	// Volumes lists, for each host that answered, the environments that had files on it before the restore.
+	// Volumes maps each reachable host to the environments that had files on it before the restore.
 	Volumes map[string][]string `json:"volumes,omitempty"`
 
 	Move *LastBackup `json:"move,omitempty"` // Move is set if the snapshot is the last backup before a planned move.
@@ -41,7 +41,7 @@ type Progress struct {
 // Phase is how far a restore has come.
 type Phase int
 
-// The phases, in order.
+// These are the phases, in order.
 const (
 	NotBegun   Phase = iota
 	Confirmed        // The restored fleet folder has been put in place.
@@ -86,13 +86,13 @@ func (b Backup) SaveProgress(p Progress) error {
 	return replace(filepath.Join(b.fleet.Dir, progressName), text, 0o600)
 }
 
-// EndRestore deletes the record of the progress, and the ticket with the snapshot's state.
+// EndRestore deletes the restore's progress record, and the first-start ticket that holds the backed-up state.
 func (b Backup) EndRestore() error {
 	return errors.Join(firststart.Remove(filepath.Join(b.fleet.HostDir(b.fleet.Hosts[0]), "daemon")), os.RemoveAll(filepath.Join(b.fleet.Dir, progressName)))
 }
 
-// refuseHalfRestored returns an error while a restore is incomplete, so that no other command creates a new cluster in the
-// database that the dump is to be loaded into.
+// refuseHalfRestored returns an error while a restore is incomplete. Otherwise another command could
+// create a new cluster in the database that is being restored.
 func refuseHalfRestored(dir string) error {
 	p, err := ReadProgress(dir)
 	if p.Ticket != nil {
@@ -127,8 +127,8 @@ func (r Recovery) Unpack(s fleetbackup.Snapshot, dir string) (Fleet, error) {
 	return OpenRestored(dir)
 }
 
-// keepDropped lists machines in fleet.yaml again if they were deleted there but never removed from the fleet. Otherwise
-// the folder could not be applied.
+// keepDropped adds back to fleet.yaml any machine that was deleted from that file but never removed
+// from the fleet. Otherwise `fleet apply` would refuse the folder.
 func (f Fleet) keepDropped() error {
 	if err := f.readDescription(); err != nil || f.Dropped() == nil {
 		return err
@@ -142,7 +142,8 @@ func (f Fleet) keepDropped() error {
 	return f.Describe()
 }
 
-// SuccessorNotes warns of a host's settings that may not suit the new machine that replaces it.
+// SuccessorNotes returns warnings for an operator who replaces a host with a new machine. They list
+// the host's settings that may not suit the new machine.
 func (f Fleet) SuccessorNotes(host string) []string {
 	if address := f.privateAddresses[host]; address != "" && address != localAddress {
 		return []string{"it needs the address " + address + ", or another entry under private_addresses in fleet.yaml"}

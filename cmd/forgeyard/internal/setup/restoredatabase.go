@@ -22,7 +22,7 @@ import (
 type Target struct {
 	Name, Server string
 	Version      int  // the server's major version
-	Tables       int  // Tables counts the tables of a fleet or its owner role, but not a provider's own.
+	Tables       int  // Tables counts the tables that belong to a fleet or to its PostgreSQL owner role. Tables of the hosting provider do not count.
 	Foreign      bool // Foreign is set if the database exists but the owner role may not create schemas in it.
 	Local        bool // Local is set if other machines cannot use the database's address.
 	Unchanged    bool // Unchanged is set if the folder already points to this database.
@@ -30,8 +30,8 @@ type Target struct {
 
 func (t Target) String() string { return t.Name + " on " + t.Server }
 
-// Redirect points a restored folder to this database, unless the function accept returns an error. It does not change the database. The roles
-// keep their passwords, in case the old server has survived. If no name is given, the database keeps its name too.
+// Redirect makes the restored fleet folder dir use this database, unless the callback accept returns an error. It does not change the database.
+// The PostgreSQL roles keep their passwords, in case the old server has survived. The database name stays the same too, unless a new one is given.
 func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) error) error {
 	db, err := Database{Owner: d.Owner, App: d.App}.logins(dir)
 	if err != nil {
@@ -75,8 +75,8 @@ func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) 
 	return db.save(dir)
 }
 
-// targetSQL inspects the target database. Its parameters are the database's name, whether the session belongs to the owner
-// role, and otherwise the owner's name.
+// targetSQL inspects the database into which a backup is to be restored. $1 is the database's name. If
+// $2 is true, the session's user is the owner role. Otherwise $3 names the owner role.
 const targetSQL = `
 WITH owner AS (SELECT oid, rolname FROM pg_roles WHERE rolname = CASE WHEN $2 THEN current_user ELSE $3 END)
 SELECT current_setting('server_version_num')::int / 10000,
@@ -97,7 +97,8 @@ func (db *database) checkPasswords(ctx context.Context) error {
 	return nil
 }
 
-// moveLogins points both roles at the administrator's server, and returns the administrator's URL of their database.
+// moveLogins points the connection URLs of the owner and app roles in db at the server of d.Admin. It
+// returns the URL with which the administrator connects to the same database.
 func (d Database) moveLogins(db *database) (adminURL string, err error) {
 	old, unread := pgconn.ParseConfig(db.owner)
 	admin, err := pgconn.ParseConfig(d.Admin)
@@ -105,13 +106,13 @@ func (d Database) moveLogins(db *database) (adminURL string, err error) {
 		return "", err
 	}
 	d.Name = cmp.Or(d.Name, old.Database)
-	// The error is ignored, because the last call of roleURL below returns the same one.
+	// These errors are ignored, because the final roleURL call below would fail in the same way.
 	db.owner, _ = d.roleURL(migrations.OwnerRole+d.tenant, old.Password)
 	db.app, _ = d.roleURL(migrations.AppRole+d.tenant, passwordOf(db.app))
 	return d.roleURL(admin.User, admin.Password)
 }
 
-// Load creates the roles and the database that the folder names, and loads a snapshot's dump.
+// Load creates the PostgreSQL roles and the database that the fleet folder specifies. It then loads the dump from the backup s.
 func (d Database) Load(ctx context.Context, dir string, s fleetbackup.Snapshot) error {
 	db, err := Database{Admin: d.Admin}.prepare(ctx, dir)
 	if err != nil {
@@ -156,8 +157,8 @@ func (d Database) Rehearse(ctx context.Context, dir string, s fleetbackup.Snapsh
 	return err
 }
 
-// leftBehind returns an error that lists what a restore drill could not drop. It quotes loadErr instead of wrapping it, because
-// the CLI prints only one error of a chain, and would print just "interrupted" if the load was cancelled.
+// leftBehind returns an error that lists the database and roles that a restore drill could not drop. It quotes loadErr instead
+// of wrapping it. The CLI prints only one error of a chain, and would print just "interrupted" if the load was cancelled.
 func (d Database) leftBehind(roles []string, loadErr, dropErr error) error {
 	message := "the restore drill could not clean up"
 	if loadErr != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret"
 )
 
-// SecretKeys is a folder's file with the keys of stored secrets.
+// SecretKeys manages the file in the fleet folder that holds the encryption keys for stored secrets.
 type SecretKeys struct{ fleet Fleet }
 
 // SecretKeys returns the manager of the folder's keys for stored secrets.
@@ -34,17 +34,18 @@ func (k SecretKeys) File() string { return filepath.Join(k.fleet.Dir, secretKeys
 // nextKey returns the file that holds the new key during a rotation, so that a repeated command reuses the key.
 func (k SecretKeys) nextKey() string { return k.File() + ".next" }
 
-// keyHistory returns the file that lists the digest of every version of File.
+// keyHistory returns the path of the file that lists the digests of all versions of the key file.
 func (k SecretKeys) keyHistory() string { return k.File() + ".sums" }
 
 func standaloneKeys(dir string) string { return filepath.Join(dir, "data", "identity", secretKeysFile) }
 
 func newKeysFile() []byte { return []byte(keysHeading + secret.NewKey() + "\n") }
 
-// Exist reports whether the folder has keys. A folder from a release before 0.4.0 has none.
+// Exist reports whether the fleet folder has keys. A folder that was written before Forgeyard 0.4.0 has none.
 func (k SecretKeys) Exist() bool { return exists(k.File()) }
 
-// Enable writes a first key, or takes over a standalone daemon's. If the fleet has no trusted agent, it adds one on the first agent's machine.
+// Enable writes the first encryption key for stored secrets, or reuses the keys of a standalone
+// daemon. If the fleet has no trusted agent, it adds one on the first agent's machine.
 func (k SecretKeys) Enable() error {
 	if err := k.fleet.readDescription(); err != nil {
 		return err
@@ -81,8 +82,8 @@ func (k SecretKeys) copyTo(dir string) error {
 	return errors.Join(history.write(k.keyHistory()), replace(filepath.Join(dir, secretKeysFile), keys, 0o600))
 }
 
-// MayReplace reports whether the key file on a host, identified by its digest, came from this folder. If not, this folder
-// may be an old copy, and installing it would destroy the only copy of a key.
+// MayReplace reports whether a machine's key file, identified by its digest, came from this copy of the fleet's
+// folder. If not, the folder may be outdated, and overwriting the file could destroy the only copy of a key.
 func (k SecretKeys) MayReplace(digest string) bool {
 	return digest == "" || k.Exist() && readDigests(k.keyHistory())[digest] != ""
 }
@@ -129,7 +130,7 @@ func (k SecretKeys) placeNextKey(place func(keys, next []byte) []byte) (id strin
 // trustedSuffix follows a host's label in the id of its trusted agent.
 const trustedSuffix = "-trusted"
 
-// ID is the id in a host's certificate for a role other than Daemon.
+// ID returns the id in the certificate that the given machine has for role r. It does not apply to the Daemon role.
 func (r Role) ID(host string) string {
 	if label := Label(host); r == TrustedAgent {
 		return label[:min(len(label), 64-len(trustedSuffix))] + trustedSuffix
@@ -169,8 +170,8 @@ func (p page) PodmanUsers() (users []string) {
 	return users
 }
 
-// add merges the daemons' keys into the folder's, for a key rotation that began after the folder was archived. The new
-// keys come first, as they do on the daemons.
+// add merges the daemons' encryption keys into the fleet folder's key file. This covers a key rotation
+// that began after the folder was archived. The new keys come first, as they do on the daemons.
 func (k SecretKeys) add(daemons []byte) error {
 	have, err := os.ReadFile(k.File())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -63,7 +63,7 @@ type settingsPage struct {
 	NewFleet bool // set if the fleet has no releases yet, so that a default retention policy cannot delete anything
 }
 
-// Result says what was written.
+// Result describes the fleet folder that Init.Write has written.
 type Result struct {
 	Cluster     fsm.ClusterID `json:"cluster_id"`
 	Dir         string        `json:"dir"`
@@ -83,7 +83,7 @@ const maxVoters = 5
 // additional failure.
 func (f Fleet) Voters() int { return min(maxVoters, (len(f.Hosts)-1)/2*2+1) }
 
-// Write prepares the database and writes the directory.
+// Write prepares the database and writes the fleet folder, f.Dir.
 func (f Init) Write(ctx context.Context) (Result, error) {
 	if err := refuseHalfRestored(f.Dir); err != nil {
 		return Result{}, err
@@ -188,7 +188,7 @@ func authority(ctx context.Context, dir string, db *database, adopt bool) (*pki.
 	return pki.NewAuthority(pkiDir(dir), pki.AuthorityOptions{Cluster: claimed})
 }
 
-// writeOperator writes what stays with the operator: an admin certificate, a signing key, a token, the settings and the binary.
+// writeOperator writes the operator's own files: an admin certificate, a signing key, a token, the settings and the binary.
 func (f Init) writeOperator(ca *pki.Authority, newFleet bool) error {
 	admin := pki.Subject{Cluster: ca.Cluster(), Kind: pki.KindAdmin, ID: "admin"}
 	if _, err := certificate(ca, f.Dir, filepath.Join(f.Dir, "admin"), admin, adminDays); err != nil {
@@ -228,14 +228,14 @@ func (f Init) writeOperator(ca *pki.Authority, newFleet bool) error {
 	)
 }
 
-// urlFiles returns the URLs that init was given, by the name of their file in files/daemon.
+// urlFiles returns the URLs that were given to `forgeyard init`. Each is keyed by the name of the file in files/daemon that stores it.
 func (f Init) urlFiles() map[string]string {
 	files := map[string]string{"chat.url": f.ChatURL, "heartbeat.url": f.HeartbeatURL}
 	maps.DeleteFunc(files, func(_, url string) bool { return url == "" })
 	return files
 }
 
-// writeSettings writes settings.ron and the files that it names, unless it exists.
+// writeSettings writes settings.ron and the files that it refers to. It does nothing if settings.ron already exists.
 func (f Init) writeSettings(newFleet bool) error {
 	switch again := exists(settingsFile(f.Dir)); {
 	case again && f.Amend:
@@ -251,7 +251,7 @@ func (f Init) writeSettings(newFleet bool) error {
 	return create(settingsFile(f.Dir), render("settings.ron", settingsPage{Init: f, NewFleet: newFleet}))
 }
 
-// certificate makes sure that the directory named by out holds KIND.crt, KIND.key and ca.crt, and returns the certificate's subject.
+// certificate makes sure that the output directory holds KIND.crt, KIND.key and ca.crt, and returns the certificate's subject.
 func certificate(ca *pki.Authority, dir, out string, subject pki.Subject, days int) (pki.Subject, error) {
 	name := string(subject.Kind)
 	cert, key, bundle := filepath.Join(out, name+".crt"), filepath.Join(out, name+".key"), filepath.Join(out, pki.CAFile)
@@ -268,7 +268,7 @@ func certificate(ca *pki.Authority, dir, out string, subject pki.Subject, days i
 	return id.Subject(), nil
 }
 
-// issueMissing issues KIND.crt and KIND.key into out, unless they are there.
+// issueMissing issues a certificate, and writes KIND.crt and KIND.key to the directory "out". It does nothing if the certificate already exists.
 func issueMissing(ca *pki.Authority, dir, out string, subject pki.Subject, life pki.Validity) error {
 	if exists(filepath.Join(out, string(subject.Kind)+".crt")) {
 		return nil

@@ -17,7 +17,7 @@ import (
 // StandaloneName is the id of the machine's agent, and of its host.
 const StandaloneName = "local"
 
-// Standalone names the files of a prepared machine.
+// Standalone holds the paths of the files that were set up for a standalone daemon and its agent.
 type Standalone struct {
 	Config   string
 	AgentDir string // holds agent.crt, agent.key, ca.crt and the agent's work

@@ -66,7 +66,7 @@ func DaemonVariables(f Fleet) map[string]string {
 	return variables
 }
 
-// ShareBackupKeys gives the daemons the S3 keys of the fleet's backup, unless they have keys. It reports whether it has done so.
+// ShareBackupKeys gives the daemons the S3 credentials of the fleet's backup, unless they already have their own. It reports whether it has done so.
 func ShareBackupKeys(f Fleet, r Recovery) (bool, error) {
 	have := DaemonVariables(f)
 	if have["AWS_ACCESS_KEY_ID"] != "" || r.Secrets["AWS_ACCESS_KEY_ID"] == "" {

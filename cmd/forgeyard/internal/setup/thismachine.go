@@ -17,8 +17,8 @@ import (
 // /etc/hosts, it survives cloud-init, and affects no other program.
 const PublicAddressFile = "/opt/forgeyard/public-address"
 
-// ownNameFile holds the host name that this server has taken over from another one in a planned move. It lets the restore
-// finish while DNS still sends visitors to the old server's maintenance page.
+// ownNameFile holds the host name that this server took over from the old server in a planned move. It
+// lets the restore finish while DNS still points to the old server, which shows a maintenance page.
 const ownNameFile = "/opt/forgeyard/own-name"
 
 var (
@@ -63,15 +63,15 @@ func AddressesOf(ctx context.Context, host string) []netip.Addr {
 	return parseAddresses(found)
 }
 
-// Foreign returns those of the addresses that are not the machine's.
+// Foreign returns the given addresses that do not belong to this machine.
 func (o OwnAddresses) Foreign(addresses []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool {
 		return a.IsLoopback() || slices.Contains(o.Interfaces, a) || slices.Contains(o.Translated, a)
 	})
 }
 
-// MayBeTranslated reports whether the addresses of a name could be this machine's own behind NAT. That is so if the
-// parameter foreign is a single public IPv4 address, and the machine has none on its interfaces.
+// MayBeTranslated reports whether the given addresses, which a host name resolves to, could reach this machine through
+// NAT. That requires exactly one public IPv4 address, and no public IPv4 address on this machine's own interfaces.
 func (o OwnAddresses) MayBeTranslated(foreign []netip.Addr) bool {
 	isPublic := func(a netip.Addr) bool {
 		return a.Is4() && a.IsGlobalUnicast() && !a.IsPrivate() && !sharedRange.Contains(a)
@@ -80,8 +80,8 @@ func (o OwnAddresses) MayBeTranslated(foreign []netip.Addr) bool {
 	return len(foreign) == 1 && isPublic(foreign[0]) && !hasPublic
 }
 
-// IsThisMachine reports whether a name or an address leads to the machine on which this program runs. All of its addresses must
-// be this machine's, because a name with several may also lead to another one.
+// IsThisMachine reports whether a host name or IP address refers to the local machine. If a name resolves
+// to several addresses, all of them must be local, because it could otherwise also lead to another machine.
 func IsThisMachine(ctx context.Context, host string) bool {
 	if isOwnName(host) {
 		return true

@@ -16,18 +16,17 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Tickets decides how each daemon of a folder becomes a member.
+// Tickets decides how each daemon in a fleet folder becomes a member of the cluster on its first start.
 type Tickets struct {
 	fleet Fleet
-	// Restoring is the first daemon's ticket while forgeyard fleet restore installs that daemon.
+	// Restoring lets the first daemon start as the only voter. It is set only while `forgeyard fleet restore` installs that daemon.
 	Restoring *firststart.Restoring
 }
 
 // Tickets returns the manager of the folder's first-start tickets.
 func (f Fleet) Tickets() Tickets { return Tickets{fleet: f} }
 
-// founder records the daemon that creates the cluster. The first run saves it, so that no later run chooses a second
-// one.
+// founder records which daemon creates the cluster. The choice is saved, so that repeating the command never picks a second founder.
 type founder struct {
 	Host       string         `json:"host"`
 	Adopt      bool           `json:"adopt"`
@@ -94,8 +93,8 @@ func (t Tickets) renameFounder(host, name string) error {
 	return replace(file, append(text, '\n'), 0o600)
 }
 
-// Write gives each daemon that has never been a member a fresh ticket, and returns their hosts. It connects to the
-// database.
+// Write creates a new first-start ticket for each daemon that has never been a cluster member, and
+// returns the hosts of those daemons. It connects to the database.
 func (t Tickets) Write(ctx context.Context) (waiting []string, err error) {
 	db, err := Database{}.prepare(ctx, t.fleet.Dir)
 	if err != nil {
@@ -126,7 +125,7 @@ const (
 	Founds
 )
 
-// Admissions says which ticket Write would give each daemon. It only reads the database.
+// Admissions returns the kind of first-start ticket that Write would give each daemon. It does not change the database.
 func (t Tickets) Admissions(ctx context.Context) (map[string]Admission, error) {
 	db, err := Database{}.prepare(ctx, t.fleet.Dir)
 	if err != nil {
@@ -173,7 +172,8 @@ func (t Tickets) writeTickets(ctx context.Context, db *database, first founder) 
 	return waiting, nil
 }
 
-// writeTicket writes a fresh ticket for a host that is not a member yet, and deletes the ticket of a member.
+// writeTicket writes a fresh first-start ticket for a machine that is not a cluster member yet. If the
+// machine is already a member, it deletes the ticket.
 func (t Tickets) writeTicket(ctx context.Context, db *database, first founder, host string, subject pki.Subject) (waiting bool, err error) {
 	var ticket firststart.Ticket
 	if host == first.Host && t.Restoring != nil {
@@ -208,7 +208,7 @@ func (db *database) hasJoined(ctx context.Context, node pki.Subject) (joined boo
 	return joined, err
 }
 
-// joining returns a node's ticket for joining, or nil if the node has already joined.
+// joining issues a join token for a node. It returns nil if the node has already joined.
 func (db *database) joining(ctx context.Context, subject pki.Subject, voter bool) (*firststart.Joining, error) {
 	joined, err := db.hasJoined(ctx, subject)
 	if err != nil || joined {

@@ -23,13 +23,13 @@ import (
 // format is stored, and must stay compatible.
 const versionsName = "versions"
 
-// Version identifies one change of the fleet. The zero value is that of a machine which has recorded none.
+// Version identifies one change to the fleet's configuration. A machine that has not recorded any has the zero Version.
 type Version struct {
-	// Round is incremented by a restore, and when the operator overrides other copies of the folder. A version supersedes all
-	// versions of earlier rounds, even on machines that were unreachable at the time.
+	// Round is incremented by a restore, and when the operator overrides other copies of the fleet's folder.
+	// A Version with a higher Round always wins, even on a machine that was unreachable when Round changed.
 	Round int
 	ID    string
-	Made  string // Made tells a reader when and by whom the version was made.
+	Made  string // when and by whom the version was created, as text for people
 }
 
 func (v Version) String() string { return fmt.Sprintf("%d %s %s", v.Round, v.ID, v.Made) }
@@ -47,7 +47,7 @@ func ParseVersion(line string) Version {
 	return Version{Round: round, ID: words[1], Made: strings.Join(words[2:], " ")}
 }
 
-// Versions lists a folder's versions, the newest last.
+// Versions lists the versions of a fleet's folder, oldest first.
 type Versions []Version
 
 // Current returns the newest version, or the zero Version.
@@ -58,12 +58,12 @@ func (vs Versions) Current() Version {
 	return vs[len(vs)-1]
 }
 
-// Include reports whether v is in this folder's history, or was deliberately superseded by it.
+// Include reports whether v is in the fleet folder's version history vs, or was deliberately superseded by a later Round.
 func (vs Versions) Include(v Version) bool {
 	return v.ID == "" || v.Round < vs.Current().Round || slices.ContainsFunc(vs, func(own Version) bool { return own.ID == v.ID })
 }
 
-// ReadVersions reads a folder's versions. A folder from a release before 0.8.0 has none.
+// ReadVersions reads the version history of the fleet folder dir. A folder that was written before Forgeyard 0.8.0 has none.
 func ReadVersions(dir string) (versions Versions, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, versionsName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -77,7 +77,7 @@ func ReadVersions(dir string) (versions Versions, err error) {
 	return versions, nil
 }
 
-// maxVersions keeps the file small enough for the folder's archive.
+// maxVersions limits the fleet folder's version history, so that the history's file does not make the folder's archive too large.
 const maxVersions = 5000
 
 // AddVersion appends a new version with the given round to the folder's history.

@@ -100,7 +100,7 @@ func (s *Sessions) takeNext(w http.ResponseWriter, r *http.Request) string {
 	return ""
 }
 
-// enter sets the session cookie, and redirects the browser to the URL next.
+// enter sets the session cookie, and redirects the browser to the URL in `next`.
 func (s *Sessions) enter(w http.ResponseWriter, r *http.Request, session claims, next string) error {
 	text, err := s.sign(session, sessionAudience, session.Until.Time)
 	if err == nil {
@@ -146,7 +146,8 @@ func (s *Sessions) origin(r *http.Request) string {
 	return ownOrigin(r)
 }
 
-// ownOrigin returns the origin that a request names. A host serves the console's public name only over HTTPS.
+// ownOrigin returns the web origin to which r was sent. A request that a host's proxy has forwarded
+// counts as HTTPS, because the proxy serves the console only over HTTPS.
 func ownOrigin(r *http.Request) string {
 	if r.TLS != nil || r.Header[access.VisitorHeader] != nil {
 		return "https://" + strings.TrimSuffix(r.Host, ":443")
@@ -205,7 +206,7 @@ func (s *Sessions) leaveFor(w http.ResponseWriter, r *http.Request, f flow) erro
 	return nil
 }
 
-// callback is where the provider sends the browser back to.
+// callback handles the browser's redirect back from the identity provider.
 func (s *Sessions) callback(w http.ResponseWriter, r *http.Request) {
 	state := r.URL.Query().Get("state")
 	var begun claims
@@ -253,7 +254,7 @@ func (s *Sessions) admit(r *http.Request, f flow) (claims, error) {
 	return session, nil
 }
 
-// record writes the audit record of a public route, for which the server writes none.
+// record writes an audit record for a public route. The server does not audit public routes itself.
 func (s *Sessions) record(ctx context.Context, record cluster.AuditRecord) {
 	if s.cfg.Audit == nil {
 		return
@@ -272,7 +273,7 @@ type Page struct {
 	Code     string // for a person to paste into forgeyard login
 }
 
-// refuse shows the error, and offers a new sign-in that redirects to the URL next.
+// refuse shows the error, and offers a new sign-in that then redirects to the URL in `next`.
 func (s *Sessions) refuse(w http.ResponseWriter, next string, err error) {
 	status, problem := access.Explain(err)
 	s.renderSignIn(w, status, Page{Problem: &problem, Next: next})

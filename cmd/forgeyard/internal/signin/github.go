@@ -27,7 +27,7 @@ func (p provider) gitHubConfig(redirect string) oauth2.Config {
 	}
 }
 
-// gitHubPerson asks who has signed in. An organisation is the group "acme", and its team the group "acme:ops".
+// gitHubPerson asks GitHub who has signed in. It maps an organisation to a group such as "acme", and a team to a group such as "acme:ops".
 func (p provider) gitHubPerson(ctx context.Context, c connection, tokens *oauth2.Token) (who person, err error) {
 	options := []github.ClientOptionsFunc{github.WithHTTPClient(oauth2.NewClient(c.ctx, oauth2.StaticTokenSource(tokens)))}
 	if base := strings.TrimSuffix(p.Issuer, "/"); base != config.GitHubIssuer {

@@ -20,8 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
-// terminal identifies the forgeyard login command for which a browser signs in. It is zero if the browser signs in for
-// itself.
+// terminal identifies the `forgeyard login` process that started a sign-in. It is zero if the sign-in started in the browser.
 type terminal struct {
 	Challenge string `json:"challenge,omitempty"`
 	Port      int    `json:"port,omitempty"` // Port is a loopback port on the browser's machine, or 0 if the user pastes the code.

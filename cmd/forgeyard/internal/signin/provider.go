@@ -52,7 +52,7 @@ func (s *Sessions) provider() provider {
 
 // connection holds the provider's freshly discovered configuration.
 type connection struct {
-	*oidc.Provider                 // nil for GitHub
+	*oidc.Provider                 // the OpenID Connect provider; nil when signing in with GitHub
 	ctx            context.Context // carries the HTTP client for requests to the provider
 	oauth          oauth2.Config
 }

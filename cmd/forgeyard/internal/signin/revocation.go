@@ -31,7 +31,8 @@ type parent struct {
 	Login        string            `json:"login,omitempty"`
 }
 
-// inherit ties a new session to the request's credential, which the server has verified.
+// inherit gives a new session the permissions of the request's credential, and records that credential
+// as the session's parent. The server has already verified the credential.
 func (s *Sessions) inherit(c *claims, r *http.Request, caller access.Caller) (err error) {
 	var ends time.Time
 	_, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")

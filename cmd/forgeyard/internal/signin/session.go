@@ -76,8 +76,8 @@ type Config struct {
 	OIDC      config.OIDC            // If OIDC is zero, users can sign in only by link.
 	Committer *credentials.Committer // revokes sessions
 	PublicURL string
-	// TrustsKey reports whether a token-signing key, and thus its sessions, is still trusted. If it is nil, all keys
-	// are.
+	// TrustsKey reports whether a token-signing key is still trusted. Sessions signed with an untrusted
+	// key are invalid. If TrustsKey is nil, all keys are trusted.
 	TrustsKey func(id string) bool
 	Audit     cluster.Audit // nil keeps no record of sign-ins
 	Logger    *slog.Logger
@@ -257,7 +257,7 @@ func (h signedIn) Authenticate(r *http.Request) (access.Caller, bool, error) {
 	return access.NewCaller(access.BySession, c.Subject, c.ID, h.sessions.permissions(c)...), true, nil
 }
 
-// Refuse shows a page instead of an error document, and drops a session that has ended.
+// Refuse responds with an HTML page instead of a JSON error. If the session is no longer valid, it deletes the session cookie.
 func (h signedIn) Refuse(w http.ResponseWriter, r *http.Request, err error) {
 	var next string
 	if r.Method == http.MethodGet && isConsolePage(r.URL.RequestURI()) {

@@ -77,8 +77,8 @@ func (f *Filter) has(dir, name string) bool {
 	return err == nil
 }
 
-// askGit learns what is ignored below a directory. Only git itself knows the global excludes, and the files
-// that are tracked despite a pattern. Without --gitignore the answer serves only a warning, so errors are dropped.
+// askGit asks git which files below a directory are ignored. Only git knows the global excludes, and which files are
+// tracked despite an ignore pattern. Without --gitignore, the result is used only for a warning, so errors are ignored.
 func (f *Filter) askGit(ctx context.Context, below string) error {
 	dir := filepath.Join(f.dir, below)
 	names, err := ignoredIn(ctx, dir)

@@ -15,8 +15,8 @@ const (
 	probeEvery = 4 * time.Minute
 	// reprobeEvery is the interval between probes after a probe, or any other request to the bucket, has failed.
 	reprobeEvery = 3 * time.Second
-	// foreignEvery is the interval between probes once two in a row have found that another copy of the cluster owns the bucket. That state can last for
-	// weeks.
+	// foreignEvery is the probe interval for a bucket that belongs to another copy of the cluster. It
+	// applies after two consecutive probes have found that. The situation can last for weeks.
 	foreignEvery = 30 * time.Second
 	probeTimeout = 15 * time.Second
 )
@@ -34,7 +34,8 @@ type Condition struct {
 
 func isBucket(storeURL string) bool { return strings.HasPrefix(storeURL, "s3:") }
 
-// BucketCondition returns the result of the last probe. ok is false if the store is a directory, which the caller may check itself.
+// BucketCondition returns the result of the last probe of the artifact store's bucket. If the store is
+// a directory, ok is false, and the caller can check the directory itself.
 func (k *Keeper) BucketCondition() (c Condition, ok bool) {
 	if k == nil || !isBucket(k.URL) {
 		return c, false
@@ -45,7 +46,7 @@ func (k *Keeper) BucketCondition() (c Condition, ok bool) {
 	return c, true
 }
 
-// due reports whether the bucket must be probed again. suspect is true if something has happened since the last probe that may have changed its result.
+// due reports whether the bucket must be probed again. The caller sets `suspect` if the last probe's result may have become outdated.
 func (c Condition) due(now time.Time, generation fsm.Generation, suspect bool) bool {
 	age := now.Sub(c.at)
 	switch {
@@ -70,7 +71,7 @@ func (k *Keeper) probeIfDue(ctx context.Context) {
 	if c.Health = k.blobs.Health(ctx); c.Health == nil {
 		checked := time.Now()
 		c.Ownership = k.Owns(ctx)
-		// Take the latency from the faster call: the first may have to connect and write, and the second also queries PostgreSQL.
+		// Use the faster of the two calls as the store's latency. Health may have to connect and write, and Owns also queries PostgreSQL.
 		if c.Latency = checked.Sub(began); c.Ownership == nil {
 			c.Latency = min(c.Latency, time.Since(checked))
 		}

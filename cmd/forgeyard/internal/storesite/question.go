@@ -18,8 +18,8 @@ const (
 	answerNote   = "answer"
 )
 
-// These constants set how long to wait for an answer. In a directory store, every daemon checks for a question once a
-// second.
+// These constants time the wait for an answer to a question that was left in the artifact store. If
+// the store is a directory, every daemon polls it for questions once a second.
 const (
 	Patience = 2500 * time.Millisecond
 	// Glance is how long to wait for another copy of the cluster to answer while computing a recovery plan. It is short, because a client waits at most three
@@ -29,8 +29,8 @@ const (
 	lookEvery = 100 * time.Millisecond
 )
 
-// Each request to a bucket is billed, so a daemon looks for a question only every bucketPoll, and the asker waits longer.
-// At this interval the polls of three daemons add up to 194,000 requests a month.
+// A daemon polls the artifact store for a note in which another copy of the cluster asks whether the store is in use. Bucket requests are billed,
+// so it polls a bucket only every bucketPoll, and the asker waits a little longer than that. Three daemons then make 194,000 requests a month.
 const (
 	bucketPoll     = 40 * time.Second
 	bucketPatience = bucketPoll + 5*time.Second
@@ -39,8 +39,9 @@ const (
 // RecoveryTimeout is the time that a client should allow a recovery, including the wait for another copy of the cluster to answer.
 const RecoveryTimeout = time.Minute + bucketPatience
 
-// pollsBucket reports whether a daemon must read the question again, given the time since its last read. Every daemon polls, because a clone of some of the
-// fleet's machines would regard the other daemons as its own, and because the leader may be the one that cannot reach the bucket.
+// pollsBucket reports whether it is time to check the bucket again for a question from another copy of the
+// cluster. Every daemon polls, not just the leader, for two reasons. A clone of only some of the fleet's machines
+// would regard the other daemons as its own. And the leader may be the daemon that cannot reach the bucket.
 func pollsBucket(feature fsm.FeatureVersion, since time.Duration) bool {
 	// Below feature version 9, always poll. A restored copy of this fleet may run a Forgeyard release before 0.9.0, which waits for an answer only for the
 	// duration Patience.
@@ -58,8 +59,8 @@ type answer struct {
 	Process  fsm.IncarnationID `json:"process"`
 }
 
-// ask writes a question into the store and waits for a daemon of another copy of the cluster to answer. It returns that daemon, or "" if none answers in
-// time. The function own lists this fleet's own daemons.
+// ask checks whether another copy of the cluster uses the artifact store. It writes a question into the store, and
+// returns the foreign daemon that answers, or "" if none answers in time. The callback `own` lists this fleet's daemons.
 func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.IncarnationID, patience time.Duration) (user string, err error) {
 	q := question{ID: rand.Text(), From: own()}
 	if err := writeNote(ctx, notes, questionNote, q); err != nil {
@@ -97,8 +98,8 @@ func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.Incarnation
 	return user, nil
 }
 
-// Answer tells any restored copy of this cluster that asks that this fleet uses the artifact store, until ctx is done. It needs neither PostgreSQL nor a
-// quorum.
+// Answer replies to restored copies of this cluster, which ask whether the artifact store is still in
+// use. It runs until ctx is done, and needs neither PostgreSQL nor a quorum.
 func (k *Keeper) Answer(ctx context.Context) {
 	var answered string
 	var looked time.Time
@@ -107,15 +108,15 @@ func (k *Keeper) Answer(ctx context.Context) {
 		if isBucket(k.URL) && !pollsBucket(k.View().Feature, now.Sub(looked)) {
 			return
 		}
-		// After a failure, retry in a second, because the fleet that asks will not wait until the next regular poll.
+		// After a failure, retry in a second, because the fleet that wrote the question will not wait for the next regular poll.
 		if k.answerOnce(ctx, &answered) == nil {
 			looked = now
 		}
 	})
 }
 
-// answerOnce answers the pending question of whether the artifact store is in use, unless this fleet asked it or it was already answered. The parameter
-// answered holds the ID of the last answered question.
+// answerOnce checks whether another fleet has asked, through a note in the artifact store, whether the store is in use.
+// If so, it writes an answer. *answered holds the ID of the last question answered, so that none is answered twice.
 func (k *Keeper) answerOnce(ctx context.Context, answered *string) error {
 	var q question
 	if err := readNote(ctx, k.notes, questionNote, &q); err != nil {

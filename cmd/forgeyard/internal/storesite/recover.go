@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Path is the route of the plan (GET) and of the recovery (POST).
+// Path is the API route for recovering the artifact store. GET returns the plan, and POST carries it out.
 const Path = "/v1/cluster/recover/store"
 
 var (
@@ -82,7 +82,7 @@ func (k *Keeper) Recover(ctx context.Context, req model.StoreRecoveryRequest) (m
 	return p, err
 }
 
-// Routes returns the plan and the recovery. They work on the store as this daemon sees it.
+// Routes returns the API routes that plan and perform the recovery of the artifact store. They act on the store as this daemon sees it.
 func (k *Keeper) Routes() []access.Route {
 	plan := func(w http.ResponseWriter, r *http.Request) {
 		p, err := k.plan(r.Context(), Glance)
@@ -122,8 +122,8 @@ func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
 	reply(w, p, err)
 }
 
-// AllowRecoveryTime extends the response's write deadline, because the default leaves too little time after waiting for another copy of the cluster to answer
-// through a bucket.
+// AllowRecoveryTime extends the response's write deadline. A recovery waits for any other copy of the
+// cluster to answer through the bucket, and the default deadline leaves too little time after that.
 func AllowRecoveryTime(w http.ResponseWriter) {
 	// This fails only if the writer has no deadline, or if the client has gone.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(RecoveryTimeout))

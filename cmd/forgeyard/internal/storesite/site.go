@@ -22,8 +22,8 @@ const siteNote = "site"
 
 const (
 	databaseTimeout = 2 * time.Second
-	// aloneFor is how long to cache the result that no other copy of the cluster uses the store, so that garbage collection does not ask again for every
-	// batch.
+	// aloneFor is how long to remember that no other copy of the cluster uses the artifact store. It saves
+	// garbage collection from checking before every batch.
 	aloneFor = time.Minute
 )
 
@@ -34,7 +34,7 @@ var ErrOtherSite = &cluster.Error{
 	Hint:    "if this fleet is a restored copy, stop it and give it a store of its own; if there is no other copy: forgeyard cluster recover store",
 }
 
-// record is the content of the note "site", which names the store's owner. Its zero value means that the store has no such note.
+// record says who owns the artifact store. It is kept in the store itself, under the name "site". The zero value means that no owner is recorded.
 type record struct {
 	model.StoreSite
 	// Highest is the highest generation that has ever owned the store. It exceeds Generation after an operator has given the
@@ -60,8 +60,8 @@ func writeNote[T record | question | answer](ctx context.Context, notes artifact
 	return notes.WriteNote(ctx, name, append(text, '\n'))
 }
 
-// CopyName copies the record of a store's owner to a copy of that store, so that a recovery can take over the copy as it would the original. It does not
-// change a copy that already has an owner.
+// CopyName copies the ownership record from an artifact store to its copy, so that a recovery can take
+// over either one. It does nothing if the copy already has an owner.
 func CopyName(ctx context.Context, to, from artifact.Store) error {
 	source, unknownSource := artifact.NotesIn(from)
 	target, unknownTarget := artifact.NotesIn(to)
@@ -78,8 +78,8 @@ func CopyName(ctx context.Context, to, from artifact.Store) error {
 	return writeNote(ctx, target, siteNote, named)
 }
 
-// Keeper decides whether this daemon's fleet, and not a restored copy of it, may take ownership of the artifact store and delete blobs in it. It implements
-// artifact.Site.
+// Keeper protects the artifact store from being used by both a fleet and a restored copy of that fleet. It decides whether this
+// daemon's fleet may take ownership of the store and delete blobs. It implements artifact.Site, and is unrelated to a host's keeper.
 type Keeper struct {
 	DB   *store.Store
 	Self cluster.Identity
@@ -88,9 +88,10 @@ type Keeper struct {
 
 	blobs artifact.Store
 	notes artifact.Notes
-	alone atomic.Pointer[time.Time] // when this daemon last asked whether another copy of the cluster uses the store, if none answered
+	// alone is the time of this daemon's last check for another copy of the cluster that uses the artifact store. It is set only if no copy answered.
+	alone atomic.Pointer[time.Time]
 
-	condition atomic.Pointer[Condition] // condition is the last probe of a bucket.
+	condition atomic.Pointer[Condition] // the result of the last probe of the artifact store's bucket
 	suspect   atomic.Bool               // suspect is set if the result in condition may be outdated.
 }
 
@@ -105,14 +106,14 @@ func (k *Keeper) Open(ctx context.Context, opts artifact.Options) (s artifact.St
 	return s, err
 }
 
-// claimSQL gives this database the right to take ownership of an empty artifact store, unless it has used a store before. Forgeyard releases before 0.3.0 did
-// not set had_store, so it also looks for rows that refer to blobs.
+// claimSQL allows this database to take ownership of an empty artifact store, unless the database has used a store
+// before. Forgeyard versions before 0.3.0 did not set had_store, so the query also looks for rows that refer to blobs.
 const claimSQL = `
 UPDATE coordination.content_store SET claim_generation = (SELECT generation FROM coordination.cluster)
  WHERE NOT (had_store OR EXISTS (SELECT FROM forge.log_chunks) OR EXISTS (SELECT FROM forge.artifacts) OR EXISTS (SELECT FROM forge.releases)
             OR EXISTS (SELECT FROM forge.deploy_targets WHERE revision <> '') OR EXISTS (SELECT FROM forge.runs WHERE source IS NOT NULL))`
 
-// MayClaim implements artifact.Site. Its errors are retryable, so the daemon starts and stays in the quorum.
+// MayClaim implements artifact.Site. Its errors are retryable, so that a failed claim does not keep the daemon from starting and voting.
 func (k *Keeper) MayClaim(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
@@ -145,7 +146,8 @@ func (k *Keeper) readRow(ctx context.Context) (r row, err error) {
 // Owns returns ErrOtherSite unless the artifact store records this fleet's database as its owner. If the database has the right to take ownership, Owns first
 // writes that record.
 func (k *Keeper) Owns(ctx context.Context) error {
-	// Read the database row before the store's ownership note, because another daemon writes the note before it clears the row's right to take ownership.
+	// Read the database row before the ownership record in the artifact store. The order matters because another
+	// daemon may be taking ownership: it writes the record first, and then clears the permission in the row.
 	own, err := k.readRow(ctx)
 	if err != nil {
 		return err
@@ -174,16 +176,16 @@ func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own model.Store
 	return k.remember(ctx, own)
 }
 
-// remember records that the store has been claimed, and gives up the database's right to claim one. Otherwise a dump of this database would carry that right
-// to a restored copy of the fleet.
+// remember records in the database that the fleet has claimed the artifact store, and clears the permission
+// to claim one. Otherwise a copy of the fleet restored from a database dump would inherit that permission.
 func (k *Keeper) remember(ctx context.Context, own model.StoreSite) error {
 	_, err := k.DB.Exec(ctx, "UPDATE coordination.content_store SET had_store = true, "+
 		"claim_generation = CASE WHEN claim_generation > $1 THEN claim_generation ELSE 0 END", int64(own.Generation))
 	return err
 }
 
-// MayDelete implements artifact.Site. Besides checking the ownership note, it asks whether other copies of the cluster use the store. The note alone cannot
-// distinguish clones of whole machines, or reveal a copy that was down when this one took the store.
+// MayDelete implements artifact.Site. It checks the artifact store's ownership file, and also asks whether other copies of the cluster
+// use the store. The file alone cannot tell cloned machines apart, or reveal a copy that was down when this one took ownership.
 func (k *Keeper) MayDelete(ctx context.Context) error {
 	if err := k.Owns(ctx); err != nil {
 		return err
@@ -217,7 +219,8 @@ func (k *Keeper) Processes() []fsm.IncarnationID {
 	return all
 }
 
-// Follow records this fleet's database as the store's owner at the start and after each recovery, until ctx ends. It also probes a bucket.
+// Follow records this fleet's database as the owner of the artifact store, at startup and after each disaster
+// recovery. If the store is a bucket, Follow also probes it periodically. It runs until ctx is done.
 func (k *Keeper) Follow(ctx context.Context) {
 	if isBucket(k.URL) {
 		everySecond(ctx, func() { k.probeIfDue(ctx) }) // For a bucket, the periodic probe also calls Owns, so nothing else is needed.

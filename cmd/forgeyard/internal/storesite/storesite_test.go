@@ -77,7 +77,7 @@ func (s *site) open() *site {
 	return s
 }
 
-// live tells other copies of the cluster that the store is in use, as a running fleet would, until stop is called.
+// live simulates a running fleet until stop is called. It tells other copies of the cluster that the artifact store is in use.
 func (s *site) live() (stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var running sync.WaitGroup
@@ -187,7 +187,8 @@ func TestOnlyTheStoresOwnerCollectsGarbage(t *testing.T) {
 	require.NoFileExists(t, files[0])
 }
 
-// A store that the previous release wrote has no ownership note, and that release's daemons do not answer questions.
+// An artifact store written by the previous Forgeyard version has no ownership record, and that
+// version's daemons do not answer queries about the store.
 func TestRecoveredClusterCannotDeleteFromALegacyStore(t *testing.T) {
 	t.Parallel()
 	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()

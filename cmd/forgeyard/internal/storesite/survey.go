@@ -34,7 +34,8 @@ var (
 	errEmpty      = artifact.ErrUnavailable.Because("the artifact store has no marker file: is it mounted?")
 )
 
-// Surveyor inspects the artifact store and the publishers, which a fleet shares with its earlier generations and with restored copies of itself.
+// Surveyor inspects the artifact store and the publishers. A fleet shares these with its earlier
+// generations, and with any copies of it that were restored from a backup.
 type Surveyor struct {
 	Cluster    fsm.ClusterID
 	URL        string // cas.url; "" when there is no store
@@ -42,14 +43,14 @@ type Surveyor struct {
 	Processes  func() []fsm.IncarnationID // Processes lists this fleet's daemons. It is nil if none is running.
 }
 
-// nonClaimingSite is an artifact.Site for inspecting a store without claiming it.
+// nonClaimingSite is an artifact.Site for inspecting an artifact store without taking ownership of it.
 type nonClaimingSite struct{}
 
 func (nonClaimingSite) MayClaim(context.Context) error  { return errEmpty }
 func (nonClaimingSite) MayDelete(context.Context) error { return ErrOtherSite }
 
-// Survey inspects the store and the publishers without any lasting change. One that does not answer causes only a note,
-// because the disaster may have destroyed it too.
+// Survey inspects the artifact store and the release publishers, and makes no lasting change. If any
+// of them does not respond, Survey only adds a note, because the disaster may have destroyed it too.
 func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time.Duration) model.StoreSurvey {
 	timeout := patience + time.Second
 	if patience >= Patience {
@@ -122,7 +123,7 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 	return out, nil
 }
 
-// Refusal returns the reason why the store may not be taken over, or nil if it may.
+// Refusal returns the reason why this cluster may not take over the artifact store, or nil if it may.
 func Refusal(s model.StoreSurvey, c model.StoreChoices) error {
 	switch {
 	case c.TakeStore:
@@ -135,7 +136,7 @@ func Refusal(s model.StoreSurvey, c model.StoreChoices) error {
 	return s.Unanswered
 }
 
-// NextGeneration chooses the new generation. The parameter known is the highest one in Raft and the database.
+// NextGeneration chooses the generation to use after a recovery. The parameter known is the highest generation in Raft and the database.
 func NextGeneration(s model.StoreSurvey, known fsm.Generation, c model.StoreChoices) (fsm.Generation, error) {
 	used := max(known, s.Highest)
 	next := cmp.Or(c.Generation, used+1)
@@ -149,8 +150,8 @@ func NextGeneration(s model.StoreSurvey, known fsm.Generation, c model.StoreChoi
 	return next, nil
 }
 
-// RecoverDatabase switches db to the new generation. If the store was found unused, or the operator chose to take it over,
-// the first daemon of that generation records itself as the store's owner.
+// RecoverDatabase switches db to the new generation. The first daemon of that generation then records itself
+// as the artifact store's owner, provided that the store was unused or the operator chose to take it over.
 func RecoverDatabase(ctx context.Context, s model.StoreSurvey, db *store.Store, from, to fsm.Generation, c model.StoreChoices) error {
 	if err := Refusal(s, c); err != nil {
 		return err

@@ -25,8 +25,8 @@ type Look struct {
 
 	mu      sync.Mutex
 	found   []health.Finding
-	began   time.Time     // began is the start of the latest run.
-	running chan struct{} // running is nil between runs. Runs never overlap, so a hung share leaks no goroutines.
+	began   time.Time     // began is when the latest check started.
+	running chan struct{} // running is nil unless a check is in progress. Checks never overlap, so a hung network file system leaks no goroutines.
 }
 
 // Asker runs checks in the background of a daemon.
@@ -35,7 +35,7 @@ type Asker struct {
 	Go  func(func())
 }
 
-// Ask returns the findings of the checks. A check that takes longer than the duration patience contributes its previous result.
+// Ask returns the findings of the checks. If a check exceeds the timeout `patience`, its previous result is used.
 func (a Asker) Ask(patience time.Duration, looks ...*Look) (found []health.Finding) {
 	for _, l := range looks {
 		a.refresh(l, func() time.Duration {

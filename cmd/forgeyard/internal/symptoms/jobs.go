@@ -34,8 +34,8 @@ SELECT j.run_id, j.name, k.labels, extract(epoch FROM moment.now - j.queued_at):
  WHERE NOT EXISTS (SELECT FROM alive a WHERE a.works AND forge.fits(k.labels, a.labels))
  ORDER BY j.queued_at LIMIT 1`
 
-// refusingSQL finds the agents that refuse the scheduler's epoch. A later epoch clears a refusal only if the agent has
-// accepted a lease since, because a quarantined agent gets no more offers.
+// refusingSQL finds the agents that refuse job offers because of the scheduler's epoch. A refusal from an earlier
+// epoch still counts until the agent accepts a lease, because a quarantined agent gets no new offers to refuse.
 const refusingSQL = `
 SELECT coalesce(array_agg(a.id::text ORDER BY a.id), '{}'), coalesce(max(r.generation), 0), coalesce(max(r.epoch), 0)
   FROM coordination.refused_orders r JOIN forge.agents a ON a.id = r.agent_id JOIN coordination.fence f ON f.role = 1 AND f.generation = r.generation

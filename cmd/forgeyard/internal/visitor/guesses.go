@@ -39,8 +39,8 @@ type history struct {
 	seenAt       time.Time
 }
 
-// Begin reports whether a token may be verified now. If so, the caller must pass the result to done. A token that turns out
-// to be valid costs nothing, but parallel guesses count from the moment at which they begin.
+// Begin rate-limits token guesses: it reports whether a token from address may be verified now. If so, the caller must pass the result
+// to done. An attempt counts against the limit at once, which also limits parallel guesses. It is refunded if the token is valid.
 func (g *Guesses) Begin(address netip.Addr, token string, now time.Time) (done func(valid bool), allowed bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -79,7 +79,7 @@ func (g *Guesses) historyOf(address netip.Addr, now time.Time) *history {
 	return h
 }
 
-// makeRoom forgets the visitor who has been absent for the longest time, if the table is full.
+// makeRoom evicts the least recently seen visitor if the table is full.
 func (g *Guesses) makeRoom() {
 	if g.visitors == nil {
 		g.visitors = map[netip.Prefix]*history{}

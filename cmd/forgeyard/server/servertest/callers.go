@@ -50,7 +50,7 @@ func New(t testing.TB) *Cluster {
 	return c
 }
 
-// Client returns a client that trusts the cluster, and presents the certificate own unless that is nil.
+// Client returns a client that trusts the cluster. It presents the given client certificate, which may be nil.
 func (c *Cluster) Client(t testing.TB, own *tls.Certificate) *http.Client {
 	t.Helper()
 	trust, err := pki.ParseAuthorities(c.CA.CertPEM())

@@ -39,8 +39,8 @@ func (a *app) actorsCommand() *cobra.Command {
 	return c
 }
 
-// ownersElsewhere returns the daemons that run those roles which the responding daemon could run but does not. It fetches the
-// status only if there are such roles and the output is for people, and returns nothing if that fails.
+// ownersElsewhere finds the roles that the responding daemon supports but is not running, and returns the daemons that run them. It
+// fetches the cluster's status only if there are such roles and the output format is human-readable. It returns nil if the fetch fails.
 func (a *app) ownersElsewhere(ctx context.Context, f actors.Forest) []string {
 	var idle []fsm.Role
 	for _, i := range f.Actors {

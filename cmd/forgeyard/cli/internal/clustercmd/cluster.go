@@ -250,8 +250,8 @@ func (a *app) membersCommand() *cobra.Command {
 	}
 }
 
-// drawMembers draws the table of members. The parameter named told lists the reasons that are already shown elsewhere. In a narrow terminal the long reason
-// column is dropped first and printed on separate lines, so that the facts of an outage stay in the table.
+// drawMembers draws the table of members. `told` lists the reasons that are already shown elsewhere. In a narrow
+// terminal, the REASON column is dropped first and printed on separate lines, so that the health columns still fit.
 func drawMembers(p *shell.Painter, rows []health.MemberRow, told []string) {
 	cols := []shell.Column{
 		{Head: "NAME"}, {Head: "STATE"}, {Head: "ROLE"}, {Head: "HEALTH"}, {Head: "LAG", Drop: 1}, {Head: "LAST CONTACT"},

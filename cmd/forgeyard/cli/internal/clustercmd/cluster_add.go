@@ -172,7 +172,7 @@ func promoted(r membership.Promoted, before health.ClusterStatus) shell.Result {
 	}}
 }
 
-// tolerance returns a row of a before/after table, with the failures that this number of healthy voters can survive.
+// tolerance returns a table row with the number of voters, the size of their quorum, and how many of them may fail.
 func tolerance(label string, voters int) []shell.Cell {
 	return shell.Cells(label, fmt.Sprint(voters), fmt.Sprint(voters/2+1), fmt.Sprint((voters-1)/2))
 }

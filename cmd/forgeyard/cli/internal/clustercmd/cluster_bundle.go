@@ -66,7 +66,7 @@ func (a *app) writeBundle(ctx context.Context, path string, r diagnosis.Report, 
 }
 
 func (a *app) addDaemonParts(ctx context.Context, add func(string, func(io.Writer) error)) {
-	// These are read untyped, so that the bundle keeps the fields of a daemon that is newer than this command.
+	// Do not decode these responses into structs. The support bundle must keep any fields that only a newer daemon knows.
 	for _, part := range []struct{ name, path string }{
 		{"version.json", "/v1/version"}, {"status.json", "/v1/cluster/status"}, {"actors.json", "/v1/cluster/actors"},
 		{"history.json", "/v1/cluster/history"}, {"audit.json", "/v1/cluster/audit"},

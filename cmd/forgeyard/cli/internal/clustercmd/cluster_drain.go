@@ -64,8 +64,8 @@ func (a *app) change(ctx context.Context, f *fleetChange) error {
 	req.DryRun, req.Node, req.ExpectedConfig = false, plan.Node.String(), plan.Config
 	switch {
 	case !plan.Verdict.Allowed:
-		// Send the refused request anyway, so that the refusal is audited. The user has not confirmed it, so set an impossible
-		// configuration number to make it fail even if it has become safe meanwhile.
+		// Send the refused request anyway, so that the refusal is audited. The user has not confirmed it, so
+		// it must fail even if it has become safe meanwhile. An impossible configuration number ensures that.
 		req.ExpectedConfig = math.MaxInt32
 	case f.confirm != nil && !plan.Already:
 		if err := f.confirm(ctx, plan, &req); err != nil {

@@ -26,7 +26,7 @@ func (f *offlineFlags) register(c *cobra.Command, confirmation string) {
 	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "show the plan and change nothing")
 }
 
-// withStopped calls the function do while the configured node's daemon is stopped and prevented from starting.
+// withStopped runs the callback while the configured node's daemon is stopped and prevented from starting.
 func (a *app) withStopped(ctx context.Context, file string, do func(*raftrecovery.Stopped) error) error {
 	l, err := a.Load(ctx, file)
 	if err != nil {

@@ -25,7 +25,7 @@ func waitForBuildFlag(c *cobra.Command, wait *bool) *cobra.Command {
 	return c
 }
 
-// printBuild prints a build; with wait, once it has finished.
+// printBuild prints a build. If wait or the flag --live is set, it first waits for the build to finish.
 func (a *app) printBuild(c *cobra.Command, b model.Build, wait bool) (err error) {
 	live, _ := c.Flags().GetBool("live") // The error is ignored, because every calling command has this flag.
 	if !wait && !live {
@@ -57,7 +57,8 @@ func unfinished(b model.Build) string {
 	return fmt.Sprintf("%s  %s", b.State, b.Reason)
 }
 
-// awaitBuild polls the build until the function awaited returns "". It keeps polling through a failover, and only an explicit --timeout ends it early.
+// awaitBuild polls the build until the callback returns "". Until then, the callback returns a description
+// of the build's state. Polling continues through a failover, and times out only if --timeout was given.
 func (a *app) awaitBuild(c *cobra.Command, b model.Build, awaited func(model.Build) string) (model.Build, error) {
 	ctx := c.Context()
 	if c.Flags().Changed("timeout") {

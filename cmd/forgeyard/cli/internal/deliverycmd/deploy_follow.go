@@ -26,7 +26,7 @@ const (
 	rollingPoll    = 200 * time.Millisecond
 )
 
-// These errors report a followed deployment that did not go live. Their kinds select the exit codes.
+// These errors report that a deployment did not go live while the command waited for it. Each error's kind determines the exit code.
 var (
 	errDeployRefused = &cluster.Error{
 		Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-002", Hint: "nothing was changed; list every obstacle with: forgeyard deploy plan BUNDLE",

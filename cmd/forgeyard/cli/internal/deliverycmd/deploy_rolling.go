@@ -40,7 +40,8 @@ func releaseFlag(c *cobra.Command, release *string) {
 	c.Flags().StringVar(release, "release", "", "take a release's file as the daemon image: PROJECT/VERSION[/FILE]")
 }
 
-// loadArtifact loads a deployment bundle from a file or from a release. If upload is true, a file's daemon image is uploaded first.
+// loadArtifact loads a deployment bundle from a file or from a release. If upload is true and the file
+// contains a daemon binary, that binary is uploaded first.
 func (a *app) loadArtifact(ctx context.Context, files []string, release string, upload bool) ([]byte, error) {
 	if (len(files) == 0) == (release == "") {
 		return nil, shell.Usagef("give the file that forgeyard deploy build wrote, or --release PROJECT/VERSION", "name one BUNDLE or one release")
@@ -81,8 +82,8 @@ func (a *app) loadArtifact(ctx context.Context, files []string, release string, 
 	return data, err
 }
 
-// releasedImage returns the bundle for an image in a release. It needs no upload, because a release's files are in the
-// same store as images.
+// releasedImage returns the bundle for a daemon binary that is a file of a release. The binary needs
+// no upload, because it is already in the artifact store.
 func (a *app) releasedImage(ctx context.Context, name string) ([]byte, error) {
 	project, rest, _ := strings.Cut(name, "/")
 	version, file, _ := strings.Cut(rest, "/")

@@ -59,7 +59,7 @@ func rolloutToCome(b model.Build) (model.Rollout, bool) {
 	return b.Rollouts[i], true
 }
 
-// requireLive fails unless the release is, or has been, live in every environment that it goes to.
+// requireLive returns an error unless the build's release is, or has been, live in every target environment.
 func requireLive(b model.Build) error {
 	if len(b.Rollouts) == 0 {
 		return errNotLive.Because("build %s has no release that an environment follows", buildName(b)).Hinted("see its warnings, and: forgeyard env list")

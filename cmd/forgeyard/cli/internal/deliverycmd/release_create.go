@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// createTimeout replaces the default of --timeout: the daemon may have to copy gigabytes of artifacts.
+// createTimeout is a longer default for --timeout, because the daemon may have to copy gigabytes of artifacts.
 const createTimeout = 30 * time.Minute
 
 func (a *app) releaseCreateCommand() *cobra.Command {

@@ -88,7 +88,8 @@ func (a *app) releasePruneCommand() *cobra.Command {
 	return c
 }
 
-// prune deletes old releases in batches, with one request for each batch, so that --timeout does not limit their number. It adds the results to sum.
+// prune deletes old releases, and adds the results to sum. It sends one request per batch, so that
+// --timeout does not limit how many releases can be deleted.
 func (a *app) prune(ctx context.Context, in model.PruneRequest, sum *model.Deletion) error {
 	for {
 		d, err := shell.Call2(ctx, a.App, (*client.Client).PruneReleasesAfter, in, sum.Next)

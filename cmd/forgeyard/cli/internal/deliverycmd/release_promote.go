@@ -132,7 +132,7 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 	return c
 }
 
-// promotionVerb returns a command that takes one argument, and sends the promotion request that is built from it.
+// promotionVerb returns a CLI command that builds a promotion request from its single argument, and sends it.
 func (a *app) promotionVerb(
 	f *promotionFlags, verb, takes string, request func(string) (shell.Method[model.Promotion], error), short, long string,
 ) *cobra.Command {

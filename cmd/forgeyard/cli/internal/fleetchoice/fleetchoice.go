@@ -24,7 +24,7 @@ var ErrAmbiguous = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-CL
 // Source is a place from which a command can learn which fleet to use, such as a flag. Its string value describes it in messages.
 type Source string
 
-// These are the sources.
+// These are the places from which a command can learn which fleet to use.
 const (
 	DirFlag          Source = "--dir"
 	EndpointFlag     Source = "--endpoint"
@@ -34,7 +34,7 @@ const (
 	Remembered       Source = "the remembered fleet"
 )
 
-// Fleet is what one source knows about a fleet. The zero value means that no source names one.
+// Fleet identifies a fleet as selected by one Source, such as a flag or a variable. The zero value means that no fleet is selected.
 type Fleet struct {
 	Source    Source
 	Dir       string   // the absolute path of its folder, if that is known
@@ -53,8 +53,8 @@ func (f Fleet) String() string {
 	return fmt.Sprintf("%s (%s)", endpoints, f.Dir)
 }
 
-// Same reports whether both are known to be one fleet. A cluster's id does not suffice, because a fleet that was restored on other
-// machines has the id of the original.
+// Same reports whether f and other are known to be the same fleet. Equal cluster ids do not prove
+// that, because a fleet that is restored on other machines keeps its id.
 func (f Fleet) Same(other Fleet) bool {
 	hosts, otherHosts := f.hosts(), other.hosts()
 	switch {
@@ -107,10 +107,11 @@ type Command struct {
 	Changes     bool
 }
 
-// Choice is the result of Choose.
+// Choice is the fleet that Choose selected for a command.
 type Choice struct {
 	Fleet
-	// Overruled is the other fleet that a modifying command would have called if the shell's variables were not set. It is zero if there is none.
+	// Overruled is the fleet that would have been chosen if environment variables had not selected a
+	// different one. It is set only for commands that change something.
 	Overruled Fleet
 }
 
@@ -123,8 +124,8 @@ func Choose(c Command, s Sources) (Choice, error) {
 	return chooseAPI(c.Changes, s)
 }
 
-// chooseAPI chooses the fleet for an API command. It ignores a fleet folder in the working directory, or a command meant
-// for a development fleet could reach the installed one.
+// chooseAPI chooses the fleet for an API command. It ignores a fleet folder in the working directory.
+// Otherwise a command meant for a development fleet could reach the installed one.
 func chooseAPI(changes bool, s Sources) (Choice, error) {
 	choice := Choice{Fleet: s.of(EndpointFlag, Variables, ThisMachine, Remembered).first()}
 	if !changes || choice.Source == EndpointFlag || choice.Cluster == "" {
@@ -136,7 +137,8 @@ func chooseAPI(changes bool, s Sources) (Choice, error) {
 		case choice.Source != Variables:
 			return Choice{}, disagreement(choice.Fleet, other).Hinted("for the first, %s; for the second, %s", howToCall(choice.Fleet), howToCall(other))
 		case other.Source != WorkingDirectory:
-			// Only note the conflict instead of refusing, because the variables are the only way to point a script, such as a recipe's, at a second fleet.
+			// Record the conflict instead of returning an error. Environment variables are the only way to point a
+			// script, such as a recipe's, at a second fleet.
 			choice.Overruled = other
 		}
 	}

@@ -24,8 +24,9 @@ var fleets = map[string]Fleet{
 	"socketA":  {Cluster: "a", Endpoints: []string{"unix:///admin.sock"}},
 }
 
-// The columns on the left are the sources. Those on the right are the fleets of a command that reads the API, one that changes
-// something through it, one that reads with the folder, and one that changes the machines. A "!" marks a note about another fleet.
+// table lists which fleet a command chooses. The columns on the left are the ways to specify a fleet. Those on the right
+// give the choice for four kinds of command: "read" reads the API, "change" writes through the API, "plan" reads using
+// the fleet folder, and "apply" changes the machines. A "!" means that the command prints a note about another fleet.
 const table = `
 --dir --endpoint variables directory machine remembered | read     change   plan     apply
 -     -          -         -         -       -          | -        -        -        -

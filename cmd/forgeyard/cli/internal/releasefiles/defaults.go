@@ -14,7 +14,8 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// withDefaults returns the service file with the fields of process added where the file does not set them. place is the path of YAML keys to that process.
+// withDefaults fills in the unset fields of one process in a service file, and returns the new text.
+// The "process" argument supplies the values, and "place" is the YAML key path of the process.
 func withDefaults(text []byte, place []string, process service.Process) ([]byte, error) {
 	var doc, defaults yaml.Node
 	encoded, err := json.Marshal(process)

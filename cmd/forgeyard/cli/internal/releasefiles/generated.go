@@ -70,7 +70,7 @@ func (s *Shipment) complete(text []byte, described service.Service, from Sources
 	return withDefaults(text, place, added)
 }
 
-// chooseHealth chooses a health check. It prefers the given check's command to an HTTP request for the front page.
+// chooseHealth chooses the service's health check. It prefers the image's HEALTHCHECK command to an HTTP request for the front page.
 func (s *Shipment) chooseHealth(offered service.Health, hasPages bool) service.Health {
 	switch {
 	case offered.Command == nil && !hasPages:

@@ -30,7 +30,8 @@ type layout struct {
 	files []File
 }
 
-// readLayout takes the digests of layers from their manifest, and does not read them. The daemon verifies each upload.
+// readLayout lists the files of the OCI image layout in dir. It takes the layers' digests from the
+// manifest instead of hashing the layers, because the daemon verifies each upload.
 func readLayout(dir string) ([]File, error) {
 	l := layout{dir: dir}
 	for _, name := range []string{v1.ImageLayoutFile, v1.ImageIndexFile} {
@@ -152,7 +153,7 @@ func (s *spool) close() {
 	}
 }
 
-// write appends the blob that the function produce writes.
+// write appends a blob, whose content is written by the produce callback.
 func (s *spool) write(produce func(io.Writer) error) (f model.File, err error) {
 	if s.file == nil {
 		if s.file, err = os.CreateTemp(scratchDir(), "forgeyard-image"); err != nil {
@@ -195,7 +196,7 @@ func (s *spool) expand(archive io.Reader) ([]File, error) {
 	return s.files(entries), err
 }
 
-// readPath reads a layout or an archive.
+// readPath lists the files of a container image, given the path of an OCI layout or of an image archive.
 func (s *spool) readPath(ctx context.Context, name string) ([]File, error) {
 	f, err := os.Open(name)
 	if err != nil {

@@ -45,11 +45,12 @@ func writtenAt(path string) time.Time {
 	return info.ModTime()
 }
 
-// ReplacedBy returns the live version if its image is newer than this one, and otherwise "". It decides by the order of past deployments. If this
-// image is not among them, for example because its release was pruned, it uses the modification time of the image's file.
+// ReplacedBy returns the live version if its image is newer than i, and "" otherwise. It compares the order in which the images
+// were deployed. If i is not in that list, for example because its release was pruned, it uses the modification time of i's file.
 func (i ImpliedImage) ReplacedBy(deployed []model.DeployedImage) string {
 	live := slices.IndexFunc(deployed, func(d model.DeployedImage) bool { return d.Live })
-	if live < 0 || strings.HasPrefix(deployed[live].ID, i.id+"@") { // --keep-image adds the digest to a registry's name.
+	// With --keep-image, the ID is the image's registry name followed by "@" and its digest.
+	if live < 0 || strings.HasPrefix(deployed[live].ID, i.id+"@") {
 		return ""
 	}
 	own := slices.IndexFunc(deployed, func(d model.DeployedImage) bool { return d.ID == i.id })

@@ -13,7 +13,7 @@ import (
 // KeptImage is the live release's image, which --keep-image reuses.
 type KeptImage struct {
 	Release model.Release
-	Image   string // a folder of the release, or a registry's name with its digest
+	Image   string // the image's folder in the release, or its name and digest in a registry
 	Pulled  bool
 }
 

@@ -16,7 +16,7 @@ const (
 	logInterval    = 5 * time.Second
 )
 
-// Meter counts the bytes of concurrent uploads, and displays the progress from a call of expect until a call of erase.
+// Meter counts the bytes of concurrent uploads and displays their progress. The expect method shows the display, and the erase method removes it.
 type Meter struct {
 	App *shell.App
 

@@ -81,7 +81,7 @@ func (s *Shipment) chooseLayer(ctx context.Context, given model.Layer) (model.La
 		return given, nil
 	case known:
 		return stored, nil
-	case s.To.has(given.Digest): // An older version of ship has uploaded the layer in this form.
+	case s.To.has(given.Digest): // An older version of `forgeyard ship` has already uploaded the layer unchanged.
 		return given, nil
 	}
 	return s.compress(ctx, withDigest(s.Files, given.Digest))

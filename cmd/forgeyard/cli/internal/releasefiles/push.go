@@ -55,7 +55,7 @@ func (s *Shipment) push(ctx context.Context, image localImage, name, configDir s
 	return err
 }
 
-// receive returns the layout of a pushed image. The layers that the fleet has are listed without content.
+// receive returns the OCI layout of a pushed image. Layers that the fleet already has are listed without their content.
 func (s *Shipment) receive(ctx context.Context, image localImage) ([]File, error) {
 	if err := image.pushObstacle(); err != nil {
 		return nil, err
@@ -114,7 +114,7 @@ func (r *receiver) Claim(_ context.Context, asked digest.Digest) (int64, bool, e
 	return 0, false, err
 }
 
-// Put takes over a pushed blob. It keeps the file open, because the registry then deletes it.
+// Put accepts a pushed blob. It keeps the blob's file open, because the registry deletes the file after Put returns.
 func (r *receiver) Put(_ context.Context, pushed digest.Digest, size int64, file string) error {
 	d, err := artifact.ParseDigest(pushed.String())
 	if err != nil {
@@ -136,8 +136,8 @@ func (r *receiver) ScratchDir() string { return scratchDir() }
 // Get fails, because a push downloads nothing.
 func (r *receiver) Get(context.Context, digest.Digest, io.Writer) error { return errors.ErrUnsupported }
 
-// Tee uploads a blob while the runtime compresses it, unless the fleet may have the blob. On a fresh CI runner Docker
-// pushes every layer, and a layer's digest is known only after its last byte.
+// Tee starts uploading a layer while the container runtime is still compressing it. It returns nil if the fleet may already have the
+// layer. It has to guess, because Docker on a fresh CI runner pushes every layer, and the digest is known only after the last byte.
 func (r *receiver) Tee() io.WriteCloser {
 	r.silence.Stop()
 	if r.to.Client == nil || len(r.image.RootFS.Layers) == 0 {

@@ -52,7 +52,7 @@ type Sources struct {
 	Generate bool // the service's file is generated from the image
 	Port     int  // the port for a generated service file; 0 means the live service's port, or else the image's exposed port
 
-	Pull bool       // a registry's image is fetched on this machine, and uploaded
+	Pull bool       // whether to pull the image from its registry to this machine, and upload it from here
 	Keep *KeptImage // an earlier release's image to reuse instead of Image; may be nil
 }
 
@@ -116,7 +116,7 @@ func (s *Shipment) besideImage(files []model.File) []model.File {
 	return slices.DeleteFunc(slices.Clone(files), func(f model.File) bool { return strings.HasPrefix(f.Name, s.ImageFolder+"/") })
 }
 
-// Gather reads the sources, and checks that an environment with these settings could run them.
+// Gather reads the files for the release, and checks that an environment with the given settings could run it.
 func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, settings service.Settings) (err error) {
 	name := cmp.Or(settings.Service, service.DefaultServiceFile)
 	from.Service = cmp.Or(from.Service, name)
@@ -227,13 +227,13 @@ func (s *Shipment) index(name string) int {
 	return slices.IndexFunc(s.Files, func(f File) bool { return f.Name == name })
 }
 
-// remove drops a file, or the files of a folder.
+// remove removes the named file, or all files in the named folder, from s.Files.
 func (s *Shipment) remove(name string) {
 	s.Files = slices.DeleteFunc(s.Files, func(f File) bool { return f.Name == name || strings.HasPrefix(f.Name, name+"/") })
 }
 
-// locateImage resolves the service file's `image` field, whose current value is the parameter written. It returns the value that
-// the field must have in the release, and the path or local name from which to read the image, if any.
+// locateImage resolves the value of the `image` field in service.yaml. It returns the value that the
+// field must have in the release, and the path or local image name to read the image from, if any.
 func (s *Shipment) locateImage(from Sources, written string) (field, source string, err error) {
 	folder, source := path.Clean(written), from.Image
 	isFolder := fs.ValidPath(folder) && folder != "." && !strings.ContainsAny(folder, ":@")
@@ -312,15 +312,15 @@ func exists(name string) bool {
 	return err == nil
 }
 
-// namesRegistry reports whether an image's name begins with a registry. A short name like shop:1 never counts as one of
-// Docker Hub, so that a forgotten build cannot make the hosts pull a stranger's image.
+// namesRegistry reports whether an image name begins with a registry. A short name like shop:1 is never
+// resolved to Docker Hub. Otherwise, if the user forgot to build the image, the hosts could pull a stranger's.
 func namesRegistry(image string) bool {
 	first, _, hasPath := strings.Cut(image, "/")
 	return hasPath && strings.ContainsAny(first, ".:") && !strings.HasPrefix(first, ".")
 }
 
-// withImage returns a service's file with this value in the field image. If it can, it appends the field, so that the
-// line numbers in error messages stay true.
+// withImage sets the `image` field in the text of a service.yaml. If possible it appends the field, so
+// that line numbers in error messages still match the user's file.
 func withImage(text []byte, image string) ([]byte, error) {
 	var doc yaml.Node
 	text = userinput.Text(text)

@@ -27,8 +27,8 @@ const (
 	largeAtOnce = 8
 )
 
-// A daemon that has no free slot for an upload answers with codeBusy. The upload is then repeated, unless no upload has succeeded for the duration
-// busyPatience.
+// codeBusy is the error code of a daemon that has no free upload slot. Such an upload is retried until
+// busyPatience passes without any successful upload.
 const (
 	codeBusy     = "FY-API-013"
 	busyPatience = time.Minute
@@ -36,7 +36,7 @@ const (
 
 const awaitedUpload = "the daemon to write the uploaded files to the artifact store; if this persists, see: forgeyard cluster doctor"
 
-// Uploader sends the files of one shipment.
+// Uploader uploads the files of the release that is being shipped.
 type Uploader struct {
 	Client *client.Client // If Client is nil, nothing may be uploaded.
 	Plan   model.ShipmentPlan
@@ -68,7 +68,7 @@ func (u *Uploader) stalled(began time.Time) bool {
 	return min(time.Since(began), time.Since(u.lastSent)) > busyPatience
 }
 
-// layerWith returns the fleet's newest layer with this uncompressed content.
+// layerWith returns the newest image layer stored in the fleet whose uncompressed digest is diffID.
 func (u *Uploader) layerWith(diffID artifact.Digest) (model.Layer, bool) {
 	if i := slices.IndexFunc(u.Plan.Layers, func(l model.Layer) bool { return l.DiffID == diffID }); i >= 0 {
 		return u.Plan.Layers[i], true
@@ -76,7 +76,8 @@ func (u *Uploader) layerWith(diffID artifact.Digest) (model.Layer, bool) {
 	return model.Layer{}, false
 }
 
-// stream uploads a layer while it is being compressed. A stream that fails does no harm, because Upload then sends the file.
+// stream returns a writer that uploads an image layer while it is still being compressed. A failure is
+// harmless, because Upload then sends the finished file.
 func (u *Uploader) stream(ctx context.Context) io.WriteCloser {
 	r, w := io.Pipe()
 	u.mu.Lock()

@@ -12,7 +12,7 @@ const (
 	noticeEvery      = 30 * time.Second
 )
 
-// Awaiting calls the function wait. Whenever no bytes have been uploaded for a while, it prints what the command is waiting for.
+// Awaiting runs the given blocking function. Meanwhile, whenever the upload makes no progress for a while, it prints what the command is waiting for.
 func (m *Meter) Awaiting(what string, wait func() error) error {
 	done := make(chan struct{})
 	var watching sync.WaitGroup

@@ -19,7 +19,7 @@ func JSON(w io.Writer, doc any, indent string) error {
 	return enc.Encode(doc)
 }
 
-// YAML goes through JSON, so that both formats have the same names and order.
+// YAML converts the value to JSON first, so that both formats have the same field names and order.
 func YAML(w io.Writer, doc any) error {
 	b, err := json.Marshal(doc)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/rivo/uniseg"
 )
 
-// Wrap breaks a line at spaces into lines of at most width columns, and indents all but the first by hang. A width of 0
-// is unlimited. Longer words are not split, text that fits is unchanged, and colour sequences take no columns.
+// Wrap breaks text at spaces into lines of the given width, where 0 means unlimited. The hang argument is the indentation
+// of every line but the first. Words are never split, text that fits is unchanged, and colour sequences take no columns.
 func Wrap(text string, width, hang int) string {
 	if width <= 0 || Columns(text) <= width {
 		return text

@@ -32,8 +32,7 @@ func (s Style) Paint(c Cell) string {
 	return "\x1b[" + c.Colour + "m" + c.Text + "\x1b[0m"
 }
 
-// Table draws rows without borders, so that they can be read and grepped. It
-// returns the headings that there was room for.
+// Table draws rows without borders, so that they are easy to read and to grep. It returns the headings of the columns that fit.
 func (s Style) Table(out *strings.Builder, cols []Column, rows [][]Cell) (shown []string) {
 	widths := make([]int, len(cols))
 	for i, c := range cols {

@@ -49,5 +49,5 @@ func YesNo(b *bool) string {
 	return "no"
 }
 
-// Bytes writes a size.
+// Bytes formats a size in bytes for display.
 func Bytes(n int64) string { return units.Bytes(n) }

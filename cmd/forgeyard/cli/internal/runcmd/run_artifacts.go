@@ -29,7 +29,7 @@ type Fetched struct {
 	To string `json:"to"`
 }
 
-// FetchedDocument is what run artifacts prints after downloading.
+// FetchedDocument is the output of `forgeyard run artifacts` after a download.
 type FetchedDocument struct {
 	APIVersion string    `json:"apiVersion"`
 	Kind       string    `json:"kind"`

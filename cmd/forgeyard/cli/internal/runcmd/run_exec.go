@@ -48,7 +48,7 @@ func (a *app) execCommand() *cobra.Command {
 	return c
 }
 
-// errDetached means that exec has stopped following a run that continues.
+// errDetached means that the exec command has stopped following a run, although the run is still in progress.
 var errDetached = errors.New("detached")
 
 // exec submits a run of one job and follows it.
@@ -91,8 +91,8 @@ func (a *app) exec(ctx context.Context, spec runner.RunSpec, f runFlags) error {
 	return a.execVerdict(d, interrupted)
 }
 
-// submitUnlessPressed packs, uploads and submits a run, and gives up at the first Ctrl-C. pressed reports a Ctrl-C that
-// came too late to prevent the submission.
+// submitUnlessPressed packs, uploads and submits a run, and gives up at the first Ctrl-C. The result
+// `pressed` is true if Ctrl-C came too late to prevent the submission.
 func (a *app) submitUnlessPressed(
 	work context.Context, c *client.Client, presses <-chan os.Signal, spec runner.RunSpec, f runFlags,
 ) (d runner.RunDocument, pressed bool, err error) {
@@ -142,8 +142,8 @@ func (a *app) execVerdict(d runner.RunDocument, interrupted bool) error {
 	return shell.Verdict{Code: code}
 }
 
-// presses returns a channel that receives each Ctrl-C. If the terminal does not report them, the cancellation of ctx
-// counts as one.
+// presses returns a channel that receives a value for each Ctrl-C. If the terminal does not report key
+// presses, the cancellation of ctx counts as one Ctrl-C.
 func (a *app) presses(ctx context.Context) (<-chan os.Signal, func()) {
 	if a.IO.Interrupts != nil {
 		return a.IO.Interrupts()
@@ -160,8 +160,9 @@ func (a *app) presses(ctx context.Context) (<-chan os.Signal, func()) {
 	return ch, func() { close(done); once.Wait() }
 }
 
-// onPress starts a goroutine that cancels the run at the first Ctrl-C, or immediately if early is set, and stops following it at the second. Once the context
-// named work is done, the returned function waits for the goroutine, and reports whether Ctrl-C was pressed.
+// onPress handles Ctrl-C in a new goroutine. The first press cancels the run, and the second stops following
+// it. If the parameter early is true, the run is cancelled immediately. Call the returned function once the
+// context "work" is done: it waits for the goroutine, and reports whether Ctrl-C was pressed.
 func (a *app) onPress(work context.Context, presses <-chan os.Signal, early bool, run string, leave context.CancelCauseFunc) func() bool {
 	var pressed bool
 	var wg sync.WaitGroup

@@ -16,7 +16,7 @@ import (
 // progress reports a run's progress on standard error, without repeating itself.
 type progress struct {
 	app   *app
-	quiet bool // omit the counts, because the log is shown
+	quiet bool // omit the progress counts, because the job log is being printed
 	said  string
 	since time.Time // when the run last changed
 	asked time.Time // when the reason for waiting was last fetched

@@ -33,7 +33,7 @@ type logPrinter struct {
 	mu    sync.Mutex
 }
 
-// newLogPrinter prepares for the jobs that may be shown.
+// newLogPrinter returns a printer for the logs of the given jobs. If there are several jobs, it reserves a column that fits their names.
 func (a *app) newLogPrinter(run string, jobs []string) *logPrinter {
 	p := &logPrinter{app: a, run: run}
 	if len(jobs) > 1 {
@@ -100,7 +100,7 @@ func (l *logLines) eager() error {
 	return err
 }
 
-// Close shows what is left of the last line.
+// Close prints any unfinished last line.
 func (l *logLines) Close() error {
 	l.p.mu.Lock()
 	defer l.p.mu.Unlock()

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/runfile"
 )
 
-// runFlags holds the flags that describe a run, and its job if that is given on the command line instead of in a file.
+// runFlags holds the flags that describe a run. It includes the flags that define a job on the command line instead of in a file.
 type runFlags struct {
 	queue, source string
 	env           []string
@@ -119,7 +119,8 @@ func (s afterSubmission) check() error {
 	return nil
 }
 
-// submitted prints a new run, or waits for it or follows its logs, as s says. jobs names the jobs that will run.
+// submitted handles a newly submitted run. Depending on s, it prints the run, waits for it, or follows
+// its logs. The parameter jobs names the jobs that will run.
 func (a *app) submitted(ctx context.Context, d runner.RunDocument, jobs []string, s afterSubmission) error {
 	switch {
 	case s.follow:
@@ -225,7 +226,7 @@ func (a *app) complete(c *cobra.Command, spec *runner.RunSpec, f runFlags) error
 	return nil
 }
 
-// command makes a run of one job.
+// command returns the spec of a run with a single job that executes argv.
 func (f runFlags) command(argv []string) runner.RunSpec {
 	job := runner.JobSpec{
 		Name: filepath.Base(argv[0]), Argv: argv, Labels: f.labels, Secrets: f.secrets, Priority: f.priority,

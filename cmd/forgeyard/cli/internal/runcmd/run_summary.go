@@ -16,7 +16,7 @@ import (
 // These constants limit the summary. -o wide, -o json and `run logs` show everything.
 const (
 	allRowsUpTo = 30 // Up to this many jobs or outputs are listed in full.
-	maxRows     = 15 // A larger run gets at most this many rows.
+	maxRows     = 15 // the number of rows shown if there are more than allRowsUpTo
 	maxTail     = 3  // jobs whose output is shown
 	tailLines   = 20
 	namedJobs   = 5
@@ -123,7 +123,7 @@ func drawTail(p *shell.Painter, job string, lines []string, run string) {
 	}
 }
 
-// shellWord quotes a job's name for a command that is to be copied.
+// shellWord quotes a job's name for a shell command that the user will copy.
 func shellWord(name string) string {
 	if !strings.ContainsAny(name, " \t'\"`$&|;<>()[]{}*?!#~\\") {
 		return name

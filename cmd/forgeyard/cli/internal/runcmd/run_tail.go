@@ -29,7 +29,7 @@ func (a *app) copyLog(ctx context.Context, c *client.Client, w io.Writer, l *cli
 	return err
 }
 
-// follower shows the logs of a run's jobs until these have ended.
+// follower streams the logs of a run's jobs until the jobs have finished.
 type follower struct {
 	app     *app
 	client  *client.Client
@@ -130,7 +130,7 @@ func (f *follower) wanted(d runner.RunDocument) []runner.Job {
 func (f *follower) over(d runner.RunDocument) bool {
 	wanted := f.wanted(d)
 	if (f.job == "" || len(wanted) == 0) && d.State == runner.RunRunning {
-		return false // This includes a response without jobs, from a daemon that could not read back a new run.
+		return false // This also covers a response with no jobs, which a daemon sends if it stored a new run but could not read it back.
 	}
 	for _, j := range wanted {
 		t := f.tails[j.Name]
@@ -141,7 +141,7 @@ func (f *follower) over(d runner.RunDocument) bool {
 	return true
 }
 
-// missed prints the output tail that the agent reported for each job whose log could not be read.
+// missed handles the jobs whose logs could not be read. For each, it prints the last part of the output, as reported by the agent.
 func (f *follower) missed(d runner.RunDocument) error {
 	for _, j := range f.wanted(d) {
 		if t := f.tails[j.Name]; t == nil || !t.unread || len(j.Leases) == 0 {
@@ -191,7 +191,7 @@ func (f *follower) begin(ctx context.Context, t *tail) {
 	}()
 }
 
-// show follows one attempt's log until the context named waiting is done, and then reads the rest of what is stored.
+// show prints one attempt's log as it grows. Once the second context is done, it prints what is already stored and returns.
 func (f *follower) show(ctx, waiting context.Context, job string, attempt int) error {
 	if attempt > 1 {
 		f.note("%s: attempt %d", job, attempt)

@@ -91,7 +91,7 @@ type link struct {
 	fine string // the text to print if the condition holds, if any
 }
 
-// links returns the conditions in the order in which a job meets them.
+// links returns the conditions that must hold for a job to start, in the order in which the job passes them.
 func links(s scheduler.RoleState) []link {
 	owner := s.Owner
 	if owner == "" {
@@ -144,8 +144,8 @@ func reasonOf(j scheduler.JobWhy, code scheduler.ReasonCode) *scheduler.Reason {
 	return nil
 }
 
-// isIrrelevant reports whether a condition is irrelevant: capacity if no agent has the labels, and labels if there are no
-// agents.
+// isIrrelevant reports whether the condition l does not matter for why j is waiting. Capacity does not
+// matter if no agent has the job's labels. Labels do not matter if there are no agents.
 func (l link) isIrrelevant(j scheduler.JobWhy) bool {
 	switch l.code {
 	case scheduler.WaitsForCapacity:

@@ -89,8 +89,8 @@ var (
 	reference   = regexp.MustCompile(`\$[A-Za-z_{($]`)
 )
 
-// expansionIn names the first thing in a value that a shell, Compose or dotenv would replace; "" if there is none.
-// written is the value as the file has it, with its quotes and its comment.
+// expansionIn describes the first part of a value that a shell, Compose or dotenv would expand, or returns ""
+// if there is none. The parameter written is the raw text from the file, including quotes and any comment.
 func expansionIn(written string, quote byte) string {
 	switch quote {
 	case '\'':

@@ -113,7 +113,7 @@ func (a *app) removeCommand() *cobra.Command {
 			}
 			defer a.warn(change.Warnings)
 			if err := a.awaitPassword(c.Context(), change, absent); err != nil {
-				// Do not advise a retry, because a removal cannot be repeated.
+				// Do not suggest running the command again, because the secret is already removed.
 				faultOf(err).Hint = "the hosts catch up when they connect; see: forgeyard env status " + in.Scope.Environment
 				return err
 			}

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret/model"
 )
 
-// maxInput is the size of the largest file that is read. It is the daemon's default limit of a request.
+// maxInput is the maximum size of an input file. It equals the daemon's default request size limit.
 const maxInput = 1 << 20
 
 // storing holds the flags that `secret set`, `secret import` and `secret revert` share.
@@ -261,7 +261,7 @@ func (a *app) awaitPassword(ctx context.Context, change model.Change, absent uin
 	return nil
 }
 
-// ReadVariables reads a .env file as secret import does.
+// ReadVariables reads a .env file in the same way as `forgeyard secret import`.
 func ReadVariables(ctx context.Context, invocation *shell.App, file string) (map[string]string, error) {
 	a := &app{invocation}
 	raw, err := a.read(ctx, file)

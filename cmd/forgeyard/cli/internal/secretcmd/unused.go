@@ -18,8 +18,8 @@ var (
 	sitePassword = regexp.MustCompile(`(?i)(^|_)(SITE|ACCESS|STAGING|PREVIEW|VISITOR|BASIC_?AUTH|HTTP_?AUTH)_?(PASSWORD|PASSWD|PASS|PW)$`)
 )
 
-// notesOnUnused returns notes about the secrets of an environment that no process receives. It omits those that are clearly for a
-// backup. The command that it suggests never passes a possible backup key or site password to the application.
+// notesOnUnused returns notes about an environment's secrets that no process receives, except for obvious backup keys. The notes suggest
+// a command that passes secrets to the application. That command leaves out anything that could be a backup key or a site password.
 func notesOnUnused(environment string, secrets []model.Secret) []string {
 	var unused []string
 	for _, x := range secrets {

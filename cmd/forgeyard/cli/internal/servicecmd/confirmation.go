@@ -28,8 +28,8 @@ func AbsentFlag(c *cobra.Command, allowed *uint) *cobra.Command {
 	return c
 }
 
-// awaitConfirmation polls an environment until the function pending returns no hosts, except for the allowed number of disconnected ones. The parameter
-// change describes what the hosts must confirm.
+// awaitConfirmation polls an environment until its hosts have confirmed a change. The callback `pending` returns the hosts that
+// have not. Up to `allowed` disconnected hosts may stay unconfirmed. The text in `change` describes what the hosts must confirm.
 func (a *app) awaitConfirmation(
 	ctx context.Context, name, change string, allowed uint, pending func(model.Environment) []string,
 ) (e model.Environment, err error) {
@@ -83,7 +83,7 @@ func (a *app) printOnceEnforced(ctx context.Context, e model.Environment, absent
 	return a.Print(environmentResult(e))
 }
 
-// AwaitPassword waits until the hosts of an environment enforce the stored password of its access rule.
+// AwaitPassword waits until an environment's hosts enforce the site password that is currently stored.
 func AwaitPassword(ctx context.Context, invocation *shell.App, environment string, absent uint) error {
 	a := &app{invocation}
 	e, err := a.awaitConfirmation(ctx, environment, "the change of the site's password", absent, awaitingRules)

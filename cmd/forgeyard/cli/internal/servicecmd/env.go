@@ -180,7 +180,7 @@ func environmentResult(e model.Environment) shell.Result {
 		}
 		facts = append(facts, dataFacts(e.Data)...)
 		switch {
-		case outage != nil: // During an outage, the next step to suggest is the outage's fix.
+		case outage != nil: // During an outage, suggest its fix as the next step.
 		case len(e.Hosts) == 0 && (e.Data == nil || e.Data.Home == ""):
 			facts = append(facts, [2]string{
 				"next", "no host has these labels; give them with: forgeyard host label HOST " + strings.Join(e.Settings.Hosts, " "),

@@ -145,7 +145,7 @@ func (s session) stop(ctx context.Context) error {
 	return shell.Verdict{Code: 128 + int(syscall.SIGPIPE)}
 }
 
-// verdict returns the error that makes this process exit with the command's exit status.
+// verdict returns an error that makes the CLI exit with the remote command's exit status.
 func verdict(a *app, c model.Command) error {
 	switch {
 	case c.State == model.CommandSucceeded:

@@ -18,15 +18,16 @@ const (
 	// transferPause is how long no transfer is tried after one has failed. In a fleet older than 0.5.0, every transfer
 	// fails.
 	transferPause = 5 * time.Second
-	// confirmEvery limits how long one bulk transfer of output may last. The host receives an acknowledgement from the client only when a transfer
-	// begins, and drops output after a minute of silence. A slow reader could otherwise make one transfer last longer than that.
+	// confirmEvery limits the duration of one bulk transfer of a command's output. The client acknowledges output only at the start of a
+	// transfer, and the host drops output after a minute without an acknowledgement. Without this limit, a slow reader could exceed that minute.
 	confirmEvery = 10 * time.Second
 )
 
 // transfers tracks whether bulk transfers are paused after a failure. There is one for input and one for output.
 type transfers struct{ notBefore time.Time }
 
-// try calls the function move, unless bulk transfers are paused. It pauses them if move fails, or waits without moving any data.
+// try calls the callback, unless bulk transfers are paused, and reports whether it transferred data. Bulk
+// transfers are paused for transferPause if the callback fails, or takes over half a second and transfers nothing.
 func (t *transfers) try(move func() (moved bool, err error)) (moved bool) {
 	began := time.Now()
 	if began.Before(t.notBefore) {
@@ -39,8 +40,8 @@ func (t *transfers) try(move func() (moved bool, err error)) (moved bool) {
 	return moved
 }
 
-// transferOutput copies the command's output in bulk transfers while there is a lot of it, and returns the position from
-// which to continue. Its only errors are write errors.
+// transferOutput copies the command's output in bulk for as long as much output is pending. It returns
+// the position from which to continue, and an error only if writing the output fails.
 func (s session) transferOutput(ctx context.Context, t *transfers, after int64) (_ int64, unwritten error) {
 	for more := true; more && unwritten == nil; {
 		more = t.try(func() (_ bool, err error) {
@@ -60,7 +61,8 @@ func (s session) transferOutput(ctx context.Context, t *transfers, after int64) 
 
 var errConfirmationDue = errors.New("the output received so far must be acknowledged first")
 
-// untilConfirmationIsDue returns a function that passes chunks to the function write, and returns errConfirmationDue once confirmEvery has passed.
+// untilConfirmationIsDue wraps a callback that writes chunks. Once confirmEvery has passed, the
+// wrapper returns errConfirmationDue instead of writing.
 func untilConfirmationIsDue(write func(model.Chunk) error) func(model.Chunk) error {
 	began := time.Now()
 	return func(chunk model.Chunk) error {
@@ -97,7 +99,7 @@ func newReadAhead(in io.Reader) *readAhead {
 	return r
 }
 
-// take waits for input and returns all of it, with the error that follows it.
+// take waits for input, and returns all buffered bytes together with any read error that came after them.
 func (r *readAhead) take() ([]byte, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -144,7 +144,7 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 		a.Note("%d more hosts are left out, because the daemon is too old to list them; name a host to read its log", omitted)
 	}
 	filtered := search.Query != model.LogQuery{}
-	switch wholeHosts := a.Structured() && !filtered; { // Keep the output format that programs written for releases before 0.5.0 expect.
+	switch wholeHosts := a.Structured() && !filtered; { // Keep the output format that scripts written for Forgeyard versions before 0.5.0 expect.
 	case wholeHosts && follow:
 		return p.follow(ctx, api, search, readers, func(h model.HostLog) error { return json.NewEncoder(p.out).Encode(plainHostLog(h)) })
 	case wholeHosts:
@@ -228,7 +228,7 @@ func (a *app) printHostLogs(ctx context.Context, readers []*client.LogReader, om
 	return a.Print(shell.Result{Doc: logs})
 }
 
-// follow passes new log pages from all hosts to the function show, including hosts that join later, until ctx is done or show fails.
+// follow streams new log pages from all hosts to show(), until ctx is done or show() fails. It includes hosts that join later.
 func (p *logPrinter) follow(
 	ctx context.Context, api *client.Client, search client.LogSearch, readers []*client.LogReader, show func(model.HostLog) error,
 ) error {

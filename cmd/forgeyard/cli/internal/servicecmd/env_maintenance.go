@@ -73,7 +73,7 @@ func (a *app) maintenanceOnCommand() *cobra.Command {
 	return AbsentFlag(c, &absent)
 }
 
-// readPage reads one byte more than a page may have, so that validation refuses a larger one.
+// readPage reads up to one byte more than the page size limit, so that validation can reject a page that is too large.
 func readPage(file string) (string, error) {
 	if file == "" {
 		return "", nil

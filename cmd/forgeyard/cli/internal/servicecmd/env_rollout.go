@@ -187,7 +187,7 @@ func remaining(r model.Rollout) string {
 	return strings.Join(all, ", ")
 }
 
-// noteUnobservedExits names the hosts that have confirmed a stop, but cannot say whether its processes have exited.
+// noteUnobservedExits warns about hosts that have confirmed stopping the service, but cannot report whether its processes have exited.
 func (a *app) noteUnobservedExits(r model.Rollout) {
 	var old []string
 	for _, h := range r.Hosts {
@@ -213,7 +213,8 @@ func mayYetSwitch(r model.Rollout, live time.Duration) bool {
 			return false
 		case !h.Present:
 			return live < absentPatience
-		// Keep waiting for a stop: the host kills each remaining process after its drain period or its timeout.
+		// The environment is being stopped, and processes remain. Keep waiting, because the host kills each
+		// one after its drain period or its timeout.
 		case h.Remains != "" && r.Action == model.Stop:
 			return true
 		case h.Problem != "" || h.Holds || h.Rejected != "":

@@ -103,8 +103,8 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 	return s.Print(environmentResult(e))
 }
 
-// readBefore returns the environment as it is before the change, or the zero value for a new one. Unless protections must be kept, it also returns the
-// zero value if the caller may not read the environment or its row is damaged, because `env set` is the way to repair that.
+// readBefore returns the environment as it is before the change, or the zero value if it is new. If s.keep is false, an
+// environment that the caller may not read, or whose row is damaged, also gives the zero value. This lets `env set` repair it.
 func (s *settingsSetter) readBefore(ctx context.Context, name string) (model.Environment, error) {
 	e, err := shell.Call1(ctx, s.App, (*client.Client).Environment, name)
 	switch {

@@ -84,7 +84,7 @@ func commandStateCell(p *shell.Painter, c model.Command) shell.Cell {
 	return p.Warn(string(c.State))
 }
 
-// commandDetail says why a command has failed, or until when the next start waits for it.
+// commandDetail returns the host and the deadline of a running command. For any other command, it returns the reason for its state.
 func commandDetail(c model.Command) string {
 	if c.State == model.CommandRunning {
 		return "on " + c.Host + ", until " + shell.StampOr(c.LeaseUntil, "") + " at the latest"

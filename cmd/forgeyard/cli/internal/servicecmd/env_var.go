@@ -156,7 +156,7 @@ func (v *variableChanger) change(c *cobra.Command, name string) error {
 	return v.Print(shell.Result{Doc: change, Names: []string{"environment/" + name}, Draw: func(p *shell.Painter) { p.Line(result, name) }})
 }
 
-// request repeats the request while another change is in progress. An explicit --timeout limits that wait.
+// request asks the API to change an environment's variables. It retries while another change is in progress. An explicit --timeout limits that wait.
 func (v *variableChanger) request(c *cobra.Command, name string) (model.VariableChange, error) {
 	key, began, shown := rand.Text(), time.Now(), ""
 	for pause := (backoff.Pause{First: 250 * time.Millisecond, Limit: 3 * time.Second}); ; {

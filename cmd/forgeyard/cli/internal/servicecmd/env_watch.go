@@ -76,7 +76,7 @@ func (a *app) poll(ctx context.Context, environment string, look func() (done bo
 	}
 }
 
-// progress writes a line for people, unless the output is for a program.
+// progress prints a progress message, unless the output format is machine-readable.
 func (a *app) progress(format string, args ...any) {
 	if !a.Structured() && a.Format != shell.FormatName {
 		a.Note(format, args...)
@@ -173,7 +173,8 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 		return w.judgeReplaced(ctx, e)
 	}
 	watch, waited := e.Settings.Rollout.WatchTime(), time.Since(w.began)
-	// Normally the hosts report the end of the watch period. The elapsed time is a fallback for a host that caught up later by itself, and so reports no watch.
+	// Normally the hosts report the end of the watch period. A host that missed the rollout and caught up
+	// later does not, so fall back on the elapsed time.
 	live := max(waited, time.Since(*r.FinishedAt))
 	pending, over := pendingHosts(r), live >= watch
 	passedBefore := w.passed
@@ -248,8 +249,8 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 	return true, "", nil
 }
 
-// explainFailure waits for the automatic rollback, because its receipt has the reason for the failure and the last log lines. A first deployment has no
-// rollback.
+// explainFailure waits for the automatic rollback, whose receipt has the reason for the failure and
+// the last log lines. An environment's first rollout has no rollback to wait for.
 func (w *watcher) explainFailure(ctx context.Context) error {
 	var rollback model.Rollout
 	began := time.Now()

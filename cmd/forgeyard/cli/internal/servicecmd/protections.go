@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
-// missingProtections returns the protections that an environment has and a file lacks: those that the file does not mention,
-// and those that it sets to "none". An access rule that only the hosts have, after a restore, counts too.
+// missingProtections returns the protected settings that the environment has but the file lacks. `omitted` lists those that the file does
+// not mention, and `removed` those that it sets to "none". An access rule counts even if, after a restore, only the hosts still have it.
 func missingProtections(file servicefile.EnvironmentFile, e model.Environment) (omitted, removed []servicefile.Protection) {
 	if slices.ContainsFunc(e.KeptRules, func(k model.KeptRule) bool { return k.Rule == model.AccessRule && k.On }) {
 		e.Settings.Access = &model.Access{}
@@ -30,7 +30,8 @@ func missingProtections(file servicefile.EnvironmentFile, e model.Environment) (
 	return omitted, removed
 }
 
-// withProtections copies the protections listed in kept from the stored settings into a file's settings. It returns an error if the result is invalid.
+// withProtections copies the protected settings listed in `kept` from the stored settings into a
+// file's settings. It returns an error if the result is invalid.
 func withProtections(settings, stored model.Settings, kept []servicefile.Protection) (model.Settings, error) {
 	for _, p := range kept {
 		p.Copy(&settings, stored)
@@ -66,13 +67,13 @@ func statesAccess(file servicefile.EnvironmentFile) bool {
 	return file.Settings.Access != nil || removesAccess(file)
 }
 
-// hostsKeepAccess reports whether a host has a newer access rule than a restored database.
+// hostsKeepAccess reports whether any host still enforces an access rule that was lost in a database restore.
 func hostsKeepAccess(e model.Environment) bool {
 	return slices.ContainsFunc(e.KeptRules, func(k model.KeptRule) bool { return k.Rule == model.AccessRule })
 }
 
-// oldPasswordWarning returns a warning if the new access rule would replace one that the hosts kept through a database
-// restore, and would thereby bring back the old password from the backup. Otherwise it returns "".
+// oldPasswordWarning returns a warning if applying the access rule could bring back an old site password, and ""
+// otherwise. After a database restore, the hosts keep their own rule, while the database has the password from the backup.
 func oldPasswordWarning(e model.Environment, rule *model.Access) string {
 	stored := e.Settings.Access
 	if !hostsKeepAccess(e) || e.PasswordMissing || rule == nil || stored == nil || rule.PasswordSecret == "" || rule.PasswordSecret != stored.PasswordSecret {

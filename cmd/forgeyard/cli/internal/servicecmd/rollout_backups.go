@@ -27,7 +27,7 @@ func backupFacts(r model.Rollout) (facts [][2]string) {
 	return facts
 }
 
-// undoHints returns what is added to the hint of a rollout that has failed after its backups.
+// undoHints returns advice on how to undo a rollout that failed after taking its backups. The text is appended to the error's hint.
 func undoHints(r model.Rollout) (hints string) {
 	for _, advice := range undoAdvice(r) {
 		hints += "; " + advice

@@ -66,7 +66,7 @@ func (m *migrationLog) showPage(ctx context.Context, r model.Rollout, host strin
 		if line.Version != r.Version || line.Process != "" {
 			continue
 		}
-		if m.view.drawn > 0 { // The grid is drawn again below the lines.
+		if m.view.drawn > 0 { // Erase the rollout's progress table. It is redrawn below the new log lines.
 			m.view.erase()
 			m.view.said = ""
 		}
@@ -77,7 +77,7 @@ func (m *migrationLog) showPage(ctx context.Context, r model.Rollout, host strin
 	return page.More
 }
 
-// notLive returns the error for a rollout that has ended in a state other than the expected one.
+// notLive returns the error for a rollout that did not finish in the expected state.
 func notLive(r model.Rollout) error {
 	failure := errNotLive.Because("the rollout has ended as %s: %s", r.State, r.Reason)
 	if r.Receipt != nil && len(r.Receipt.Log) > 0 {

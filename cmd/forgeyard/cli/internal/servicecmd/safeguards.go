@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// refuseEmpty refuses an empty argument, or an empty value of one of the flags. A script's unset variable would otherwise
-// choose the default version, snapshot or host.
+// refuseEmpty returns an error if an argument or one of the given flags is an empty string. Otherwise
+// an unset variable in a script would select the default version, backup or host.
 func refuseEmpty(c *cobra.Command, flags ...string) error {
 	const hint = "give it a value, or leave it out"
 	if slices.Contains(c.Flags().Args(), "") {

@@ -248,8 +248,8 @@ func (s *shipper) persist(ctx context.Context, step func() error) error {
 	}
 }
 
-// requestKey returns an idempotency key that is the same for all commands that ship this version after the same rollout or
-// promotion. So two concurrent commands make only one request.
+// requestKey derives an idempotency key from the environment, the version, and the preceding rollout
+// or promotion. Two concurrent ship commands get the same key, so they count as one request.
 func (s *shipper) requestKey(after string) string {
 	return fmt.Sprintf("ship-%.16x", sha256.Sum256([]byte(s.environment+" "+s.version+" "+after)))
 }
@@ -295,8 +295,8 @@ func (s *shipper) deploy(ctx context.Context, created release.Release) (r model.
 	return r, err
 }
 
-// rolloutToJoin returns an existing rollout of the release whose result this command should report, or nil if a new rollout is needed.
-// history is sorted newest first. A release that never went live is tried again, but one that was rolled back is not.
+// rolloutToJoin returns an existing rollout of the release for this command to report on, or nil if a new rollout is needed. The
+// history must be sorted newest first. A release that never went live gets a new rollout, but one that was rolled back does not.
 func rolloutToJoin(e model.Environment, history []model.Rollout, of release.Release) *model.Rollout {
 	ofRelease := func(r model.Rollout) bool { return r.Version == of.Version && !r.RequestedAt.Before(of.CreatedAt) }
 	inFlight := slices.IndexFunc(history, func(r model.Rollout) bool { return !r.State.Final() })
@@ -312,8 +312,8 @@ func rolloutToJoin(e model.Environment, history []model.Rollout, of release.Rele
 	return nil
 }
 
-// confirm checks the version's outcome in the same way as a promotion gate would. That also detects that the version
-// failed its watch period in an earlier rollout, if a rollback has since returned the hosts to it.
+// confirm returns an error if the shipped version has failed its watch period, using the same check as a promotion
+// gate. A failure in an earlier rollout also counts, if a rollback has since returned the hosts to this version.
 func (s *shipper) confirm(ctx context.Context) error {
 	var o model.Outcome
 	if err := s.persist(ctx, func() (err error) { o, err = s.outcome(ctx); return err }); err != nil || o.Fate != model.FateFailed {

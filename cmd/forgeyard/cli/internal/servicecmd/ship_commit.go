@@ -23,7 +23,8 @@ var errOutdated = &access.Fault{Code: "FY-REL-016", Message: "the commit was rol
 // noCommit is the value of --commit that ignores the CI system's variables.
 const noCommit = "none"
 
-// commitOf returns the commit that the flag or else the CI system names, or nil. The function head returns the commit that is checked out.
+// commitOf returns the commit given by the flag, or else by the CI system. It returns nil if neither
+// gives one. The callback `head` returns the commit that is checked out.
 func commitOf(flag string, getenv func(string) string, head func() string) (*release.Commit, error) {
 	var c release.Commit
 	var pipeline string
@@ -98,8 +99,8 @@ func triggeringCommit(file string) string {
 	return cmp.Or(event.Run.SHA, event.PullRequest.Head.SHA)
 }
 
-// checkedOut returns the commit of the job's own repository in the working directory or the workspace, or "" if neither has
-// that repository. Commits that the job has made on top of the CI system's commit do not count, because they differ in each run.
+// checkedOut returns the commit of the CI job's repository that is checked out in the working directory or the workspace. It returns ""
+// if neither contains that repository. It ignores commits that the job itself has added, because they differ each time the job runs.
 func checkedOut(ctx context.Context, getenv func(string) string) string {
 	named := cmp.Or(getenv("CI_COMMIT_SHA"), getenv("GITHUB_SHA"))
 	repository := strings.ToLower(cmp.Or(getenv("CI_PROJECT_PATH"), getenv("GITHUB_REPOSITORY")))

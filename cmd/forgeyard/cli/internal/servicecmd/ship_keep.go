@@ -45,8 +45,8 @@ func (s *shipper) liveImage(ctx context.Context, live *release.LiveService) (*re
 	})
 }
 
-// checkStillLive refuses to keep the image of a version that another one is replacing, because that would bring the old image back.
-// After a restore of the database, only the hosts may know of the other version.
+// checkStillLive checks, for --keep-image, that the version whose image is kept is not being replaced by another. Otherwise shipping
+// would bring the old image back. It also checks the hosts' reports, because a restored database may not know the other version.
 func (s *shipper) checkStillLive(ctx context.Context, kept string) error {
 	var e model.Environment
 	if err := s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err }); err != nil {

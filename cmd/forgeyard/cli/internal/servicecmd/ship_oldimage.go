@@ -14,7 +14,8 @@ import (
 
 var errOldImage = &access.Fault{Code: "FY-REL-017", Message: "the image named in service.yaml is older than the live one"}
 
-// checkImplied refuses the service file's image if it is older than the live one. Its error suggests the commands that the user may have meant.
+// checkImplied refuses the image named in service.yaml if it is older than the image that is live. The
+// error suggests commands that the user may have meant.
 func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []release.DeployedImage, from releasefiles.Sources) error {
 	if image == nil || s.noDeploy {
 		return nil
@@ -57,7 +58,7 @@ func (s *shipper) commandLine(from releasefiles.Sources) string {
 	return strings.Join(words, " ")
 }
 
-// flagValue returns a flag's value as one word of a shell.
+// flagValue returns a flag's value, quoted as a single shell word.
 func (s *shipper) flagValue(name string) string {
 	value := s.flags.Lookup(name).Value.String()
 	if value == "-" { // "-" means standard input.

@@ -18,8 +18,8 @@ import (
 
 func limited(p access.Permission, name string) string { return string(p) + ":" + name }
 
-// ShipPermissions returns the permissions that forgeyard ship needs for an environment with its current settings. If the environment
-// follows a channel, they omit env.deploy, which would let a token bypass the channel's gate and approvals.
+// ShipPermissions returns the permissions that `forgeyard ship` needs for an environment with its current settings. If the environment
+// follows a channel, the result omits env.deploy. That permission would let a token bypass the channel's gate and approvals.
 func ShipPermissions(ctx context.Context, a *shell.App, environment string) ([]string, error) {
 	if model.CheckName(environment) != nil {
 		return nil, shell.Usagef("for example shop/production; see: forgeyard env list", "--ship: %.140q is not PROJECT/NAME in lower case", environment)

@@ -103,7 +103,8 @@ func (s *shipper) requestPromotion(ctx context.Context) (p release.Promotion, er
 	return p, err
 }
 
-// awaitFollow waits until the environment has deployed the version that was promoted at the given time, or has failed to.
+// awaitFollow waits until an environment that follows a channel has rolled out a promoted version, or
+// has failed to. The time argument is when the version was promoted.
 func (s *shipper) awaitFollow(ctx context.Context, promoted time.Time) (r model.Rollout, err error) {
 	migration := migrationLog{view: &rolloutView{app: s.app}}
 	err = s.poll(ctx, s.environment, func() (bool, string, error) {

@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// protectedSettings returns the file's settings together with all protections of the environment, which may be nil.
+// protectedSettings returns the settings from the file, plus any protective settings of the existing
+// environment that the file omits. The environment may be nil.
 func (s *shipper) protectedSettings(existing *model.Environment) (model.Settings, error) {
 	if existing == nil {
 		return s.fromFile.Settings, nil
@@ -20,7 +21,8 @@ func (s *shipper) protectedSettings(existing *model.Environment) (model.Settings
 	return withProtections(s.fromFile.Settings, existing.Settings, slices.Concat(missingProtections(*s.fromFile, *existing)))
 }
 
-// announceProtections prints what will happen to each protection that the environment has and the file lacks. It reports whether the file removes any.
+// announceProtections prints what will happen to each protected setting that the environment has but
+// the file lacks. It reports whether the file removes any of them.
 func (s *shipper) announceProtections(existing model.Environment) (removes bool) {
 	omitted, removed := missingProtections(*s.fromFile, existing)
 	s.noteKept(omitted)
@@ -30,7 +32,7 @@ func (s *shipper) announceProtections(existing model.Environment) (removes bool)
 	return len(removed) > 0
 }
 
-// awaitAccess waits until the hosts have confirmed the stored access rule. change names it in an error.
+// awaitAccess waits until the hosts have confirmed the stored access rule. The text in `change` describes the change in error messages.
 func (s *shipper) awaitAccess(ctx context.Context, change string) error {
 	var absent uint
 	if s.absent != nil {
@@ -44,8 +46,8 @@ func (s *shipper) awaitAccess(ctx context.Context, change string) error {
 	return err
 }
 
-// removeProtections removes the protections that the file sets to "none". It leaves them if somebody has changed the
-// environment during the rollout, because that change is newer than the file.
+// removeProtections removes the protective settings that the environment's file sets to "none". If somebody has changed
+// the environment during the rollout, it keeps them and returns an error, because that change is newer than the file.
 func (s *shipper) removeProtections(ctx context.Context) error {
 	var e model.Environment
 	if err := s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err }); err != nil {

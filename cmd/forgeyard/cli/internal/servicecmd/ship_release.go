@@ -51,7 +51,8 @@ func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, set
 		}
 	}
 	r, err := s.releaseWith(ctx, plan, sources, settings)
-	// The artifact store has lost a file that the fleet claimed to have, or the release with that file was deleted meanwhile.
+	// Upload all files if one that the fleet reported as stored is missing. The artifact store may have
+	// lost it, or its release may just have been deleted.
 	if refusedAs(err, release.ErrFiles) && len(plan.Files) > 0 {
 		s.progress("uploading all files after: %v", err)
 		plan.Files, plan.Layers = nil, nil
@@ -63,7 +64,7 @@ func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, set
 func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, from releasefiles.Sources, to model.Settings) (r release.Release, err error) {
 	shipment := releasefiles.Shipment{To: &releasefiles.Uploader{Plan: plan, Meter: &releasefiles.Meter{App: s.App}}}
 	defer shipment.Close()
-	obstacle := s.uploadObstacle(ctx, plan) // The obstacle is ignored if the release exists and this command only waits for its rollout.
+	obstacle := s.uploadObstacle(ctx, plan) // This error is ignored if the release already exists, because the command then only waits for its rollout.
 	if obstacle == nil {
 		shipment.To.Client, obstacle = s.Client(ctx)
 	}
@@ -115,7 +116,7 @@ func (s *shipper) uploadObstacle(ctx context.Context, plan release.ShipmentPlan)
 	return nil
 }
 
-// existingRelease returns the version's release, if that has the shipment's content.
+// existingRelease returns the existing release with this version, if it has the same content as the one being shipped.
 func (s *shipper) existingRelease(ctx context.Context, shipment *releasefiles.Shipment) (r release.Release, err error) {
 	err = s.persist(ctx, func() (err error) {
 		r, err = shell.Call2(ctx, s.App, (*client.Client).Release, s.project, s.version)
@@ -128,8 +129,8 @@ func (s *shipper) existingRelease(ctx context.Context, shipment *releasefiles.Sh
 		return r, release.ErrExists.Because("release %s %s exists with other files", s.project, s.version).
 			Hinted("a release never changes; choose a new --version, or leave the flag out")
 	}
-	// Wait until PostgreSQL's standby has the release. A deployment's own write would ensure that, but with --no-deploy no write follows, so read
-	// the shipment plan, which also waits for the standby.
+	// Wait until the release has been replicated to PostgreSQL's standby. Normally the write that starts the
+	// rollout waits for that. With --no-deploy there is no such write, so call readPlan, which also waits.
 	if s.noDeploy {
 		if _, err := s.readPlan(ctx); err != nil {
 			return r, err

@@ -83,8 +83,8 @@ func (s *shipper) checkHasDomains(settings model.Settings) error {
 	return nil
 }
 
-// onAllHosts returns a target that selects all hosts, by the labels that they have in common. If they have none, they get
-// a label that no other environment uses.
+// onAllHosts returns a target whose settings select all the given hosts by their common labels. If they
+// share no label, it uses one that is unique to this environment, and lists the hosts as needing that label.
 func onAllHosts(environment string, hosts []model.Host) target {
 	t := target{Settings: model.Settings{Name: environment}}
 	t.Hosts = slices.DeleteFunc(slices.Clone(hosts[0].Labels), func(label string) bool {

@@ -46,8 +46,9 @@ func (a *app) askOrWarn(ctx context.Context, loss string, yes bool) error {
 	return nil
 }
 
-// confirmRollout asks for confirmation before a restart, deployment or rollback deletes files outside persistent volumes. It ignores a refused read of
-// the environment: the caller may be allowed to deploy but not to read, and the rollout request reports any other refusal.
+// confirmRollout asks for confirmation before a restart, deployment or rollback deletes files outside
+// persistent volumes. It continues if reading the environment is refused, because the user may have
+// permission to deploy but not to read. If the refusal has another cause, the rollout request reports it.
 func (a *app) confirmRollout(ctx context.Context, environment string, action model.Action, version string, yes bool) error {
 	switch {
 	case yes, action == model.Stop:
@@ -76,8 +77,8 @@ func (a *app) confirmRollback(ctx context.Context, environment string) error {
 	return a.askOrWarn(ctx, unkeptLoss(e), false)
 }
 
-// confirmLoss asks for confirmation before ship deletes files outside persistent volumes. With --keep-image even a script needs
-// --yes, because users run that command to add the missing volume, and expect the volume to contain the files.
+// confirmLoss asks for confirmation before `forgeyard ship` deletes files outside persistent volumes. With --keep-image, even a
+// script needs --yes. Users pass --keep-image to add a missing volume, and wrongly expect the new volume to contain the files.
 func (s *shipper) confirmLoss(ctx context.Context, e model.Environment, wanted model.Settings) error {
 	loss := unkeptLoss(e)
 	unchanged := !replacesContainers(e, s.version) && reflect.DeepEqual(wanted, e.Settings)

@@ -7,7 +7,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// processesPerHost limits the rows of one host. JSON has all of them.
+// processesPerHost is the maximum number of table rows for one host. JSON output is not limited.
 const processesPerHost = 10
 
 // usageTable has a row for each kind of process. The first row of a host also has its free memory.
@@ -17,7 +17,7 @@ type usageTable struct {
 	omitted         int
 }
 
-// add appends a host, unless its usage is nil or it runs nothing.
+// add appends a host's processes to the table. It does nothing if u is nil or lists no processes.
 func (t *usageTable) add(host string, u *model.Usage) {
 	if u == nil {
 		return

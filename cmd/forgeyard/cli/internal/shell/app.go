@@ -29,7 +29,7 @@ type App struct {
 	Shown     credentials
 	Transport http.RoundTripper // if nil, requests use the real network
 
-	// AvoidSocket makes root call the remembered fleet over the network, even if its daemon's admin socket is on this machine.
+	// AvoidSocket makes the CLI call the saved fleet over the network, even if it runs as root on a machine with a daemon's admin socket.
 	AvoidSocket bool
 
 	changes bool   // whether the command may change something
@@ -77,8 +77,8 @@ func (a *App) checkGlobals(c *cobra.Command) error {
 	return nil
 }
 
-// Client returns the invocation's shared client, which remembers the daemon that answered last. Its endpoints and
-// credentials come from the flags, the environment or the defaults. ctx limits the reading of their files.
+// Client returns the API client that this CLI invocation shares. The client remembers which daemon answered last. Its
+// endpoints and credentials come from flags, environment variables or defaults. ctx bounds the time for reading their files.
 func (a *App) Client(ctx context.Context) (*client.Client, error) {
 	a.calling.Lock()
 	defer a.calling.Unlock()

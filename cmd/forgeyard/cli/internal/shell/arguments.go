@@ -88,7 +88,7 @@ func WantedFormat(args []string) string {
 	return ""
 }
 
-// expected describes the valid values of a flag. It returns "" if err already does.
+// expected describes the valid values of a flag. It returns "" if err already describes them.
 func expected(f *pflag.Flag, err error) string {
 	tooBig := errors.Is(err, strconv.ErrRange)
 	switch kind := f.Value.Type(); {

@@ -41,7 +41,7 @@ func Call[T any](ctx context.Context, a *App, m Method[T]) (doc T, err error) {
 	return doc, err
 }
 
-// Call1 calls a method with one argument within --timeout.
+// Call1 is like Call, for a client method that takes one argument. The call is limited by --timeout.
 func Call1[A, T any](ctx context.Context, a *App, m Method1[A, T], x A) (T, error) {
 	return Call(ctx, a, func(c *client.Client, ctx context.Context) (T, error) { return m(c, ctx, x) })
 }
@@ -56,7 +56,7 @@ func Call3[A, B, C, T any](ctx context.Context, a *App, m method3[A, B, C, T], x
 	return Call(ctx, a, func(c *client.Client, ctx context.Context) (T, error) { return m(c, ctx, x, y, z) })
 }
 
-// Upload calls a method without --timeout: an upload may last as long as it makes progress.
+// Upload calls the API method m and ignores --timeout, because an upload may last as long as it makes progress.
 func Upload[T any](ctx context.Context, a *App, m Method[T]) (doc T, err error) {
 	c, err := a.Client(ctx)
 	if err != nil {
@@ -91,7 +91,7 @@ func Page(limit int, after string) client.Page {
 	return client.Page{Limit: cmp.Or(limit, -1), After: after}
 }
 
-// SinceTime checks --since and --limit, and returns the time that --since names; the zero time for 0.
+// SinceTime validates --since and --limit, and returns the time that --since specifies. It returns the zero time if --since is 0.
 func SinceTime(since time.Duration, limit int) (from time.Time, err error) {
 	if since < 0 || limit < 1 {
 		return from, Usagef("for example --since 2h --limit 100", "--since and --limit must be above 0")

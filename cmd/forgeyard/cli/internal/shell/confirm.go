@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// UntilInterrupted calls the function read, but returns early when ctx is done, because a terminal or an idle pipe may
-// block for ever. An abandoned read lasts until the process exits.
+// UntilInterrupted runs a blocking read, but returns early when ctx is done, because a terminal or an
+// idle pipe may block forever. An abandoned read continues until the process exits.
 func UntilInterrupted[T any](ctx context.Context, read func() (T, error)) (T, error) {
 	type answer struct {
 		value T
@@ -41,7 +41,7 @@ func (a *App) Confirm(ctx context.Context, yes bool, danger, question string) er
 	if !a.IO.InTTY || !a.IO.OutTTY || a.NoInput {
 		return &Refusal{Message: danger, Hint: "add --yes when that is intended"}
 	}
-	if a.folder == "" { // Commands that work on a fleet's folder name its machines themselves, so only API commands need to name the fleet here.
+	if a.folder == "" { // Show which fleet is affected only for API commands. Commands that work on a fleet's folder already name the affected machines.
 		a.noteFleet()
 	}
 	for line := range strings.SplitSeq(danger, "\n") {
@@ -66,7 +66,7 @@ func (a *App) AskForName(ctx context.Context, danger, name string) (string, erro
 	if !a.IO.InTTY || !a.IO.OutTTY || a.NoInput {
 		return "", &Refusal{Message: danger, Hint: "add --confirm " + name + " when that is intended"}
 	}
-	if a.api != nil { // Show the fleet only for commands that call the API. The others work on the files of a stopped node, or on a backup.
+	if a.api != nil { // Show the fleet only for commands that call the API. Other commands work on a stopped node's files or on a backup.
 		a.noteFleet()
 	}
 	if _, err := fmt.Fprintf(a.IO.Err, "%s\nType %s to confirm: ", Clean(danger), Clean(name)); err != nil {

@@ -35,7 +35,7 @@ func (a *App) ClientOf(ctx context.Context, c Connection) (*client.Client, error
 	return client.NewSecured([]string{c.Address}, security)
 }
 
-// GivenToken returns the token of --token-file, or "". It ignores the variables, whose token may belong to another fleet.
+// GivenToken returns the token from --token-file, or "". It ignores environment variables, because a token there may belong to another fleet.
 func (a *App) GivenToken() (client.Token, error) { return ReadToken(a.Shown.TokenFile, "") }
 
 // RememberConnection makes a connection the default of this user's commands, together with the CA certificate from --ca.

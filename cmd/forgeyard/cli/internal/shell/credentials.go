@@ -66,8 +66,8 @@ func (c *credentials) read(in IO) (s client.Security, err error) {
 	return s, nil
 }
 
-// parseAuthorities parses CA certificates as either a cluster's own CAs or ordinary ones. If the file contains any cluster CA,
-// the strict check for clusters applies, so appending another certificate to ca.crt cannot weaken it.
+// parseAuthorities parses CA certificates, which are either a cluster's own CAs or ordinary ones. If the file contains any
+// cluster CA, the stricter rules for clusters apply. Appending another certificate to ca.crt therefore cannot weaken the check.
 func parseAuthorities(text []byte) (*pki.Authorities, *x509.CertPool, error) {
 	ofCluster := false
 	for block, rest := pem.Decode(text); block != nil && !ofCluster; block, rest = pem.Decode(rest) {
@@ -81,8 +81,8 @@ func parseAuthorities(text []byte) (*pki.Authorities, *x509.CertPool, error) {
 	return authorities, nil, err
 }
 
-// Readable returns the advice for a file that could not be read. A permission error has its own advice, because the file
-// exists and need not be created again. For any other error it returns the parameter otherwise.
+// Readable returns advice for a file that could not be read. After a permission error it advises fixing the permissions,
+// because the file exists and need not be recreated. After any other error it returns the given default advice.
 func Readable(err error, otherwise string) string {
 	if errors.Is(err, fs.ErrPermission) {
 		return "let this user read the file, or run as the one it belongs to"

@@ -27,7 +27,7 @@ const (
 	ExitUnhealthy   = 4   // cluster status: no quorum
 	ExitRefused     = 5   // a safety check refused
 	ExitUnknown     = 6   // timed out or cut off; the operation may still be running
-	ExitDenied      = 7   // authentication or permission
+	ExitDenied      = 7   // authentication failed, or permission was denied
 	ExitInterrupted = 130 // Ctrl-C
 )
 

@@ -37,7 +37,7 @@ func changesSomething(c *cobra.Command) bool {
 	return !slices.Contains(readingVerbs, c.Name()) && !isSet("dry-run") && !isSet("list")
 }
 
-// IsFolder reports whether forgeyard init has written dir.
+// IsFolder reports whether dir is a fleet folder, as created by `forgeyard init`.
 func IsFolder(dir string) bool {
 	info, err := os.Stat(filepath.Join(dir, "hosts"))
 	return err == nil && info.IsDir()
@@ -55,11 +55,12 @@ func folderFleet(source fleetchoice.Source, dir string) fleetchoice.Fleet {
 	return f
 }
 
-// endpointsFleet describes the fleet at some endpoints. It derives the fleet's folder from the path of the CA certificate, which that folder's `env` file sets.
+// endpointsFleet describes the fleet behind the given API endpoints. It infers the fleet folder from
+// the path of the CA certificate, because the folder's `env` file sets that path.
 func endpointsFleet(source fleetchoice.Source, endpoints []string, authorityFile string) fleetchoice.Fleet {
 	f := fleetchoice.Fleet{Source: source, Endpoints: endpoints}
 	if slices.Contains(endpoints, "unix://"+installedSocket) {
-		owner, _ := os.ReadFile("/opt/forgeyard/owner") // The file may be missing, because the first releases did not record an owner.
+		owner, _ := os.ReadFile("/opt/forgeyard/owner") // The file may be missing, because early Forgeyard versions did not record an owner.
 		_, f.Cluster, _ = strings.Cut(strings.TrimSpace(string(owner)), " of cluster ")
 	}
 	if dir := filepath.Dir(filepath.Dir(authorityFile)); authorityFile != "" && IsFolder(dir) {
@@ -72,8 +73,8 @@ func endpointsFleet(source fleetchoice.Source, endpoints []string, authorityFile
 	return f
 }
 
-// formerEndpoints returns the original addresses of machines whose address has changed. The shell that repeats an
-// interrupted fleet move still has such an address in its variables.
+// formerEndpoints returns the old addresses of machines that have moved. If `forgeyard fleet move` is
+// interrupted and rerun, the shell's variables still hold an old address.
 func formerEndpoints(dir string) (endpoints []string) {
 	machines, _ := os.ReadDir(filepath.Join(dir, "hosts"))
 	for _, m := range machines {
@@ -96,7 +97,8 @@ func (a *App) authorityVariable() string {
 	return userinput.Path(strings.TrimSpace(a.IO.Getenv("FORGEYARD_CA")))
 }
 
-// shellSources returns the ways of selecting a fleet that do not depend on this command's flags, and so also apply to the user's next command.
+// shellSources returns the fleets that are selected by something other than flags, such as environment
+// variables. Unlike flags, these also apply to the user's next command.
 func (a *App) shellSources() (s fleetchoice.Sources) {
 	var endpoints []string
 	for name := range strings.SplitSeq(a.IO.Getenv("FORGEYARD_ENDPOINTS"), ",") {
@@ -155,8 +157,7 @@ func (a *App) EndpointNames() []string {
 	return f.Endpoints
 }
 
-// NetworkEndpoint returns an address at which other machines reach the called fleet, and the fleet's folder. Either is a
-// placeholder if it is not known.
+// NetworkEndpoint returns the selected fleet's network address and its folder. It returns a placeholder for either one that is unknown.
 func (a *App) NetworkEndpoint() (address, folder string) {
 	called := a.calledFleet()
 	address, folder = a.EndpointNames()[0], cmp.Or(called.Dir, DefaultFolder)
@@ -195,7 +196,7 @@ var apiCommand = regexp.MustCompile(
 // Advice rewrites the commands that a text suggests, so that they act on the same fleet as this invocation. All notes and errors pass through it.
 func (a *App) Advice(text string) string { return a.withEndpoint(a.withFolder(text)) }
 
-// withEndpoint repeats --endpoint in the commands of a text, if they would otherwise call another fleet.
+// withEndpoint adds this invocation's --endpoint flag to the commands that text suggests, if they would otherwise call another fleet.
 func (a *App) withEndpoint(text string) string {
 	if len(a.endpoints) == 0 || !apiCommand.MatchString(text) || strings.Contains(text, "--endpoint") {
 		return text
@@ -210,7 +211,8 @@ func (a *App) withEndpoint(text string) string {
 	})
 }
 
-// withFolder adds --dir to the fleet commands in a text, unless they would choose the folder of WorkOn anyway.
+// withFolder adds --dir to the `forgeyard fleet` commands in text, so that they use the folder that
+// was set with WorkOn. It does nothing if they would choose that folder anyway.
 func (a *App) withFolder(text string) string {
 	if a.folder == "" || !folderCommand.MatchString(text) {
 		return text

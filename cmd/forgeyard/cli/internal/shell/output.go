@@ -25,9 +25,9 @@ func formats() []string {
 
 // Result is the output of a command.
 type Result struct {
-	Doc   any            // for json and yaml
-	Names []string       // for name, as kind/name
-	Draw  func(*Painter) // for table and wide
+	Doc   any            // the value to print in the output formats json and yaml
+	Names []string       // printed by the "name" output format, each as kind/name
+	Draw  func(*Painter) // prints the result for the output formats table and wide
 }
 
 // Print writes a result in the format that was asked for.
@@ -104,7 +104,7 @@ type Cell struct {
 
 func Plain(s string) Cell { return Cell{Text: s} }
 
-// Cells makes plain cells.
+// Cells returns table cells without any styling.
 func Cells(texts ...string) []Cell {
 	out := make([]Cell, len(texts))
 	for i, t := range texts {

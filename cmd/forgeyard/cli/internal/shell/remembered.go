@@ -47,7 +47,7 @@ func (a *App) ForgetFleet(dir string) error {
 	return nil
 }
 
-// RememberedFleet returns the remembered folder, or "".
+// RememberedFleet returns the fleet folder that the CLI has saved, or "" if it has saved none.
 func (a *App) RememberedFleet() string {
 	if text := a.remembered(); !isAddress(text) {
 		return text
@@ -77,8 +77,8 @@ func endpointsOf(dir string) ([]string, error) {
 	return strings.Split(string(line[1]), ","), nil
 }
 
-// credentialsToUse returns the credentials from the flags, completed by those of the remembered fleet. The remembered
-// fleet's certificate is never sent to an endpoint that the user has named explicitly.
+// credentialsToUse returns the credentials from the flags, with missing ones taken from the user's saved
+// default fleet. That fleet's certificate is never sent to an endpoint that the user has named explicitly.
 func (a *App) credentialsToUse() (credentials, error) {
 	c, called := a.Shown, a.calledFleet()
 	if called.Source != fleetchoice.Remembered {

@@ -82,7 +82,7 @@ func (p *Painter) Labelled(facts [][2]string) {
 // runIDLength is the length of a run's id, a ULID.
 const runIDLength = 26
 
-// RunID finds a run by its id, a unique beginning of it, or its name among the newest runs.
+// RunID finds a run by its id, by a unique prefix of its id, or by name. Names are looked up only among the newest runs.
 func (a *App) RunID(ctx context.Context, given string) (string, error) {
 	given = strings.TrimPrefix(given, "run/")
 	if len(given) == runIDLength {
@@ -109,7 +109,7 @@ func (a *App) RunID(ctx context.Context, given string) (string, error) {
 
 func Stamp(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05Z") }
 
-// StampOr formats t, or returns otherwise if t is nil.
+// StampOr formats t, or returns the given fallback text if t is nil.
 func StampOr(t *time.Time, otherwise string) string {
 	if t == nil {
 		return otherwise

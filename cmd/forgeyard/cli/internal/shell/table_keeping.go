@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// TableKeeping draws a table. Where a column named in keep does not fit, its text follows on a line below each row.
+// TableKeeping draws a table that never drops the columns named in keep. If such a column does not
+// fit, its text is printed on an extra line below each row.
 func (p *Painter) TableKeeping(keep []string, cols []Column, rows [][]Cell) {
 	table := &Painter{Wide: p.Wide, Width: p.Width, Colour: p.Colour}
 	shown := table.Table(cols, rows)

@@ -72,7 +72,7 @@ func (p *Painter) OtherViews(s FleetStatus) {
 	}
 }
 
-// With returns the result with the differing reports of other daemons added to its output.
+// With returns a copy of r that also prints the reports of the daemons that see the fleet differently.
 func (r Result) With(s FleetStatus) Result {
 	draw := r.Draw
 	r.Draw = func(p *Painter) {

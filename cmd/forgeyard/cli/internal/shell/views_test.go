@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
-// Right after the leader dies, one daemon's status can be UNKNOWN although the response that follows it is healthy.
+// Just after the leader dies, a daemon may report the status UNKNOWN and yet answer the next request as healthy.
 func TestStatusPrintsAnotherDaemonsViewWithoutClaimingAgreement(t *testing.T) {
 	var p Painter
 	p.OtherViews(FleetStatus{

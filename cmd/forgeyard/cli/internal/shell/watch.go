@@ -65,7 +65,7 @@ func (a *App) watchScreen(_ any, draw func(*Painter), err error) error {
 	return werr
 }
 
-// watchLines returns a function that prints a document when it differs from the last one in anything but its times.
+// watchLines returns a function that prints a document only if it differs from the previous one. Differences in times are ignored.
 func (a *App) watchLines() func(any, func(*Painter), error) error {
 	var last []byte
 	return func(doc any, _ func(*Painter), err error) error {

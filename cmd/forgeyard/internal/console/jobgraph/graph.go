@@ -19,7 +19,7 @@ const (
 	leastGrouped = 6   // the minimum number of jobs with the same edges that are grouped into one box
 	failedApart  = 3   // the maximum number of failed jobs in a group that get a box of their own
 	maxBoxes     = 80  // A larger graph would be unreadable.
-	maxLanes     = 400 // A graph with more lanes would be unreadable too.
+	maxLanes     = 400 // A lane carries an edge across a column. A graph with more of them would be unreadable.
 )
 
 // Graph is the layout of a run's jobs, in pixels.
@@ -27,7 +27,7 @@ type Graph struct {
 	Width, Height int
 	Boxes         []Box
 	Edges         []Edge
-	Around        string // if the whole graph is too large, the name of the job of which only the direct neighbours are drawn
+	Around        string // Around names a job if the whole graph is too large. Only that job and its direct neighbours are then drawn.
 }
 
 // Box is a job, or a group of jobs.
@@ -36,7 +36,7 @@ type Box struct {
 	Jobs        []*runner.Job // several for a group
 }
 
-// Edge is a line between two adjacent columns. If it belongs to a longer edge, it also crosses the second column.
+// Edge is a line between two adjacent columns of the graph. If the dependency spans more columns, the line also continues across the second one.
 type Edge struct {
 	X1, Y1, X2, Y2 int
 	Lane           bool
@@ -80,7 +80,8 @@ func Draw(jobs []*runner.Job, selected *runner.Job) Graph {
 	return g
 }
 
-// group creates the boxes. Jobs share a box only if they have the same dependencies and dependents, so that the box's edges are true for each job.
+// group groups the jobs into the boxes of the diagram. Jobs share a box only if they have the same
+// dependencies and dependents, so that each edge of the box applies to all of its jobs.
 func group(jobs []*runner.Job, selected *runner.Job) (nodes []*node) {
 	neededBy, nodeOf := map[string][]string{}, map[string]*node{}
 	for _, j := range jobs {

@@ -35,7 +35,7 @@ type Outline struct {
 	marks   []mark
 }
 
-// Index follows one growing log. It is safe for concurrent use.
+// Index indexes the lines and steps of a job log as the log grows. It is safe for concurrent use.
 type Index struct {
 	mu      sync.Mutex
 	outline Outline  // Its field Lines counts only the lines that have ended.
@@ -95,7 +95,7 @@ func (x *Index) add(p []byte) error {
 // stepPrefix is how an agent announces a step. It follows the previous step's output, which may lack a newline.
 const stepPrefix = "== step "
 
-// failedTest matches what the test runners of Go, Python, JavaScript, Rust and Java print, but not "0 FAILED".
+// failedTest matches the failure messages of the test runners of Go, Python, JavaScript, Rust and Java. It does not match "0 FAILED".
 var failedTest = regexp.MustCompile(`(^|[^0] |[^\w ]|\d0 )FAIL(ED|URE)?($|[^\w:=]|: *($|[^0 ]))`)
 
 // scan indexes complete lines.

@@ -28,7 +28,7 @@ func (l Line) Text() string {
 
 var errEnough = errors.New("the rest of the log is not needed")
 
-// each passes the lines from first to last to the function part, in pieces. The last piece of each line ends with a newline.
+// each passes a range of lines to a callback, in pieces. The last piece of each line ends with a newline.
 func (o Outline) each(read Source, first, last int, part func(line int, p []byte) error) error {
 	at := o.before(first)
 	err := read(at.offset, writerFunc(func(p []byte) error {
@@ -63,7 +63,7 @@ func (o Outline) CopyLine(w io.Writer, read Source, line int) error {
 // maxRaw is how much of one line is interpreted, in bytes.
 const maxRaw = 32 << 10
 
-// Read returns the lines first to last. A colour that was set in an earlier line is not applied.
+// Read returns the lines in the range [first, last]. A colour that was set in an earlier line is not applied.
 func (o Outline) Read(read Source, first, last int) (lines []Line, err error) {
 	var raw []byte
 	var term terminal

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// Hit is a line that contains the text, cut to the part around it.
+// Hit is a log line that matches a search, trimmed to the text around the match.
 type Hit struct {
 	Line                 int
 	Before, Match, After string
@@ -29,7 +29,7 @@ type search struct {
 	text          string // in lower case
 	ascii         bool
 	skip, most    int
-	line, lastHit int // the number of the line at which the buffer carry begins, and the line number of the last match
+	line, lastHit int // the line number at which the `carry` buffer begins, and that of the last match
 	carry         []byte
 	plain, folded []byte // buffers
 }

@@ -64,7 +64,8 @@ func (s *streamed) Write(p []byte) (n int, err error) {
 	return n, s.err
 }
 
-// Copy writes the answer of a route of the API to w, as the caller in ctx. An error of w stops it, and is returned.
+// Copy sends a GET request for path to the API handler, and streams the response to w. The request has
+// the identity of the caller in ctx. If a write to w fails, Copy stops and returns that error.
 func Copy(ctx context.Context, api http.Handler, path string, w io.Writer) (err error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, http.NoBody)
 	if err != nil {

@@ -21,7 +21,7 @@ func needsNoLogin(ctx context.Context, host string) bool {
 	if runtime.GOOS != "linux" {
 		return false
 	}
-	// The configuration of ssh can give a name such as localhost another meaning, for example that of a virtual machine.
+	// The ssh configuration can map a name such as localhost to another machine, for example a virtual one.
 	settings, err := exec.CommandContext(ctx, "ssh", "-G", host).Output()
 	if !errors.Is(err, exec.ErrNotFound) && !connectsDirectly(string(settings), host) {
 		return false

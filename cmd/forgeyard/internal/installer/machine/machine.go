@@ -83,7 +83,7 @@ type State struct {
 
 	Files    setup.Digests          // Files holds the files' current digests.
 	Recorded setup.Digests          // Recorded holds the digests that the files had when they were installed.
-	Texts    map[string]string      // Texts holds the content of configuration files and units.
+	Texts    map[string]string      // Texts holds the contents of configuration files and systemd unit files.
 	Units    map[setup.Unit]Process // Units holds the running units.
 
 	Generation  fsm.Generation // the highest cluster generation that the machine's keeper or agents have accepted
@@ -94,7 +94,7 @@ type State struct {
 	Addresses []netip.Addr // Addresses lists the IP addresses of the machine's interfaces. A machine without the program ip reports none.
 }
 
-// Process is the process of a unit.
+// Process describes the running process of a systemd unit.
 type Process struct {
 	Outdated   bool // whether the unit's files have changed since the process started
 	OtherImage bool // whether the process runs a different binary from the one now installed

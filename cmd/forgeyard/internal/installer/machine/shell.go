@@ -27,7 +27,7 @@ var scripts embed.FS
 
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-// remote is the command that runs a script of the folder scripts.
+// remote returns the command that runs one of the embedded shell scripts as root on a machine.
 func remote(ctx context.Context, host string, script Script, args ...string) (*exec.Cmd, error) {
 	text, err := scripts.ReadFile("scripts/" + string(script) + ".sh")
 	if err != nil {
@@ -43,7 +43,7 @@ func remote(ctx context.Context, host string, script Script, args ...string) (*e
 		cmd.Dir, cmd.Env = "/", []string{"PATH=" + os.Getenv("PATH")}
 		return cmd, nil
 	}
-	// Have the login shell only start sh, because the user's login shell may have any syntax.
+	// Run the command through sh, because the user's login shell may have a different syntax.
 	command = "sh -c " + quote(command)
 	return exec.CommandContext(ctx, "ssh", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5", host, command), nil
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// lacksItsAddress reports whether the machine's daemon is to listen on an IP address that is on none of its interfaces. That is
-// the case for the public address of most cloud servers, which the provider translates.
+// lacksItsAddress reports whether the daemon's listen address is missing from the machine's network
+// interfaces. That is true of the public address of most cloud servers, which are behind NAT.
 func (m Machine) lacksItsAddress() bool {
 	address, err := netip.ParseAddr(m.Host)
 	if err != nil || address.IsLoopback() || len(m.State.Addresses) == 0 || m.State.Runs(setup.DaemonUnit) {

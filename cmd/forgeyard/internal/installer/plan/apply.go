@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Apply renews the certificates that are due, starts the daemons that do not run, and then changes one machine at a time:
-// daemons with the leader last, agents, and the hosts of services.
+// Apply plans `forgeyard fleet apply`. It first renews certificates that are due and starts stopped daemons.
+// It then updates one machine at a time: first the daemons (the leader last), then the agents, then the hosts.
 func Apply(f Facts, overwrite bool) Plan {
 	p := compare(f, overwrite)
 	p.refuse(f.refuseOlderProgram())
@@ -111,7 +111,7 @@ func (p *Plan) trustAgents(onFailure OnFailure) {
 	}
 }
 
-// refuseLostMembers refuses a member that has lost its data, because it could vote twice in one term.
+// refuseLostMembers returns an error if a cluster member has lost its data. If it were reinstalled, it could vote twice in one Raft term.
 func (f Facts) refuseLostMembers() error {
 	var members int
 	for _, m := range f.Daemons {
@@ -145,8 +145,8 @@ func (f Facts) freeUID() int {
 	return uid
 }
 
-// Move is like Apply, for a folder in which some machines have new addresses. Their keepers restart if their private addresses change. It leaves out other
-// machines that do not answer, because the fleet may be unable to remove them until it has moved.
+// Move is like Apply, but is used when some machines have new addresses. A keeper restarts if its private address changes.
+// Move skips unreachable machines that have not moved, because the fleet may be unable to remove them until the move is done.
 func Move(f Facts, moved []string, overwrite bool) Plan {
 	var present []Machine
 	for _, m := range f.Machines {
@@ -169,7 +169,8 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 			p.Refusal = ErrBlocked.Because("the machine at %s is not %s; nothing was changed", host, h.machine.Owner).
 				Hinted("a move keeps the machine's disk; for a new machine, see forgeyard fleet add and forgeyard fleet restore")
 		}
-		// Restart the keeper: its old address is gone, so that costs little, and it also works for the keeper of an earlier release.
+		// Restart the keeper. That disrupts little, because its old address is gone anyway. A restart also
+		// works for keepers of earlier Forgeyard versions.
 		if i := slices.IndexFunc(h.Notes, func(note string) bool { return note == keeperWaits || note == keeperReaddressed }); i >= 0 {
 			p.Remarks = slices.DeleteFunc(p.Remarks, func(remark string) bool { return remark == host+": "+h.Notes[i] })
 			p.add(RestartKeeper, host, "")
@@ -178,8 +179,8 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 	return p
 }
 
-// noDaemonStays is the warning for a move that changes the address of every daemon. It is not a refusal, because the
-// recovery needs the files that the move installs.
+// noDaemonStays is the warning for a change that gives every daemon a new address. The change is still
+// allowed, because recovering the quorum needs the files that it installs.
 const noDaemonStays = "warning: no daemon answers at its old address, so the daemons cannot find each other. If they stay without a quorum, " +
 	"stop them, run forgeyard cluster recover quorum on one and start it, and then remove and add the others with forgeyard fleet"
 
@@ -228,7 +229,8 @@ func Upgrade(f Facts, request UpgradeRequest) Plan {
 	p.renewDue()
 	for _, r := range setup.Roles() {
 		for _, h := range p.inOrder(r) {
-			// Only the first role of a machine switches the symlink to the new binary, and may switch it back.
+			// A machine's roles share one symlink to the binary. Only the step for its first role switches the
+			// symlink, and only that step may switch it back.
 			switch process, runs := h.machine.State.Units[r.MainUnit()]; {
 			case h.Image != request.Digest && !p.has(SwitchImage, h.Host):
 				p.add(SwitchImage, h.Host, r)

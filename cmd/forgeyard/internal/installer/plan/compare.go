@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// Action is what happens to a file.
+// Action is what the installer plans to do with a file on a machine.
 type Action string
 
 // These are the values of Action.
@@ -30,11 +30,11 @@ type Change struct {
 	Lines  []string `json:"lines,omitempty"` // Lines is the diff of a configuration or unit, with the prefixes "- " and "+ ".
 }
 
-// HostPlan is what apply would do on one host.
+// HostPlan is what `forgeyard fleet apply` would do on one host.
 type HostPlan struct {
 	Host    string       `json:"host"`
 	New     bool         `json:"new"`             // nothing is installed
-	Image   string       `json:"image,omitempty"` // SHA-256 of its binary
+	Image   string       `json:"image,omitempty"` // the SHA-256 of the host's Forgeyard binary
 	Changes []Change     `json:"changes"`
 	Start   []setup.Unit `json:"start"`
 	Restart []setup.Unit `json:"restart"`
@@ -51,7 +51,7 @@ func (h HostPlan) writes() bool {
 	return len(h.Start) > 0 || slices.ContainsFunc(h.Changes, func(c Change) bool { return c.Action != Keep })
 }
 
-// Current reports whether apply has nothing to do on the host.
+// Current reports whether the host is up to date, so that `forgeyard fleet apply` has nothing to do there.
 func (h HostPlan) Current() bool {
 	return !h.writes() && len(h.Restart)+len(h.Renew) == 0 && h.Problem == ""
 }
@@ -120,7 +120,8 @@ func (f Facts) foreignKeysProblem() string {
 	return "it has keys for secrets that did not come from this folder, which may be an old copy; copy its " + setup.SecretKeysPath + " to " + f.KeysFile
 }
 
-// keepKeys returns an error if applying would overwrite the machine's keys for stored secrets, even with --overwrite.
+// keepKeys returns an error if applying the fleet folder would replace a machine's keys for stored
+// secrets. The flag --overwrite does not disable this check.
 func (f Facts) keepKeys() error {
 	for _, m := range f.Machines {
 		if m.ForeignKeys {
@@ -179,8 +180,8 @@ func (h *HostPlan) planFiles(overwrite bool) map[setup.Unit]bool {
 	for _, path := range slices.Sorted(maps.Keys(m.State.Recorded)) {
 		if m.wanted(path) == "" {
 			h.Changes = append(h.Changes, Change{Path: path, Action: Delete})
-			// Restart the daemon after deleting one of its files. If the settings still need it, the first restart fails while the
-			// other daemons still have their copies.
+			// Restart a daemon after deleting one of its configuration files. If the file is still needed, the
+			// first daemon's restart then fails before the other daemons lose their copies.
 			changed[setup.DaemonUnit] = changed[setup.DaemonUnit] || strings.HasPrefix(path, "/etc/forgeyard/")
 		}
 	}

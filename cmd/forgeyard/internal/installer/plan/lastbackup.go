@@ -12,7 +12,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// MoveReason is the reason that is recorded for each maintenance which `fleet backup --last` begins.
+// MoveReason is the reason that `fleet backup --last` records when it puts an environment into maintenance.
 const MoveReason = "forgeyard fleet backup --last"
 
 // isClosedBy reports whether an environment is still in the maintenance mode that `fleet backup --last` turned on.
@@ -28,8 +28,8 @@ type Departure struct {
 	BackUp []string // BackUp lists the environments with a backup, including those that were stopped long ago.
 }
 
-// Depart plans the final backup before a move. The parameter earlier is the record of an interrupted attempt. The parameter volumes lists, for each host, the
-// environments that have files on it.
+// Depart plans the final backup before the fleet moves to another server. `volumes` maps each host to
+// the environments that have files on it. `earlier` is the saved progress of an interrupted attempt.
 func Depart(environments []service.Environment, volumes map[string][]string, earlier setup.LastBackup) (d Departure, _ error) {
 	for _, e := range usedFirst(environments) {
 		if e.Latest != nil && !e.Latest.State.Final() && e.Latest.Action != service.Stop {
@@ -74,8 +74,8 @@ func (d *Departure) addData(e service.Environment, ran bool, volumes map[string]
 	}
 }
 
-// CheckOneHistory returns an error if a backup repository has diverging histories of snapshots. The new server would then have to ask which snapshot to
-// restore, while the websites are down. fleetFork describes other histories of the fleet's own snapshots.
+// CheckOneHistory returns an error if a backup repository has diverging snapshot histories. In a planned move, the new server would then have
+// to ask which snapshot to restore while the websites are down. fleetFork describes such a divergence in the fleet's own backups, or is "".
 func CheckOneHistory(environments []service.Environment, fleetFork string) error {
 	var accept []string
 	if fleetFork != "" {
@@ -93,8 +93,8 @@ func CheckOneHistory(environments []service.Environment, fleetFork string) error
 		Hinted("switch that copy off, and if this fleet is the real one, run: %s", strings.Join(accept, "; "))
 }
 
-// CheckStillStopped fails if an environment was started between its stop and the moment at which the fleet stopped accepting
-// changes. stops has the id of each stop that the command has confirmed.
+// CheckStillStopped returns an error if someone restarted a stopped environment before the fleet stopped
+// accepting changes. The map `stops` holds the ID of each confirmed stop rollout, by environment.
 func CheckStillStopped(environments []service.Environment, stops map[string]string) error {
 	for _, e := range environments {
 		started := e.Live != nil && (!IsStopped(e) || stops[e.Name] != "" && stops[e.Name] != e.Live.ID)
@@ -123,8 +123,8 @@ func Resume(environments []service.Environment, last setup.LastBackup) (r Recove
 	return r
 }
 
-// SwitchDaemons plans to switch every daemon on or off. It refuses a host name that no longer leads to the machine that this folder installed. A majority is
-// enough to switch the daemons on, so that the loss of one machine does not keep the sites closed.
+// SwitchDaemons plans to turn every daemon on or off. It refuses if a host name now resolves to a different machine than
+// the one that was installed. Turning them on needs only a majority, so that one lost machine does not keep the sites down.
 func SwitchDaemons(f Facts, kind Kind) (p Plan) {
 	var elsewhere []string
 	silent := slices.DeleteFunc(slices.Clone(f.Daemons), Machine.reached)
@@ -147,13 +147,13 @@ func SwitchDaemons(f Facts, kind Kind) (p Plan) {
 	return p
 }
 
-// Successor describes the fleet on the new server of a move, as its newest snapshot shows it.
+// Successor describes the state of a fleet after its move to a new server, according to its newest backup.
 type Successor struct {
 	BackedUp time.Time
 	Finished bool // Finished is set if the restore had succeeded by then.
 }
 
-// String describes the successor for a confirmation prompt.
+// String tells the user, in a confirmation prompt, that another server is restoring or has restored this fleet.
 func (s Successor) String() string {
 	progress := "has begun to restore"
 	if s.Finished {
@@ -169,8 +169,8 @@ type RetirementFacts struct {
 	DaemonRuns bool
 
 	Moved        bool       // Moved is set if `fleet backup --last` has been run from this machine's fleet folder.
-	Successor    *Successor // Successor describes the fleet that has restored that backup, if there is one.
-	NoRepository error      // NoRepository says why the successor is unknown.
+	Successor    *Successor // the fleet that was restored from the final backup, if there is one
+	NoRepository error      // NoRepository is the error that prevented looking up Successor.
 
 	NameLeadsAway bool // NameLeadsAway is set if this machine's DNS name resolves only to other machines.
 }

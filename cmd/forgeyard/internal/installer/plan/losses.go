@@ -12,10 +12,10 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Hosts is what a restore has found on the hosts of services, by their names in the fleet.
+// Hosts maps each host's name to what a restore found on that host.
 type Hosts struct {
 	Volumes    map[string][]string // for each host that has answered, the environments that had files on it before the restore
-	VolumesNow map[string][]string // VolumesNow is like Volumes, but also has the files that were written since.
+	VolumesNow map[string][]string // VolumesNow is like Volumes, but also counts files that were written after the restore began.
 	Successors map[string]string   // Successors maps each replaced host to its successor, or to "" if it has left.
 	Empty      []string            // Empty lists the hosts on which nothing was installed.
 }
@@ -35,7 +35,7 @@ type RevivalAction int
 const (
 	RestoreVolumes RevivalAction = iota // RestoreVolumes also starts the service.
 	EmptyVolumes                        // EmptyVolumes lets the environment start with empty volumes on its home host.
-	Start                               // Start returns to the revision that ran before the stop.
+	Start                               // Start starts the revision that the environment ran before it was stopped.
 	Migrate                             // Migrate deploys the last version again, so that its migration prepares an empty database.
 	Retry                               // Retry restarts a service that could not start while the environments that it uses were down.
 	Open                                // Open ends the environment's maintenance mode.
@@ -94,8 +94,8 @@ func (r Recovery) Commands() []string {
 	return commands
 }
 
-// Recover plans how to start every environment that is meant to run, except those that are already done. The parameter last records what `fleet backup
-// --last` has stopped. No action overwrites files that a host has.
+// Recover plans how to start every environment that should be running, except those listed in the parameter done. The
+// parameter last records what `fleet backup --last` has stopped. The plan never overwrites a host's existing files.
 func Recover(environments []service.Environment, hosts Hosts, last setup.LastBackup, done []string) (r Recovery) {
 	var earlier []service.Environment
 	for _, e := range usedFirst(environments) {

@@ -51,8 +51,9 @@ func uses(e service.Environment, used string) bool {
 	return slices.Contains(slices.Collect(maps.Values(e.Settings.Uses)), used)
 }
 
-// StopOrder returns an order in which each environment stops after the environments that use it. One that serves no visitors also waits for all others,
-// because an application may reach a database by its address without declaring it under `uses`.
+// StopOrder returns the order in which to stop the environments. Each stops after the environments that use it.
+// An internal environment, which serves no visitors, also waits for the public ones before it in the order.
+// That is because an application may connect to a database by address without declaring it under `uses`.
 func StopOrder(environments []service.Environment) (turns []Turn) {
 	ordered := usedFirst(environments)
 	slices.Reverse(ordered)

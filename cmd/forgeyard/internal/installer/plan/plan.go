@@ -21,17 +21,17 @@ var ErrBlocked = &cluster.Error{
 	Hint: "repeat the command when that is fixed; it continues where it stopped",
 }
 
-// RecoveryAdvice is for an operator whose fleet may be lost.
+// RecoveryAdvice is the hint that is shown to an operator whose fleet may be lost.
 const RecoveryAdvice = "if the fleet is lost, bring it back with: forgeyard fleet restore RECOVERY-FILE; " +
 	"if its database has survived, see: forgeyard cluster recover quorum --help"
 
 // NodeKeyPath is the path of a daemon's private key on its machine.
 const NodeKeyPath = "/var/lib/forgeyard/identity/node.key"
 
-// Facts describe the folder and the machines.
+// Facts holds the observed state of the fleet's folder and machines.
 type Facts struct {
 	Machines []Machine // Machines lists the machines that the command concerns, in the order of fleet.yaml.
-	Daemons  []Machine // Daemons lists all daemons, even those that the command does not concern.
+	Daemons  []Machine // all daemons, including those that the CLI command does not act on
 	LeftOut  []LeftOut // LeftOut lists the machines that are off. They are not among Machines.
 
 	Dropped   []string // the hosts that lost a role in fleet.yaml without being removed; see setup.Fleet.Dropped
@@ -43,7 +43,8 @@ type Facts struct {
 	Versions      setup.Versions
 	UseThisFolder bool // the operator has chosen to discard the changes that were made from other copies of the folder
 
-	// Admissions says how each daemon may join, and is read from the database only if a daemon has no data. NoAdmissions is the reason if that read failed.
+	// Admissions says how each daemon may join the cluster. It is read from the database only if some
+	// daemon has no data. If that read fails, NoAdmissions holds the error.
 	Admissions   map[string]setup.Admission
 	NoAdmissions error
 }
@@ -62,7 +63,7 @@ func (m Machine) LeaveOut(command string) LeftOut {
 // Machine holds the desired and the observed state of one machine.
 type Machine struct {
 	Host         string
-	Roles        []setup.Role // Roles lists the roles that fleet.yaml assigns.
+	Roles        []setup.Role // what fleet.yaml says the machine runs, such as a daemon or an agent
 	Issued       []setup.Role // Issued lists the roles for which the folder has a certificate.
 	Owner        string
 	Files        []File
@@ -75,7 +76,7 @@ type Machine struct {
 	ForeignKeys  bool   // whether the machine's keys for stored secrets came from somewhere other than this folder
 	Standing     Standing
 	CannotBackUp string // CannotBackUp is the daemon's own report of why it cannot take a backup.
-	OtherBackup  bool   // its daemon backs up another copy of the folder, with changes that this copy lacks
+	OtherBackup  bool   // whether the machine's daemon backs up a different copy of the fleet folder, with changes that the local copy lacks
 }
 
 // File is a file that the fleet's folder provides for a machine.
@@ -84,8 +85,8 @@ type File struct {
 	Content []byte
 }
 
-// Standing is a daemon's rank in the order of restarts. Unresponsive ones come first, because the quorum cannot spare
-// another until they are back. The leader comes last, so that leadership moves once.
+// Standing is a daemon's rank in the restart order. Unresponsive daemons come first, because the quorum
+// cannot spare another daemon until they are back. The leader comes last, so that leadership moves only once.
 type Standing int
 
 // These are the values of Standing.
@@ -124,7 +125,7 @@ func (m Machine) wanted(path string) string {
 // Kind is the kind of a plan's step. Every step is idempotent.
 type Kind string
 
-// The steps that change the folder.
+// These steps change the fleet's folder.
 const (
 	NewVersion        Kind = "new-version"
 	RenewCertificates Kind = "renew-certificates"
@@ -136,7 +137,7 @@ const (
 	Forget            Kind = "forget"
 )
 
-// The steps on a machine.
+// These are the kinds of step that act on one machine.
 const (
 	RecordVersion       Kind = "record-version"
 	Install             Kind = "install"
@@ -152,7 +153,7 @@ const (
 	SwitchOn            Kind = "switch-on"
 )
 
-// The steps that call the daemons.
+// These are the steps that call the daemons.
 const (
 	Await          Kind = "await"
 	CheckReady     Kind = "check-ready"
@@ -167,10 +168,10 @@ const (
 	EncryptSecrets Kind = "encrypt-secrets"
 )
 
-// OnFailure says what follows a step that has failed.
+// OnFailure says what to do when a step fails.
 type OnFailure int
 
-// The values of OnFailure.
+// These are the values of OnFailure.
 const (
 	Stop     OnFailure = iota
 	Continue           // run the remaining steps, and then fail the command
@@ -197,7 +198,7 @@ func (s Step) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 type Plan struct {
 	Hosts    []HostPlan `json:"hosts"`
 	Problems []string   `json:"problems"`        // Problems lists the problems of the fleet and of every host.
-	Renew    []Renewal  `json:"renew,omitempty"` // the folder's admin certificate, if it is due for renewal
+	Renew    []Renewal  `json:"renew,omitempty"` // the admin certificate in the fleet's folder, if it is due for renewal
 	Notes    []string   `json:"notes,omitempty"`
 
 	Steps   []Step    `json:"steps,omitempty"`
@@ -237,7 +238,7 @@ func (p *Plan) refuse(err error) {
 	p.Problems = append(p.Problems, problem)
 }
 
-// inOrder returns the plans of the machines that have a role, in the order in which they are changed.
+// inOrder returns the plans for the machines with role r, in the order in which to update them.
 func (p Plan) inOrder(r setup.Role) []HostPlan {
 	hosts := slices.DeleteFunc(slices.Clone(p.Hosts), func(h HostPlan) bool { return !h.machine.Has(r) })
 	if r == setup.Daemon {

@@ -25,7 +25,8 @@ type Outage struct {
 	Reason string
 }
 
-// CheckReboots refuses to reboot a machine that does not answer, or that this folder has not installed.
+// CheckReboots returns an error if a machine must not be rebooted, for example because it is
+// unreachable or was not installed from this fleet's folder.
 func CheckReboots(machines []Machine) error {
 	for _, m := range machines {
 		if cause, advice := m.obstacle(); cause != "" {
@@ -51,8 +52,8 @@ func (m Machine) checkRestart() error {
 	return nil
 }
 
-// SortReboots puts the leader and PostgreSQL's primary late, so that each moves only once. The command's own machine is last,
-// because its reboot ends the command.
+// SortReboots orders the machines for rebooting. The Raft leader and PostgreSQL's primary come late, so
+// that each fails over only once. The local machine comes last, because rebooting it kills this command.
 func SortReboots(reboots []Reboot) {
 	rank := func(r Reboot) int {
 		switch {
@@ -76,8 +77,8 @@ func (r Reboot) LosesPrimary() bool {
 	return e != nil && e.Replication != nil && e.Replication.LosesPrimary
 }
 
-// Outages lists what the reboot would stop. It returns an error instead if the fleet has lost the redundancy that it was built
-// with, because the operator should repair that rather than accept an outage.
+// Outages lists what the reboot would interrupt. It returns an error instead if the fleet has lost its
+// intended redundancy. The operator should then restore the redundancy rather than accept an outage.
 func (r Reboot) Outages() (outages []Outage, err error) {
 	w, e := r.Forecast, r.Forecast.Effects
 	if !w.Allowed && w.Before.Voters > 1 {

@@ -43,7 +43,7 @@ func Remove(f Facts, removal Removal) (p Plan) {
 			p.add(Drain, m.Host, r)
 		}
 	}
-	unrevoked := Stop // A failed revocation stops the command, because somebody else may have a lost machine's keys.
+	unrevoked := Stop // Stop the command if revoking the certificates fails, because somebody else may have a lost machine's keys.
 	if !lost {
 		p.uninstall(m, Stop)
 		unrevoked = Warn
@@ -59,7 +59,8 @@ func Remove(f Facts, removal Removal) (p Plan) {
 	return p
 }
 
-// RemoveAll uninstalls every machine that answers, the daemons last, and returns the failures of the others.
+// RemoveAll plans to uninstall Forgeyard from every reachable machine, with the daemons last. It also
+// returns the unreachable machines, each with its error.
 func RemoveAll(f Facts) (p Plan, unreachable []string) {
 	for _, m := range slices.Backward(f.Machines) {
 		if m.reached() {

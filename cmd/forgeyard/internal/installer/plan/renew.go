@@ -37,7 +37,8 @@ func (h *HostPlan) planRenewals() {
 			if path.Base(c.Path) != "api.crt" {
 				edited = append(edited, Renewal{c.Path, c.Expires, c})
 			}
-		// This case excludes a certificate of a retired CA, because then it is the machine, and not the folder, that has missed a CA rotation.
+		// Exclude certificates from a retired CA. They mean that the machine has missed a CA rotation, and not
+		// that this copy of the fleet's folder has.
 		case otherAuthority && c.Due && !c.Retired:
 			h.Notes = append(h.Notes, skippedRenewal)
 			return
@@ -47,13 +48,14 @@ func (h *HostPlan) planRenewals() {
 			h.renewalUnfinished = true
 		}
 	}
-	// Installing also overwrites edited certificates, so renew them too: the folder's copies may be expired or revoked.
+	// A renewal's install step also overwrites any certificates that were edited on the machine. Renew
+	// those too, because their copies in the fleet's folder may be expired or revoked.
 	if h.Renew != nil || h.renewalUnfinished {
 		h.Renew = append(h.Renew, edited...)
 	}
 }
 
-// renewDue adds the renewals. They come before any step that calls the fleet, because certificates may have expired.
+// renewDue adds the certificate renewals to the plan. They come before any step that calls the fleet's API, because certificates may have expired.
 func (p *Plan) renewDue() {
 	for _, r := range p.Renew {
 		p.renewOn(Machine{}, r.certificate)
@@ -69,7 +71,8 @@ func (p *Plan) renewDue() {
 	}
 }
 
-// renewOn renews certificates in the folder, and installs them if the machine has been installed from this folder.
+// renewOn adds a step that renews the certificates in the fleet folder. If m was installed from this
+// folder, it also adds a step that installs them on m.
 func (p *Plan) renewOn(m Machine, certificates ...setup.Certificate) {
 	p.Steps = append(p.Steps, Step{Kind: RenewCertificates, Host: m.Host, Certificates: certificates})
 	if !m.isEmpty() && m.isOurs() {
@@ -77,7 +80,7 @@ func (p *Plan) renewOn(m Machine, certificates ...setup.Certificate) {
 	}
 }
 
-// Renew issues new certificates and installs them. Their holders load them without a restart. It needs no running daemon.
+// Renew issues new certificates and installs them. Running processes load them without a restart. Renew works even if no daemon is running.
 func Renew(f Facts, admin bool) Plan {
 	p := compare(f, true)
 	if admin {

@@ -16,7 +16,7 @@ var ErrRestore = &cluster.Error{
 	Kind: cluster.MembershipConflict, Code: "FY-FLEET-006", Message: "the fleet cannot be restored", Hint: "fix the cause, and repeat the command",
 }
 
-// The steps of a restore.
+// These are the steps of restoring a fleet.
 const (
 	ReadStore      Kind = "read-store"
 	PlaceFolder    Kind = "place-folder" // PlaceFolder is the first step that changes anything.
@@ -26,20 +26,21 @@ const (
 	RevokeLost     Kind = "revoke-lost"
 	Connect        Kind = "connect"
 	Succeed        Kind = "succeed"
-	AllowChanges   Kind = "allow-changes" // ends the maintenance mode that the final backup of a planned move began
+	AllowChanges   Kind = "allow-changes" // ends the maintenance mode that was turned on for the final backup of a planned move
 	ResumeBackups  Kind = "resume-backups"
 	Revive         Kind = "revive" // Revive restores and starts the environments, if the operator has asked for that.
 	ListLosses     Kind = "list-losses"
 )
 
-// RestoreFacts holds what a new restore has observed. Its Facts describe the snapshot's folder after replaced machines were substituted.
+// RestoreFacts holds what a fleet restore observes before it starts. The embedded Facts describe the
+// fleet's folder from the backup, with replaced machines already renamed.
 type RestoreFacts struct {
 	Facts
 	Replaced  map[string]string // maps old machine names to new ones; see setup.Progress
 	Answering []string          // the daemons that answer under their old names
-	Platform  string            // Platform is that of the snapshot's binary, or "" if the operator chose another binary.
+	Platform  string            // Platform is the platform of the forgeyard binary in the backup, or "" if the operator chose another binary.
 	Drill     bool
-	Occupied  []string // Occupied lists the hosts that have files of environments. It is set only in a planned move.
+	Occupied  []string // Occupied lists the hosts that already hold an environment's files. It is set only in a planned move of the fleet.
 
 	Database   setup.Target
 	NoDatabase error // why the PostgreSQL server is unreachable, or cannot load the dump
@@ -53,7 +54,7 @@ type Restoration struct {
 	Notes    []string
 }
 
-// CheckReplacements refuses a --replace that does not fit the machines of the snapshot's folder.
+// CheckReplacements validates the --replace flags. Each must map a machine of the backed-up fleet to a name that the fleet does not use.
 func CheckReplacements(machines []string, replaced map[string]string) error {
 	for _, host := range slices.Sorted(maps.Keys(replaced)) {
 		if name := replaced[host]; !slices.Contains(machines, host) || slices.Contains(machines, name) {
@@ -64,8 +65,8 @@ func CheckReplacements(machines []string, replaced map[string]string) error {
 	return nil
 }
 
-// Restore plans a restore, in which every daemon gets a new identity and every empty machine gets new certificates. A drill, which only
-// rehearses, is refused for the same reasons, except that the fleet is not lost or its machines are not replaced yet.
+// Restore plans the restore of a lost fleet. Every daemon gets a new identity, and every empty machine gets new certificates. A
+// drill (a rehearsal) must pass the same checks, but the fleet may still be running and its machines need not have been replaced.
 func Restore(f RestoreFacts) (Restoration, error) {
 	r := Restoration{Machines: map[string]string{}, Retire: map[string][]setup.Role{}}
 	living := slices.Clone(f.Answering)
@@ -146,9 +147,8 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 	return nil
 }
 
-// RestoreSteps lists the steps that remain once a restore has reached the given phase. The parameter others lists the machines without a daemon, in the order
-// of fleet.yaml.
-// The parameter moves is true in a planned move.
+// RestoreSteps lists the steps that remain after a restore has reached the given phase. The parameter "others" lists the machines
+// without a daemon, in the order of fleet.yaml. The parameter "moves" is true if the restore is part of a planned move of the fleet.
 func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string, moves bool) (steps []Step) {
 	if phase < setup.DaemonsRun {
 		steps = append(steps, Step{Kind: ReadStore})
@@ -167,7 +167,7 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 	for _, host := range slices.Sorted(maps.Keys(replaced)) {
 		add(Succeed, host)
 	}
-	if moves { // In a move, back up before the sites accept writes, because the new snapshot tells the old server that it has been replaced.
+	if moves { // In a planned move, take a backup before the sites accept writes. That backup tells the old server that it has been replaced.
 		add(ResumeBackups, "")
 		add(Revive, "")
 	} else { // Otherwise back up last, because a backup would compete with the restores for CPU time.
@@ -178,8 +178,8 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 	return steps
 }
 
-// OldNodes lists the machines that still have a daemon of the lost fleet installed. It returns an error if such a daemon is running, on
-// those machines or on one listed in answering, because the old fleet may have come back since the user confirmed.
+// OldNodes lists the machines that still have a daemon of the lost fleet installed. The old fleet may have come back since the
+// user confirmed the restore, so OldNodes fails if such a daemon is running, or if the list of answering machines is not empty.
 func OldNodes(f Facts, answering []string) (hosts []string, err error) {
 	if len(answering) > 0 {
 		return nil, errFleetRunning(answering[0])
@@ -199,8 +199,8 @@ func OldNodes(f Facts, answering []string) (hosts []string, err error) {
 	return hosts, nil
 }
 
-// CheckDatabaseAgain checks the database when a restore is repeated, so that the operator can correct its URL. It accepts
-// existing tables only if this restore created them. logins is the folder with the database roles' URLs.
+// CheckDatabaseAgain checks the database when a restore is retried, so that the operator can correct its URL. It accepts existing
+// tables only if this restore created them. The parameter logins is the folder that holds the connection URLs of the PostgreSQL roles.
 func CheckDatabaseAgain(p setup.Progress, db setup.Target, logins string) error {
 	switch loaded := p.Phase() >= setup.DataLoaded; {
 	case db.String() == p.Database, loaded && db.Unchanged:

@@ -23,8 +23,8 @@ const (
 	nodeCertificatePath = "/var/lib/forgeyard/identity/node.crt"
 )
 
-// observed returns each inspected machine once, the daemons first. The daemons' machines have a record of every change to the folder, because every command
-// inspects them.
+// observed returns each inspected machine once, with the daemons' machines first. Every fleet command
+// inspects those, so they have a record of every change to the fleet's folder.
 func (f Facts) observed() []Machine {
 	return slices.Concat(f.Daemons, slices.DeleteFunc(slices.Clone(f.Machines), func(m Machine) bool { return m.Has(setup.Daemon) }))
 }
@@ -37,8 +37,8 @@ func (f Facts) Outdated() error {
 				m.Host, m.State.Version.Made)
 		}
 	}
-	// Earlier releases and the `forgeyard pki` commands record no folder version. Their changes are detected through the copy
-	// of the folder that they upload for the backup.
+	// Older Forgeyard versions and the `forgeyard pki` commands change the fleet's folder without recording
+	// a new version. Detect such changes from the copy of the folder that they upload for backups.
 	if slices.ContainsFunc(f.Daemons, func(m Machine) bool { return m.OtherBackup }) {
 		return ErrOutdated.Because("the fleet's backup holds another copy of the fleet's folder, with changes that this folder lacks; nothing was changed")
 	}
@@ -47,8 +47,8 @@ func (f Facts) Outdated() error {
 
 var errOlderProgram = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-FLEET-009", Message: "this program is older than the fleet"}
 
-// refuseOlderProgram returns an error if a newer release installed the machines. This older program would generate only
-// its own release's files, and delete the others.
+// refuseOlderProgram returns an error if the machines were installed by a newer Forgeyard version than
+// this program. This program would generate only the files that it knows, and delete the others.
 func (f Facts) refuseOlderProgram() error {
 	for _, m := range f.observed() {
 		if m.isOurs() && m.State.Feature > fsm.LatestFeature() {
@@ -60,7 +60,8 @@ func (f Facts) refuseOlderProgram() error {
 	return nil
 }
 
-// NextRound returns a round number (see setup.Version) above that of every folder version on the machines. A version with that round supersedes all of them.
+// NextRound returns a value for setup.Version.Round that is higher than that of any known version of
+// the fleet's folder. A version with this value supersedes those on all machines.
 func (f Facts) NextRound() int {
 	round := f.Versions.Current().Round
 	for _, m := range f.observed() {
@@ -69,8 +70,9 @@ func (f Facts) NextRound() int {
 	return round + 1
 }
 
-// keepIdentities refuses a copy of the fleet's folder that has a daemon's old node identity, from before a restore or a replacement of its machine. A daemon
-// cannot start under another node's identity, so nothing overrides this.
+// keepIdentities returns an error if this copy of the fleet's folder has an outdated node identity for
+// a daemon. That happens if the daemon was restored, or its machine replaced, after the copy was made.
+// The error cannot be overridden, because a daemon cannot start under another node's identity.
 func (f Facts) keepIdentities() error {
 	for _, m := range f.Daemons {
 		i := slices.IndexFunc(m.Files, func(file File) bool { return file.Path == nodeCertificatePath })
@@ -83,8 +85,9 @@ func (f Facts) keepIdentities() error {
 	return nil
 }
 
-// Versioned completes the plan of any command. It refuses an outdated folder, and otherwise records the folder's version before
-// the first change, so that an interrupted command also protects what it has done. A refused plan has no steps.
+// Versioned adds the fleet folder's version check to any command's plan. If the folder is outdated, the
+// plan is refused and has no steps. Otherwise the plan records the folder's version before its first
+// change. An outdated copy of the folder then cannot undo the changes, even if the command is interrupted.
 func Versioned(f Facts, p Plan) Plan {
 	outdated, refusal := f.Outdated(), f.keepIdentities()
 	if refusal == nil && !f.UseThisFolder {
@@ -115,8 +118,8 @@ func Versioned(f Facts, p Plan) Plan {
 	return p
 }
 
-// onUnrecorded says what to do if a machine cannot record the folder's version, for example because its disk is full. The
-// command continues if it does not change that machine.
+// onUnrecorded returns what to do if the version of the fleet's folder cannot be written to m, for example
+// because its disk is full. The result is Stop if the plan installs anything on m, and otherwise Warn.
 func (p Plan) onUnrecorded(m Machine) OnFailure {
 	if p.has(Install, m.Host) || p.has(InstallCertificates, m.Host) || p.has(InstallKeys, m.Host) {
 		return Stop
@@ -124,7 +127,8 @@ func (p Plan) onUnrecorded(m Machine) OnFailure {
 	return Warn
 }
 
-// outdatesCopies reports whether a step makes other copies of the fleet's folder outdated, because applying one of them would undo the step.
+// outdatesCopies reports whether a step makes other copies of the fleet's folder outdated. That is the
+// case if applying an old copy would undo the step.
 func (p Plan) outdatesCopies(s Step) bool {
 	if s.Kind == Install {
 		return slices.ContainsFunc(p.Host(s.Host).Changes, func(c Change) bool { return c.Action != Keep })

@@ -49,7 +49,7 @@ func (w *Witness) exchange(ctx context.Context, peer fsm.NodeID, now store.NodeP
 	var known store.NodeProgress
 	err := w.cfg.Endpoint.Call(ctx, peer, transport.FamilyControl, methodProgress, request{Start: w.start, Now: now}, &known)
 	switch {
-	case errors.Is(err, &transport.Error{Code: transport.CodeNoHandler}): // A release before 0.2.0 does not record its peers' progress.
+	case errors.Is(err, &transport.Error{Code: transport.CodeNoHandler}): // Forgeyard versions before 0.2.0 do not record their peers' progress.
 		return nil
 	case err == nil:
 		w.judge("node "+peer.String(), known)
@@ -57,8 +57,8 @@ func (w *Witness) exchange(ctx context.Context, peer fsm.NodeID, now store.NodeP
 	return err
 }
 
-// progress returns what to report to the witnesses. It is zero until the cluster has accepted this process as the node's current one. Otherwise a refused
-// clone of the node would leave a record that stops the original.
+// progress returns what this node reports to its boot witnesses. It returns zero until the cluster has accepted this process
+// as the node's current incarnation. Otherwise a rejected clone could leave a record that makes the original node stop.
 func (w *Witness) progress() store.NodeProgress {
 	v, self := w.node.View(), w.node.Self()
 	if m, _ := v.Member(self.Node); m.Incarnation != self.Incarnation || m.Role == fsm.Observer || !w.count() {
@@ -130,7 +130,7 @@ func (w *Witness) readDatabase(ctx context.Context) bool {
 	return true
 }
 
-// follow calls the function tell after every change of this node's progress, and retries later if tell returns false.
+// follow calls tell() after every change of this node's progress. If tell returns false, the call is retried later.
 func (w *Witness) follow(ctx context.Context, tell func(context.Context, store.NodeProgress) bool) {
 	changed, unsubscribe := w.node.Changes()
 	defer unsubscribe()

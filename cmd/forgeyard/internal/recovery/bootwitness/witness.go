@@ -42,11 +42,11 @@ type Config struct {
 	Stop     func(error) // Stop stops the daemon.
 }
 
-// Witness reports this node's progress to the others, compares it with their records, and records their progress in
-// turn.
+// Witness implements the boot witness. It reports this node's progress to its peers, and compares it
+// with what they have recorded. It also records the peers' progress.
 type Witness struct {
 	cfg   Config
-	boots raftnode.Boots // boots is the record that this process read at its start.
+	boots raftnode.Boots // boots is the record of the node's starts, as this process read it at startup.
 
 	// These fields are set by Bind.
 	node  *raftnode.Node
@@ -91,7 +91,7 @@ func (w *Witness) Bind(node *raftnode.Node) {
 	w.cfg.Endpoint.Handle(transport.FamilyControl, methodProgress, w.handle)
 }
 
-// behind reports whether the progress at this process's start is behind that of an earlier process.
+// behind reports whether this process started with older state than an earlier process of the same node had reached.
 func behind(start, earlier store.NodeProgress) bool {
 	return earlier.Founded == start.Founded && earlier.Incarnation != start.Incarnation &&
 		(earlier.Boots > start.Boots || earlier.Term > start.Term || earlier.Index > start.Index)
@@ -111,7 +111,8 @@ func (w *Witness) judge(witness string, known store.NodeProgress) {
 		}
 		w.file.Lock()
 		defer w.file.Unlock()
-		// Record on disk that the directory is an old copy. Otherwise a later start that reaches no witness would vote.
+		// Record on disk that the data directory is an outdated copy. Otherwise the node would vote after a
+		// restart at which it reaches no boot witness.
 		w.cfg.Stop(errors.Join(outdated(evidence), w.cfg.Files.SetBoots(raftnode.Boots{Count: w.boots.Count, Outdated: evidence})))
 	}
 }
@@ -122,8 +123,8 @@ func (w *Witness) stop(err error) {
 	}
 }
 
-// Admit decides whether to accept Raft messages from a peer. The first message waits until that peer and PostgreSQL have been asked for this
-// node's recorded progress. A witness that is down causes no delay, and one that hangs delays only this call, by askTimeout.
+// Admit decides whether to accept Raft messages from a peer. On the first call for a peer, it waits until the peer and PostgreSQL have been asked
+// what progress they recorded for this node. If either is down, there is no delay. If either hangs, only this call is delayed, by askTimeout.
 func (w *Witness) Admit(ctx context.Context, peer fsm.NodeID) error {
 	if _, done := w.compared.Load(peer); !done && w.start.Founded != 0 {
 		ctx, cancel := context.WithTimeout(ctx, askTimeout)
@@ -141,7 +142,7 @@ func (w *Witness) Admit(ctx context.Context, peer fsm.NodeID) error {
 	return nil
 }
 
-// Refused handles a peer's rejection of this process because an earlier one with the same identity still answers.
+// Refused is called when a peer rejects this process because an earlier process with the same identity is still running.
 func (w *Witness) Refused(err *transport.Error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -32,7 +32,7 @@ func Load(dataDir string) (known store.Witnessed, err error) {
 	return known, nil
 }
 
-// save replaces the file.
+// save atomically replaces the commit witness file in dataDir.
 func save(dataDir string, known store.Witnessed) error {
 	text, err := json.Marshal(known)
 	if err != nil {

@@ -18,15 +18,15 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// lossPatience is how long a daemon with the setting `on_loss: Continue` waits for a PostgreSQL server with all
-// acknowledged commits, before it accepts the loss.
+// lossPatience is how long a daemon waits for a PostgreSQL server that has all acknowledged commits.
+// With the setting `on_loss: Continue`, it then accepts their loss.
 const lossPatience = 3 * time.Second
 
 // Config holds the module's dependencies other than module.Host.
 type Config struct {
 	Witness        *Witness
 	Recovery       dbrecovery.Recovery
-	ContinueOnLoss bool // recover a database that lacks commits without an operator
+	ContinueOnLoss bool // if the database has lost commits, recover automatically instead of waiting for an operator
 }
 
 // Module returns the daemon module that exchanges the record of acknowledged commits with the other nodes, and saves it to disk.
@@ -58,8 +58,8 @@ func Module(host module.Host, cfg Config) module.Module {
 	return m
 }
 
-// continueOnLoss recovers, on the leader, a database that lacks commits. A different PostgreSQL system still requires
-// an operator.
+// continueOnLoss automatically recovers a database that has lost commits. It acts only on the leader.
+// Switching to a different PostgreSQL system still requires an operator.
 func continueOnLoss(ctx context.Context, host module.Host, recovery dbrecovery.Recovery) error {
 	tick := time.NewTicker(lossPatience)
 	defer tick.Stop()

@@ -22,7 +22,8 @@ const methodWitness = "witness"
 
 const (
 	askPeersTimeout = 300 * time.Millisecond
-	// saveEvery is the minimum interval between saves. It is below the roles' one-second interval, so that an idle daemon needs no separate timer.
+	// saveEvery is the minimum interval between saves. It is just under the one-second interval at which
+	// the roles run, so that an idle daemon needs no separate timer for saving.
 	saveEvery = 900 * time.Millisecond
 )
 
@@ -32,7 +33,8 @@ type Witness struct {
 	host atomic.Pointer[module.Host] // nil until the module is made
 }
 
-// Open reads the node's file. It must be called before the database is opened, because the first connection is checked against the file.
+// Open reads the node's commit witness file from dataDir. It must be called before the database is
+// opened, because the first connection is checked against the file.
 func Open(dataDir string, self fsm.NodeID, log *slog.Logger) *Witness {
 	known, err := Load(dataDir)
 	if err != nil {

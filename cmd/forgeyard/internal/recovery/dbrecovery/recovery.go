@@ -27,8 +27,8 @@ const Path = "/v1/cluster/recover/database"
 // Action names a recovery in the audit log.
 const Action = "cluster.recover_database"
 
-// recoveryTimeout replaces the short default of a call between nodes, because a recovery migrates and reads whole tables.
-// A call that a follower passes on still ends after transport.MaxCallTimeout.
+// recoveryTimeout overrides the short default timeout of calls between nodes, because a recovery migrates and
+// reads whole tables. A call that a follower forwards to the leader is still limited to transport.MaxCallTimeout.
 const recoveryTimeout = 10 * time.Minute
 
 var (
@@ -42,11 +42,11 @@ var (
 	}
 )
 
-// Recovery works on one daemon's store and coordination engine.
+// Recovery performs a database recovery through one daemon's PostgreSQL connections and coordination backend.
 type Recovery struct {
 	Store   *store.Store
 	Backend cluster.Backend
-	// Migrate upgrades the schema of a dump that was restored from an older build. It runs before the recovery.
+	// Migrate upgrades the schema of a database that was restored from an older Forgeyard version's dump. It runs before the recovery.
 	Migrate func(context.Context) error
 	// If Reason is set, a recovery is needed regardless of the database's state.
 	Reason string
@@ -128,8 +128,8 @@ func (r Recovery) Run(ctx context.Context) (model.DatabaseRecovery, error) {
 	return p, err
 }
 
-// leaderCall is the RPC request that forwards a recovery to the leader, which replies with its Plan as JSON. If the
-// operator made no choices, the request is empty, as releases before 0.4.0 expect.
+// leaderCall is the RPC request that forwards a recovery to the leader, which replies with its Plan as
+// JSON. If the operator made no choices, the request is empty, as Forgeyard versions before 0.4.0 expect.
 type leaderCall = membership.LeaderCall[model.StoreChoices, []byte]
 
 // These describe the routes' parameters in the API reference.
@@ -137,7 +137,7 @@ var (
 	generationParameter = access.Query[uint64]("generation", "The new generation; the next free one if absent.")
 )
 
-// Routes returns the plan and the recovery, which work on any node. control is nil on a standalone node.
+// Routes returns the HTTP routes that plan and run a database recovery. Any node can serve them. control is nil on a standalone node.
 func (r Recovery) Routes(control membership.Control) []access.Route {
 	leader := membership.NewLeaderCall(r.Backend, control, "recover-database", func(ctx context.Context, choices model.StoreChoices) ([]byte, error) {
 		r := r

@@ -50,7 +50,7 @@ func (s *Stopped) openStore(ctx context.Context, witness *store.Witness) (*store
 	return store.Open(ctx, store.Config{Owner: owner, App: app, Direct: direct, Cluster: s.files.Self.Cluster, Name: "recovery", Witness: witness})
 }
 
-// inventory fills in peers, database and artifact store, and returns the highest epoch that PostgreSQL has seen.
+// inventory adds the state of the peers, the database and the artifact store to the plan. It returns the highest epoch that PostgreSQL has seen.
 func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) (highest fsm.Epoch, err error) {
 	db, err := s.openStore(ctx, nil)
 	if err != nil {
@@ -78,7 +78,8 @@ func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) 
 	if err != nil {
 		return 0, err
 	}
-	// Detecting missing commits needs a connection that has this node's commit witness. That connection writes under this node's ID.
+	// Reconnect with this node's commit witness, to detect whether the database lacks commits. Note that
+	// this connection writes to the database under this node's ID.
 	if known, err := commitwitness.Load(s.cfg.DataDir); err == nil && known.Generation != 0 && p.Alive() == nil {
 		if db, err = s.openStore(ctx, store.NewWitness(s.files.Self.Node, known, func(context.Context) {})); err != nil {
 			return 0, err

@@ -36,7 +36,7 @@ func FilesOf(cfg config.Config, self cluster.Identity) raftnode.Files {
 	return raftnode.Files{Self: self, Dir: filepath.Join(cfg.DataDir, "raft"), IdentityDir: cfg.IdentityDir()}
 }
 
-// Stopped is a node whose daemon does not run, and cannot start before Close.
+// Stopped is a handle on a node whose daemon is not running. The daemon cannot start until Close is called.
 type Stopped struct {
 	cfg      config.Config
 	identity *pki.Identity
@@ -85,7 +85,7 @@ func Open(cfg config.Config) (*Stopped, error) {
 // Close lets the daemon start.
 func (s *Stopped) Close() error { return s.lock.Close() }
 
-// Export returns the state in the node's store.
+// Export returns the coordination state from the node's Raft store.
 func (s *Stopped) Export(ctx context.Context) (model.SnapshotExport, error) {
 	state, _, err := s.files.Read()
 	if err != nil {
@@ -113,7 +113,7 @@ func (s *Stopped) refuse(ctx context.Context, action string, why error) error {
 	return errors.Join(why, s.audit(ctx, action, "refused", why.Error()))
 }
 
-// existing returns those Raft files, and those of the named files, that exist in the data directory.
+// existing checks the Raft files and the named files in the data directory, and returns the paths of those that exist.
 func (s *Stopped) existing(names ...string) []string {
 	paths := s.files.Paths()
 	for _, name := range names {
@@ -133,8 +133,8 @@ func (s *Stopped) newAside() (string, error) {
 	return os.MkdirTemp(s.cfg.DataDir, "set-aside-"+time.Now().UTC().Format("20060102T150405Z")+"-")
 }
 
-// setAside moves files of the data directory to the same relative paths below the directory named by aside. A directory
-// stays and its content moves, because it may be a link to another disk or a mount point.
+// setAside moves files from the data directory into the given directory, and keeps their relative paths. For a
+// subdirectory it moves only the contents, because the subdirectory may be a mount point or a symlink to another disk.
 func (s *Stopped) setAside(aside string, paths []string) error {
 	for _, path := range paths {
 		rel, err := filepath.Rel(s.cfg.DataDir, path)

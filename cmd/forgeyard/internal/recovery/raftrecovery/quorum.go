@@ -23,8 +23,8 @@ import (
 
 const actionRecover = "cluster.recover_quorum"
 
-// epochMargin is added to the highest known epoch, to cover epochs that the lost voters issued but that reached neither the
-// source nor the database. Safety does not depend on it, because the generation is compared first.
+// epochMargin is added to the highest known epoch during a recovery. The lost voters may have issued epochs that are in neither
+// the recovered Raft state nor the database. Safety does not depend on the margin, because generations are compared before epochs.
 const epochMargin = 1000
 
 // Source says where the recovered state comes from, which by default is the node's own Raft store, and holds the operator's choices.
@@ -130,7 +130,7 @@ func (p *Plan) note(applies bool, text string) {
 	}
 }
 
-// readSource fills in the state from which to recover. It returns the content of the node's own Raft store, which may be empty.
+// readSource loads the Raft state from which to recover into p. It returns the state in the node's own Raft store, which may be empty.
 func (s *Stopped) readSource(from Source, p *Plan) (own fsm.View, err error) {
 	state, at, unreadable := s.files.Read()
 	if unreadable == nil {
@@ -183,8 +183,8 @@ func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Pla
 	return p, nil
 }
 
-// refound starts the new Raft history. It changes PostgreSQL first, which fences every old member. If the command is
-// repeated after that, it uses the next generation.
+// refound starts a new Raft log after the quorum was lost. It updates PostgreSQL first, which blocks
+// writes by all old members. If the recovery is run again after that update, it uses the next generation.
 func (s *Stopped) refound(ctx context.Context, p *Plan, choices model.StoreChoices) error {
 	db, err := s.openStore(ctx, nil)
 	if err != nil {

@@ -18,7 +18,7 @@ type Reset struct {
 	SetAside   string   `json:"set_aside,omitempty"` // SetAside is the directory to which the files were moved.
 }
 
-// PlanReset lists what a reset would set aside. Certificates, the bundle cache and waiting audit records stay.
+// PlanReset lists the files that a node reset would move aside. Certificates, the bundle cache and pending audit records stay in place.
 func (s *Stopped) PlanReset() Reset {
 	return Reset{
 		APIVersion: apiVersion, Kind: "NodeReset", Node: s.files.Self.Name,

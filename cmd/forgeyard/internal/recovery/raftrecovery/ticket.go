@@ -14,9 +14,10 @@ import (
 
 const actionRestore = "fleet.restore"
 
-// UseTicket recovers the quorum from the state in a ticket of forgeyard fleet restore. Without such a ticket it does nothing.
+// UseTicket recovers the Raft quorum from a restore ticket, which `forgeyard fleet restore` leaves in
+// the data directory. It does nothing if there is no such ticket.
 func UseTicket(ctx context.Context, cfg config.Config) (err error) {
-	ticket, _ := firststart.Read(cfg.DataDir) // An error is ignored here, because the daemon reports a ticket that it needs but cannot read.
+	ticket, _ := firststart.Read(cfg.DataDir) // The error is ignored. If the daemon needs the first-start ticket, it reports the error itself.
 	if ticket.Restore == nil {
 		return nil
 	}
@@ -25,7 +26,7 @@ func UseTicket(ctx context.Context, cfg config.Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	// Import only once: a second import would undo everything that has happened since the first.
+	// Restore the Raft state only once. A second restore would undo everything that has happened since the first.
 	if state, _, unreadable := s.files.Read(); unreadable != nil || !state.View().Initialised() {
 		if err := s.restore(ctx, *ticket.Restore); err != nil {
 			return err

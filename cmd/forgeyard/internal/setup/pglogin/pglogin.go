@@ -18,7 +18,7 @@ import (
 
 var fileOption = regexp.MustCompile(`([?&\s]|^)(sslrootcert|sslcert|sslkey)\s*=\s*('[^']*'|[^\s&]+)`)
 
-// MoveFiles returns the connection string with each file path in it replaced by the result of the function move.
+// MoveFiles calls move for each file path in a connection string, and returns the string with the paths replaced by the results.
 func MoveFiles(dsn string, move func(option, path string) (string, error)) (moved string, err error) {
 	isURL := strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://")
 	moved = fileOption.ReplaceAllStringFunc(dsn, func(text string) string {
@@ -54,8 +54,8 @@ func ScramVerifier(password string) string {
 	return fmt.Sprintf("SCRAM-SHA-256$%d:%s$%s:%s", rounds, text(salt), text(stored[:]), text(key("Server Key")))
 }
 
-// RefusesHashes reports whether err means that the server refuses hashed passwords. Neon needs the plain text for its control
-// plane, and a server that checks password strength cannot check a hash. Neither has an error code for that.
+// RefusesHashes reports whether err means that the server rejects pre-hashed passwords. Neon does, because its control
+// plane needs the plain text. So does a server that checks password strength. Neither has a specific error code for it.
 func RefusesHashes(err error) bool {
 	var e *pgconn.PgError
 	return errors.As(err, &e) && plainPassword.MatchString(e.Message+" "+e.Detail)
