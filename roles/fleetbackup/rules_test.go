@@ -128,7 +128,7 @@ func TestRestoreChoosesTheRequestedOrNewestSnapshotOfItsOwnFleet(t *testing.T) {
 		{listing(snapshotAt(1, 1), restored), "", "20000002 above 2 <nil>"},
 		{listing(snapshotAt(1, 3), restored), "", "20000002 (2030-01-09 12:02:00 UTC, generation 2) and 10000003"},
 		{listing(snapshotAt(1, 1), snapshotAt(2, 2)), "", "more than one history"},
-		{listing(foreign), "", "no complete snapshot of the cluster"},
+		{listing(foreign), "", "no complete snapshot for the cluster"},
 		{listing(foreign), foreign.ID, "no complete snapshot 9"},
 		{restic.Listing{Complete: []restic.Snapshot{snapshotAt(1, 1)}, Unreadable: "x"}, "", "may be the newest"},
 	} {

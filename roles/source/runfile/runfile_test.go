@@ -73,7 +73,7 @@ func TestParseErrorsNameTheFileLineAndCause(t *testing.T) {
 		job + "    secrets: [TOKEN=hunter2]":                   "f:4:15: jobs[0].secrets[0]: give only a name",
 		job + "    outputs: [{name: o, path: o, when: never}]": `jobs[0].outputs[0].when: "never" is neither`,
 		job + "---\n" + job:                                    "f:4: a second document",
-		"jobs:\n  - run: make":                                 "f:2:5: jobs[0].name: it is missing",
+		"jobs:\n  - run: make":                                 "f:2:5: jobs[0].name: the value is missing",
 		"jobs:\n\t- name: a":                                   "indent with spaces, not tabs",
 		"jobs: &a [*a]":                                        "levels",
 		job + "    outputs:\n      - path: *.xml":              "f:5: did not find expected alphabetic or numeric character; quote a value",

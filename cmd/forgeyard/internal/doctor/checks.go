@@ -243,7 +243,7 @@ func moduleFindings(in Input) (found []health.Finding) {
 			found = append(found, health.Finding{
 				Code: codeNoFacts, Severity: note, Subject: n.Name, Summary: "the checks of " + n.Name + "'s modules timed out, so findings may be missing",
 				Evidence: "their time limit is " + describeTimeout.String(),
-				Fix:      "run forgeyard cluster doctor again; if this persists, check the load of that machine and of PostgreSQL",
+				Fix:      "repeat this check; if this persists, check the load of that machine and of PostgreSQL",
 			})
 		}
 	}
