@@ -321,7 +321,7 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 		from = c.Snapshot.Index + 1
 	}
 	if c.First > from {
-		return fmt.Errorf("Raft entries %d to %d are missing from both the log and the snapshot", from, c.First-1)
+		return fmt.Errorf("the Raft entries %d to %d are missing from both the log and the snapshot", from, c.First-1)
 	}
 	c.overtaken = c.Snapshot != nil && c.Last < c.Snapshot.Index
 	for i := c.First; i <= c.Last; i++ {
