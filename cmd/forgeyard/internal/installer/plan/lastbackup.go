@@ -183,7 +183,8 @@ func Retire(f RetirementFacts) (evidence string, _ error) {
 		return "", ErrBlocked.Because("the daemon on this machine still runs, although its fleet has taken its final backup; nothing was changed").
 			Hinted("finish the move first: forgeyard fleet backup --last")
 	case f.Moved && f.NoRepository != nil && f.NameLeadsAway:
-		return "its fleet has taken its final backup, and that name now leads to another machine", nil
+		return fmt.Sprintf("that name now leads to another machine, but the backups cannot be read to check that its restore has finished: %v; "+
+			"continue only if the sites on the new server show your data", f.NoRepository), nil
 	case f.Moved && f.NoRepository != nil:
 		return "", ErrBlocked.Because("the backup repository cannot be read to check whether another server has restored this fleet; nothing was changed: %v",
 			f.NoRepository).

@@ -153,3 +153,9 @@ func TestOldServerIsUninstalledOnlyAfterItHasBeenReplaced(t *testing.T) {
 		}
 	}
 }
+
+func TestRetirementWarnsIfTheRestoreCannotBeChecked(t *testing.T) {
+	evidence, err := Retire(RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked"), NameLeadsAway: true})
+	require.NoError(t, err)
+	require.Contains(t, evidence, "cannot be read to check that its restore has finished: the keys are revoked")
+}
