@@ -27,7 +27,7 @@ type RoleSpec struct {
 
 func (s RoleSpec) check() error {
 	if !s.Role.Valid() {
-		return fmt.Errorf("actors: %d is not a role number; an embedder's roles are %d to 255", s.Role, fsm.FirstCustomRole)
+		return fmt.Errorf("actors: %d is not a role number; custom roles are numbered %d to 255", s.Role, fsm.FirstCustomRole)
 	}
 	if s.Raise == nil {
 		return fmt.Errorf("actors: role %s needs a Raise function", s.Role)

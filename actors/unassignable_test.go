@@ -75,5 +75,5 @@ func TestWarningIsLoggedWhenARoleCanNeverBeAssigned(t *testing.T) {
 }
 
 func TestReservedRoleNumberIsRefused(t *testing.T) {
-	require.ErrorContains(t, (&probe{role: 17}).spec().check(), "an embedder's roles are 128 to 255")
+	require.ErrorContains(t, (&probe{role: 17}).spec().check(), "custom roles are numbered 128 to 255")
 }

@@ -121,7 +121,7 @@ func (c RaiseGeneration) apply(b *body, _ entry) (Result, *Rejection) {
 func (b *body) checkFeature2() error {
 	if b.Feature < Feature2 {
 		if b.MaintenanceNote != (MaintenanceNote{}) || len(b.Revoked) > 0 || b.Rotation != (Rotation{}) || b.Founded != 0 {
-			return errors.New("the state has fields of a feature version that is not active")
+			return errors.New("the coordination state has fields of a feature version that is not active")
 		}
 		return nil
 	}

@@ -89,7 +89,7 @@ func DecodeProposal(data []byte) (Proposal, error) {
 		return Proposal{}, fmt.Errorf("empty command: %w", ErrMalformed)
 	}
 	if data[0] != CommandVersion {
-		return Proposal{}, fmt.Errorf("the command has version %d, but this build supports version %d: %w", data[0], CommandVersion, ErrIncompatible)
+		return Proposal{}, fmt.Errorf("the command has version %d, but this binary supports version %d: %w", data[0], CommandVersion, ErrIncompatible)
 	}
 	var env envelope
 	if err := commandMode.Unmarshal(data[1:], &env); err != nil {

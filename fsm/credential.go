@@ -156,7 +156,7 @@ func (c SetCutoff) apply(b *body, _ entry) (Result, *Rejection) {
 func (b *body) checkFeature3() (err error) {
 	switch {
 	case b.Feature < Feature3 && len(b.ServiceTokens)+len(b.Cutoffs) > 0:
-		return errors.New("the state has fields of a feature version that is not active")
+		return errors.New("the coordination state has fields of a feature version that is not active")
 	case len(b.ServiceTokens) > MaxServiceTokens || !strictlySorted(b.ServiceTokens, compareServiceTokens),
 		len(b.Cutoffs) > MaxCutoffs || !strictlySorted(b.Cutoffs, compareCutoffs):
 		return errors.New("the list of service tokens or of session cutoffs is too long or not sorted")

@@ -90,7 +90,7 @@ func (b *body) checkRoles() error {
 	}
 	for _, x := range b.Releases {
 		if !x.Role.Valid() || x.Epoch == 0 || x.Epoch > b.grant(x.Role).Epoch {
-			return fmt.Errorf("the record that the role %s was released has an invalid role or epoch", x.Role)
+			return fmt.Errorf("the role %s is recorded as released, but that record has an invalid role or epoch", x.Role)
 		}
 		if err := errors.Join(checkLabel("code", x.Code, MaxCode), checkLabel("reason", x.Reason, MaxReason)); err != nil {
 			return err

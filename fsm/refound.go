@@ -28,7 +28,7 @@ func (s *State) Refound(r Refounding) (*State, error) {
 		b.ClusterID, b.ClusterName, b.Maintenance = r.Cluster, r.Name, Normal
 	}
 	if b.ClusterID != r.Cluster {
-		return nil, fmt.Errorf("the state belongs to cluster %s, not %s", b.ClusterID, r.Cluster)
+		return nil, fmt.Errorf("the coordination state belongs to cluster %s, not %s", b.ClusterID, r.Cluster)
 	}
 	if _, gone := b.removed(r.Founder.Node); gone {
 		return nil, fmt.Errorf("node %s was removed and may never return", r.Founder.Node)

@@ -90,7 +90,7 @@ func unseal(data []byte) ([]byte, error) {
 	format := versions[len(snapshotMagic)]
 	schema := binary.BigEndian.Uint32(versions[len(snapshotMagic)+1:])
 	if format != snapshotFormat || schema < SchemaVersion || schema > schemaFeature3 {
-		return nil, fmt.Errorf("the snapshot has format %d and schema %d, but this build supports format %d and schemas up to %d: %w",
+		return nil, fmt.Errorf("the snapshot has format %d and schema %d, but this binary supports format %d and schemas up to %d: %w",
 			format, schema, snapshotFormat, schemaFeature3, ErrIncompatible)
 	}
 	return payload, nil

@@ -115,13 +115,13 @@ func checkFloor(ctx context.Context, db *sql.DB) error {
 	if pg := (*pgconn.PgError)(nil); errors.As(err, &pg) && pg.Code == "42P01" {
 		return nil
 	} else if err != nil {
-		return fmt.Errorf("read the minimum build that the schema requires: %w", err)
+		return fmt.Errorf("read the minimum Forgeyard version that the schema requires: %w", err)
 	}
 	defer rows.Close()
 	for rows.Next() {
 		var floor TooOldError
 		if err := rows.Scan(&floor.Module, &floor.Needs, &floor.OldestBuild); err != nil {
-			return fmt.Errorf("read the minimum build that the schema requires: %w", err)
+			return fmt.Errorf("read the minimum Forgeyard version that the schema requires: %w", err)
 		}
 		if floor.Binary = known[floor.Module]; floor.Binary < floor.Needs {
 			return &floor

@@ -195,7 +195,7 @@ func (e *Endpoint) readAnswer(ctx context.Context, s *Stream) (answer []byte, ag
 		}
 		return nil, false, &Error{Code: r.Code, Message: r.Message, Remote: true}
 	}
-	return nil, false, CodeMalformed.Because("answer status %d", b[0])
+	return nil, false, CodeMalformed.Because("the peer's answer has the unknown status %d", b[0])
 }
 
 // outcomeKnown reports whether an error proves the outcome of a call. That is the case if the handler replied, or if

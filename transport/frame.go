@@ -40,7 +40,7 @@ func readHeader(r io.Reader) (Family, int, error) {
 		return fam, 0, CodeUnknownFamily.Because("family %d", h[0])
 	}
 	if h[1] != familyVersion {
-		return fam, 0, CodeVersion.Because("%s traffic has protocol version %d; this build supports version %d", fam, h[1], familyVersion)
+		return fam, 0, CodeVersion.Because("%s traffic has protocol version %d; this binary supports version %d", fam, h[1], familyVersion)
 	}
 	n := binary.BigEndian.Uint32(h[2:])
 	if uint64(n) > uint64(rule.maxFrame) {

@@ -261,7 +261,7 @@ func (e *Endpoint) nextCall(s *Stream) (opening, error) {
 		return open, err
 	}
 	if !open.Call {
-		return open, CodeMalformed.Because("a stream for calls received another kind of frame")
+		return open, CodeMalformed.Because("an RPC stream received a frame that is not a call")
 	}
 	return open, nil
 }

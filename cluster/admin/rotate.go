@@ -76,7 +76,7 @@ func pruneRevokedBefore(list []fsm.Revocation, req RotateRequest, now fsm.UnixMi
 		return now, nil
 	}
 	if !req.Force {
-		return 0, ErrRotation.Because("the list of revoked certificates is full, and the old authority needs an entry").
+		return 0, ErrRotation.Because("the list of revoked certificates is full, and retiring the old authority needs one more entry").
 			Hinted("add --force to drop the entries that expire no later than the old authority; then repeat any revocation made since pki rotate switch")
 	}
 	// Drop at least the entry that expires first. The old authority's expiry may not be late enough,

@@ -67,7 +67,8 @@ func (op *Operation) Check() error {
 		return err
 	}
 	if !op.inspected.Load() {
-		return ErrUninspected.Because("the lock %s was taken over under epoch %d from an abandoned operation of epoch %d", op.scope, op.epoch, op.predecessor)
+		return ErrUninspected.Because("the lock %s was taken over under epoch %d from an abandoned operation of epoch %d, "+
+			"whose effects have not been inspected yet", op.scope, op.epoch, op.predecessor)
 	}
 	return nil
 }
@@ -131,7 +132,8 @@ func (op *Operation) Complete(ctx context.Context) error {
 	case op.completed.Load():
 		return nil
 	case !op.inspected.Load():
-		return ErrUninspected.Because("the lock %s was taken over under epoch %d from an abandoned operation of epoch %d", op.scope, op.epoch, op.predecessor)
+		return ErrUninspected.Because("the lock %s was taken over under epoch %d from an abandoned operation of epoch %d, "+
+			"whose effects have not been inspected yet", op.scope, op.epoch, op.predecessor)
 	}
 	self := op.operations.backend.Self()
 	_, err := op.operations.backend.Propose(ctx, fsm.Proposal{Request: op.request, Command: fsm.CompleteExclusiveOperation{

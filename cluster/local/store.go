@@ -81,7 +81,7 @@ func (s *store) load() (*fsm.State, error) {
 	state, err := fsm.DecodeSnapshot(data)
 	switch {
 	case errors.Is(err, fsm.ErrIncompatible):
-		return nil, cluster.ErrNewerBuild.Wrap(err, "%s was written by a newer build of Forgeyard", path)
+		return nil, cluster.ErrNewerBuild.Wrap(err, "%s was written by a newer version of Forgeyard", path)
 	case err != nil:
 		return nil, cluster.ErrStoreCorrupt.Wrap(err, "the coordination state %s is damaged", path)
 	}

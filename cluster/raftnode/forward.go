@@ -84,7 +84,7 @@ func (p *proposer) handlePropose(ctx context.Context, from transport.Peer, body 
 	}
 	proposal, err := fsm.DecodeProposal(req.Proposal)
 	if err != nil {
-		return nil, ErrNotPermitted.Wrap(err, "node %s sent a proposal this build cannot read", member)
+		return nil, ErrNotPermitted.Wrap(err, "node %s sent a proposal that this binary cannot read", member)
 	}
 	if !forwardable(proposal.Command, cluster.Identity{Node: member, Incarnation: from.Hello.Incarnation}) {
 		return nil, ErrNotPermitted.Because("node %s may not propose %T here", member, proposal.Command)

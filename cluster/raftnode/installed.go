@@ -72,7 +72,7 @@ func (*installedLog) IsMonotonic() bool { return true }
 // reply would make the leader resend the snapshot. This workaround can go once the library also checks its last snapshot.
 func (l *installedLog) GetLog(index uint64, entry *raft.Log) error {
 	if l.kept.Swap(false) {
-		l.stuck(cluster.ErrStoreFailed.Because("an installed snapshot covers only part of the log; a restart is needed to reread the voters from the log"))
+		l.stuck(cluster.ErrStoreFailed.Because("an installed Raft snapshot covers only part of the log; a restart is needed to reread the voters from the log"))
 	}
 	if undeleted := l.undeleted.Load(); undeleted != nil && index <= undeleted.high {
 		return raft.ErrLogNotFound
@@ -101,7 +101,7 @@ func (l *installedLog) DeleteRange(low, high uint64) error {
 	if low <= first {
 		meta, err := l.snapshots.Newest()
 		if err != nil {
-			l.stuck(cluster.ErrStoreFailed.Wrap(err, "the snapshots cannot be listed; a restart tries again"))
+			l.stuck(cluster.ErrStoreFailed.Wrap(err, "the Raft snapshots cannot be listed; the daemon tries again when it restarts"))
 			return err
 		}
 		if meta != nil && low <= meta.Index {
@@ -120,7 +120,8 @@ func (l *installedLog) deleteAfterSnapshot(snapshot *raft.SnapshotMeta, low, hig
 	var same raft.Log
 	if high >= snapshot.Index {
 		if err := l.logStore.GetLog(snapshot.Index, &same); err != nil {
-			l.stuck(cluster.ErrStoreFailed.Wrap(err, "entry %d cannot be compared with the installed snapshot; a restart tries again", snapshot.Index))
+			l.stuck(cluster.ErrStoreFailed.Wrap(err, "Raft log entry %d cannot be compared with the installed snapshot; "+
+				"the daemon tries again when it restarts", snapshot.Index))
 			return err
 		}
 		if same.Term == snapshot.Term {

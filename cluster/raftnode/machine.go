@@ -104,7 +104,7 @@ func (m *machine) Apply(entry *raft.Log) any {
 	p, err := fsm.DecodeProposal(entry.Data)
 	if err != nil {
 		// Stop applying entries. Skipping this one would make this replica diverge from those that can read it.
-		e := cluster.ErrNewerBuild.Wrap(err, "entry %d of term %d cannot be read by this build", entry.Index, entry.Term)
+		e := cluster.ErrNewerBuild.Wrap(err, "the Raft entry %d of term %d cannot be read by this Forgeyard version", entry.Index, entry.Term)
 		m.stopped = e
 		m.fail(e)
 		return applied{err: e}
@@ -186,7 +186,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 func (m *machine) Restore(r io.ReadCloser) error {
 	state, err := storage.ReadSnapshot(r)
 	if errors.Is(err, fsm.ErrIncompatible) {
-		m.fail(cluster.ErrNewerBuild.Wrap(err, "the snapshot cannot be read by this build"))
+		m.fail(cluster.ErrNewerBuild.Wrap(err, "the Raft snapshot cannot be read by this Forgeyard version"))
 	}
 	if err != nil {
 		return err

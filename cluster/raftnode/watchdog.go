@@ -68,7 +68,7 @@ func (w *watchdog) check(now time.Time) (code int, e *cluster.Error) {
 		return ExitStorage, ErrStoreStalled.Because("a disk write has not finished after %s", d.Round(time.Millisecond))
 	}
 	if d := w.lib.transferStall(&w.transfer, now, step); d > w.leadership.transferLimit() {
-		return ExitHung, ErrHandoverStuck.Because("proposals have been refused for %s", d.Round(time.Millisecond))
+		return ExitHung, ErrHandoverStuck.Because("a leadership transfer is stuck, so Raft proposals have been refused for %s", d.Round(time.Millisecond))
 	}
 	d := w.apply.check(now, step)
 	if d <= w.cfg.StallLimit {

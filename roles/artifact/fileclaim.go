@@ -21,7 +21,7 @@ func (s *fileStore) claim(ctx context.Context) error {
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(s.dir, "blobs")); err == nil {
-		return ErrOtherCluster.Because("%s holds blobs, but the file that says which cluster owns them is missing", s.dir)
+		return ErrOtherCluster.Because("%s holds blobs, but has no marker file to say which cluster owns them", s.dir)
 	}
 	if err := mayClaim(ctx, s.site); err != nil {
 		return err
@@ -79,7 +79,7 @@ func (s *fileStore) writeMarker() error {
 func (s *fileStore) mounted() error {
 	_, err := os.Stat(filepath.Join(s.dir, markerName))
 	if errors.Is(err, fs.ErrNotExist) {
-		return ErrUnavailable.Wrap(err, "the file that names the artifact store's cluster is missing: is the store mounted?")
+		return ErrUnavailable.Wrap(err, "the artifact store's marker file is missing: is the store mounted?")
 	}
 	return explainFile(err)
 }

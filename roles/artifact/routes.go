@@ -92,7 +92,7 @@ func (c *Collector) note(ctx context.Context, r Report) error {
 		b.Queue(`INSERT INTO forge.collections (node, report) VALUES ($1, $2) ON CONFLICT DO NOTHING`, c.cfg.Node, text)
 	})
 	if err != nil {
-		return fmt.Errorf("store the report: %w", err)
+		return fmt.Errorf("store the garbage collection report: %w", err)
 	}
 	return nil
 }

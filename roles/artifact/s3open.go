@@ -83,7 +83,7 @@ func (s *s3Store) claim(ctx context.Context) error {
 		if o.Err != nil {
 			return explainS3(o.Err)
 		}
-		return ErrOtherCluster.Because("bucket %s holds blobs under %q but the object that says which cluster owns them is missing", s.bucket, s.prefix)
+		return ErrOtherCluster.Because("bucket %s holds blobs under %q, but has no marker object to say which cluster owns them", s.bucket, s.prefix)
 	}
 	if err := mayClaim(ctx, s.site); err != nil {
 		return err

@@ -67,7 +67,7 @@ func TestPolicyModulesCanDenyOrModifyRuns(t *testing.T) {
 		`unknown field \"denied\"`:                        answering("admission.a", `{"denied":"typo"}`),
 		"the module's output is not a single JSON object": answering("admission.a", `null`),
 		"the module's changes make the run invalid":       answering("admission.a", `{"jobs":{"j":{"priority":1000}}}`),
-		"which the run does not have":                     answering("admission.a", `{"jobs":{"x":{}}}`),
+		"the run has no such job":                         answering("admission.a", `{"jobs":{"x":{}}}`),
 	} {
 		s.deploy(artifact) // A broken admission module must not block the deployment that replaces it.
 		status, text := s.do(http.MethodPost, "/v1/runs", []byte(aRun))
@@ -173,8 +173,10 @@ func TestSignedHookStartsOneRun(t *testing.T) {
 
 func TestPolicyModuleReceivesEveryRunField(t *testing.T) {
 	want := runner.RunSpec{Name: "r", Queue: "q", Source: "s", Concurrency: &runner.Concurrency{Group: "g", Cancel: true}, Jobs: []runner.JobSpec{{
-		Name: "j", Steps: []runner.Step{{Name: "s", Argv: []string{"a"}, Run: "b"}}, Env: map[string]string{"A": "b"}, Labels: []string{"l"}, Needs: []string{"n"},
-		Outputs: []runner.Output{{Name: "o", Path: "p", When: "always", Image: true}}, Secrets: []string{"S"}, Priority: 1, Timeout: runner.Duration(time.Minute), AttemptLimit: 2, Retries: 1,
+		Name:  "j",
+		Steps: []runner.Step{{Name: "s", Argv: []string{"a"}, Run: "b"}}, Env: map[string]string{"A": "b"}, Labels: []string{"l"}, Needs: []string{"n"},
+		Outputs: []runner.Output{{Name: "o", Path: "p", When: "always",
+			Image: true}}, Secrets: []string{"S"}, Priority: 1, Timeout: runner.Duration(time.Minute), AttemptLimit: 2, Retries: 1,
 		After: []string{"a"}, When: runner.OnFailure, AllowFailure: true, Cache: []string{"c"}, Image: "i",
 		Services: map[string]runs.Service{"db": {Image: "i", Port: 1, Env: map[string]string{"A": "b"}, Argv: []string{"a"}}},
 	}}}

@@ -171,7 +171,7 @@ func (n *Notifier) send(ctx context.Context, c *pgx.Conn) error {
 			return ctx.Err()
 		case <-t.C:
 			if silent := time.Since(n.born) - time.Duration(n.heard.Load()); silent > n.probe+n.probe/2 {
-				return errors.New("the PostgreSQL session that listens for notifications receives none")
+				return errors.New("the listening PostgreSQL session receives no notifications, not even its own probes")
 			}
 		case <-n.bus.more:
 			if topics = n.bus.take(); len(topics) == 0 {

@@ -190,7 +190,7 @@ func (a *attempt) openRepository(ctx context.Context) (restic.Client, error) {
 	}
 	var repo Repository
 	if json.Unmarshal([]byte(stored[credentialsName]), &repo) != nil {
-		return restic.Client{}, errors.New("the repository's credentials are lost; give them again: " + setUpCommand)
+		return restic.Client{}, errors.New("the backup repository's credentials are lost; give them again: " + setUpCommand)
 	}
 	return repo.client(&a.restic, a.workDir())
 }

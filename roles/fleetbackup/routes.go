@@ -24,7 +24,7 @@ var (
 		Status: http.StatusConflict, Code: "FY-FLEET-004", Message: "the fleet's backup was not changed", Hint: "fix the cause, and repeat the command",
 	}
 	errNotSetUp = errRefused.Because("the fleet has no backup of itself").Hinted("set one up: " + setUpCommand)
-	errOtherKey = errRefused.Because("this folder does not have the key of the fleet's recovery file").
+	errOtherKey = errRefused.Because("this fleet folder does not have the key of the fleet's recovery file").
 			Hinted("copy the recovery file into the folder as backup.recovery; if it is lost, set up a backup in another repository")
 )
 
@@ -129,7 +129,7 @@ func (s *service) switchOff(ctx context.Context) (row, error) {
 
 func checkFolder(f model.FolderArchive) error {
 	if len(f.Content) == 0 || !identifier.MatchString(f.Key) || !identifier.MatchString(f.Digest) {
-		return access.ErrBadRequest.Because("the folder's archive needs content, a hexadecimal key and a hexadecimal digest")
+		return access.ErrBadRequest.Because("the fleet folder's archive needs content, a hexadecimal key and a hexadecimal digest")
 	}
 	return nil
 }

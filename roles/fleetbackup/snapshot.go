@@ -66,7 +66,7 @@ func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 	case found:
 		chosen, err = named, nil
 	case id != "":
-		err = fmt.Errorf("the repository has no complete snapshot %s of this fleet", id)
+		err = fmt.Errorf("the backup repository has no complete snapshot %s of this fleet", id)
 	case errors.Is(err, restic.ErrNoSnapshot):
 		err = fmt.Errorf("%w for the cluster %s", err, fleet)
 	}
@@ -118,7 +118,7 @@ func (r Repository) Successor(ctx context.Context, id, dir string) (*Successor, 
 func successorOf(l restic.Listing, id string) (newest *restic.Snapshot, _ error) {
 	last, found := l.Find(id)
 	if !found {
-		return nil, fmt.Errorf("the repository no longer has the snapshot %s", id)
+		return nil, fmt.Errorf("the backup repository no longer has the snapshot %s", id)
 	}
 	for _, s := range l.Complete {
 		// Compare the times as well. An earlier practice restore also has a higher generation, but its snapshots are older.
@@ -168,7 +168,7 @@ func (s *Snapshot) readState() error {
 	}
 	m := s.manifest
 	if m.Format != manifestFormat {
-		return fmt.Errorf("the snapshot has format version %d, which this build cannot read; use Forgeyard %s or later", m.Format, s.Build)
+		return fmt.Errorf("the snapshot has format version %d, which this binary cannot read; use Forgeyard %s or later", m.Format, s.Build)
 	}
 	for _, name := range []string{dumpFile, raftFile, folderFile, keysFile, binaryFile} {
 		if err := verifyFile(s.path(name), m.Files[name].SHA256); err != nil {
@@ -281,7 +281,7 @@ func (s Snapshot) Load(ctx context.Context, owner string) error {
 	}
 	done, err := conn.Exec(ctx, "UPDATE forge.fleet_backup SET site = '', lease_until = NULL, options = '{}' WHERE token = $1", s.manifest.Token)
 	if err != nil || done.RowsAffected() == 0 {
-		return errors.Join(fmt.Errorf("the database does not hold the rows of the snapshot %s", s.ID), err)
+		return errors.Join(fmt.Errorf("the database does not hold the rows of the snapshot %s after its dump was loaded", s.ID), err)
 	}
 	_, err = conn.Exec(ctx, grants)
 	return err

@@ -154,7 +154,7 @@ func (s *System) backfill(ctx context.Context, g cluster.RoleGuard, step Step, a
 // the commit's outcome is unknown, the step's row shows whether it committed, and the row's lock makes a retry wait.
 func (s *System) contract(ctx context.Context, g cluster.RoleGuard, guard cluster.MaintenanceGuard, step Step) error {
 	if s.cfg.OwnerDSN == "" {
-		return errors.New("a contract step changes the schema, so it needs postgres.owner, which is not set on the daemon that coordinates migrations")
+		return errors.New("postgres.owner is not set on the daemon that coordinates migrations; a contract step needs it to drop old parts of the schema")
 	}
 	ctx, cancel := context.WithTimeout(ctx, contractTimeout)
 	defer cancel()

@@ -57,7 +57,7 @@ func (s Step) check() error {
 	case s.Kind != Backfill && s.Kind != Contract || s.SQL == "" || s.BatchSize < 0:
 		return fmt.Errorf("the step needs SQL, the kind %s or %s, and a batch size that is not negative", Backfill, Contract)
 	case s.Floor != Floor{} && (s.Kind != Contract || s.Floor.Version < 1 || !slices.ContainsFunc(migrations.Modules(), reached)):
-		return fmt.Errorf("only a contract step may set Floor, which must be a schema version that this build has")
+		return fmt.Errorf("only a contract step may set Floor, and Floor must be a schema version that this binary knows")
 	}
 	return nil
 }

@@ -65,7 +65,7 @@ func (s *Scheduler) upkeepStep(ctx context.Context, g cluster.RoleGuard) (time.D
 	}
 	log := s.cfg.Logger.With("epoch", g.Epoch())
 	if k.clock.lost > 0 {
-		log.Info("every active lease was extended by the time in which no scheduler was active", "by", k.clock.lost)
+		log.Info("every active lease was extended to make up for the time without an active scheduler", "by", k.clock.lost)
 	}
 	k.clock.warn(log)
 	if n := k.expired.leases; n > 0 {

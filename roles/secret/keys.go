@@ -96,7 +96,7 @@ func (s *Secrets) forget(_ http.ResponseWriter, r *http.Request) (_ int, doc mod
 	}
 	if _, unread := s.Vault.Keys(); unread != nil { // Fail if a key file cannot be read, because the key may be in that file.
 		return 0, doc, vault.ErrNoKey.Because("nothing was deleted, because this daemon's keys cannot be read: %v", unread).
-			Hinted("correct the file; if it is lost, take it out of secrets.keys")
+			Hinted("correct the key file; if it is lost, take it out of secrets.keys")
 	}
 	removed, err := s.Vault.Forget(r.Context(), key.ID)
 	access.Describe(r.Context(), "key/"+key.ID, fmt.Sprintf("secrets removed: %d", len(removed)))

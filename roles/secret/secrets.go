@@ -252,7 +252,8 @@ func checkNotPassed(secrets []model.Secret) error {
 		return nil
 	}
 	environment := secrets[0].Environment
-	return errPassed.Because("`env var set` has made %s a variable of %s, whose next rollout would fail without the secret; nothing was removed",
+	return errPassed.Because("`env var set` has made %s a variable of %s, so that environment's next rollout would fail without the secret; "+
+		"nothing was removed",
 		strings.Join(passed, ", "), environment).
 		Hinted("repeat the command after: forgeyard env var unset %s %s", environment, strings.Join(passed, " "))
 }

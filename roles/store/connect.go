@@ -205,9 +205,10 @@ func (s *Store) checkDatabase(ctx context.Context, c *pgx.Conn) (pid uint32, err
 	case *owner != s.cfg.Cluster.String():
 		err = ErrOtherCluster.Because("the database %q belongs to cluster %s, but this node belongs to %s", database, *owner, s.cfg.Cluster)
 	case !witnessed && s.cfg.Witness != nil:
-		err = ErrNotMigrated.Because("the database %q lacks the migrations of this build", database)
+		err = ErrNotMigrated.Because("the database %q lacks the migrations of this Forgeyard version", database)
 	case !endable:
-		err = ErrOwnerPrivileges.Because("a role's new owner could not terminate its predecessor's sessions; as an administrator run: GRANT %s TO %s",
+		err = ErrOwnerPrivileges.Because("a daemon that takes over a role would be unable to terminate its predecessor's sessions; "+
+			"as a PostgreSQL administrator run: GRANT %s TO %s",
 			pgx.Identifier{user}.Sanitize(), schemaOwner)
 	}
 	return pid, err

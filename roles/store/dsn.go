@@ -11,7 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-var errMalformedDSN = errors.New("it is malformed; in a URL, write special characters of the password as %40 for @, %2F for /, %23 for # and so on")
+var errMalformedDSN = errors.New("the connection string is malformed; " +
+	"in a URL, write special characters of the password as %40 for @, %2F for /, %23 for # and so on")
 
 // addressInName matches a database name that contains a host address, such as "word@db.example.org/shop". Such a name results from a URL whose password was
 // not escaped.

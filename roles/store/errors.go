@@ -73,8 +73,9 @@ var (
 	}
 	// ErrAppPrivileges (FY-DB-011) means that the app DSN's user has enough privileges to disable the fence's checks.
 	ErrAppPrivileges = &cluster.Error{
-		Kind: cluster.StorageFailure, Code: "FY-DB-011", Message: "the database user of the app DSN has the right to change the schema, which it must not have",
-		Hint: "connect as forgeyard_app; only the owner DSN uses forgeyard_owner",
+		Kind: cluster.StorageFailure, Code: "FY-DB-011",
+		Message: "the database user of the app DSN has too many privileges: it must not be able to change the schema",
+		Hint:    "connect as forgeyard_app; only the owner DSN uses forgeyard_owner",
 	}
 	// ErrDSN (FY-DB-012) means that the server refused the DSN's user, password or database.
 	ErrDSN = &cluster.Error{

@@ -59,7 +59,8 @@ func (sv server) checkHistory(known Witnessed) error {
 	case sv.Generation < known.Generation:
 		return ErrCommitsLost.Because("the database is from generation %d, before the recovery into generation %d", sv.Generation, known.Generation)
 	case sv.Timeline != sv.ClaimedTimeline && len(known.Values) == 0:
-		return ErrDatabaseHistory.Because("PostgreSQL moved from timeline %d to %d, and this node has no record of acknowledged commits to check for lost ones",
+		return ErrDatabaseHistory.Because("PostgreSQL moved from timeline %d to %d, and this node has no record of acknowledged commits, "+
+			"so it cannot check whether any were lost",
 			sv.ClaimedTimeline, sv.Timeline)
 	}
 	if has, had, lost := sv.loss(known); lost && has.IsZero() {

@@ -98,7 +98,7 @@ func ParseSubject(uri string) (Subject, error) {
 		return Subject{}, err
 	}
 	if s.String() != uri {
-		return Subject{}, fmt.Errorf("%q is not the canonical form %q", uri, s)
+		return Subject{}, fmt.Errorf("the certificate subject %q is not in canonical form; expected %q", uri, s)
 	}
 	return s, nil
 }

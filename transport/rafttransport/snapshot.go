@@ -53,7 +53,7 @@ func (t *Transport) sendChunks(ctx context.Context, s *transport.Stream, data io
 	for left > 0 {
 		n, err := io.ReadFull(data, buf[:min(left, chunkSize)])
 		if err != nil {
-			return fmt.Errorf("snapshot data, %d bytes short: %w", left-int64(n), err)
+			return fmt.Errorf("read the Raft snapshot, with %d bytes still to go: %w", left-int64(n), err)
 		}
 		if err := within(ctx, t.cfg.SnapshotIdle, func(ctx context.Context) error { return s.WriteFrame(ctx, buf[:n]) }); err != nil {
 			return err

@@ -164,7 +164,7 @@ func TestSnapshotTransferTimesOutOnlyWhenItStopsProgressing(t *testing.T) {
 		limit = -1
 
 		// If the data is shorter than the announced size, both sides must get an error.
-		require.ErrorContains(t, send(1000, slowly{bytesOf(999), time.Second}), "1 bytes short")
+		require.ErrorContains(t, send(1000, slowly{bytesOf(999), time.Second}), "1 bytes still to go")
 		<-s.size
 		require.Error(t, <-s.got)
 

@@ -120,8 +120,8 @@ func (f *fleetApp) checkLeftOut() error {
 	if uint(len(f.leftOut)) <= f.absent {
 		return nil
 	}
-	return errLeftOut.Because("the command has not reached %s; it has finished on all other machines", strings.Join(f.leftOut, ", ")).
-		Hinted("switch each of them on, and run the command in its warning above")
+	return errLeftOut.Because("the command could not reach %s; it has finished on all other machines", strings.Join(f.leftOut, ", ")).
+		Hinted("switch on each skipped machine, then run the command shown in the warning about it above")
 }
 
 func (f *fleetApp) absentFlag(c *cobra.Command) *cobra.Command {

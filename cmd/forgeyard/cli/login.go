@@ -108,7 +108,7 @@ func (a *app) codeFromPerson(ctx context.Context, page, challenge string) (strin
 func (a *app) codeFromBrowser(ctx context.Context, page, challenge string) (string, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		return "", fmt.Errorf("listen for the browser: %w", err)
+		return "", fmt.Errorf("open a local port for the browser's sign-in redirect: %w", err)
 	}
 	answers := make(chan url.Values, 1)
 	server := &http.Server{ReadHeaderTimeout: 5 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -39,7 +39,7 @@ func folderOfAuthority(dir string) string {
 func (a *app) checkCluster(ctx context.Context, want fsm.ClusterID) error {
 	status, err := shell.Call(ctx, a.App, (*client.Client).ClusterStatus)
 	if err == nil && !status.ClusterID.IsZero() && status.ClusterID != want {
-		return fleetchoice.ErrAmbiguous.Because("the files belong to cluster %s, but this command calls cluster %s at %s; nothing was changed",
+		return fleetchoice.ErrAmbiguous.Because("the certificate files belong to cluster %s, but this command calls cluster %s at %s; nothing was changed",
 			want, status.ClusterID, strings.Join(a.EndpointNames(), ", ")).
 			Hinted("source the file `env` in the right fleet's folder, or give --endpoint")
 	}

@@ -20,9 +20,9 @@ func (a *app) rememberFleet(dir string) {
 	before := a.RememberedFleet()
 	switch file, err := a.RememberFleet(dir); {
 	case err != nil:
-		a.Note("warning: the fleet could not be saved for later commands, so each shell needs \". %s/env\": %v", render.Path(dir), err)
+		a.Note("warning: the fleet could not be saved as the default for later commands, so in each shell run \". %s/env\": %v", render.Path(dir), err)
 	case before != "" && before != dir:
-		a.Note("commands now call this fleet instead of the fleet of %s; to change that, edit %s", before, file)
+		a.Note("forgeyard commands now connect to this fleet instead of the fleet of %s; to change that, edit %s", before, file)
 	case before == "" && os.Geteuid() == 0 && a.IO.Getenv("SUDO_USER") != "":
 		a.Note("the connection to the fleet was saved for the user root, so run the next commands as root too")
 	}

@@ -226,7 +226,8 @@ func open(out *Outside, cfg config.Config) (err error) {
 		}
 		if cfg.Cluster.EarlyElection { // Bind this after the API's listener, so that the API gets the TCP port if both want the same one.
 			if out.Lifelines, err = net.Listen("tcp", cfg.Cluster.Listen); err != nil {
-				out.Logger.Warn("the TCP port of cluster.listen could not be opened; a crash of this node is noticed about 100 ms later", "error", err)
+				out.Logger.Warn("the TCP port of cluster.listen could not be opened; "+
+					"without it, the other nodes take about 100 ms longer to notice a crash of this node", "error", err)
 			}
 		}
 	}

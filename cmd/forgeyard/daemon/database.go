@@ -82,7 +82,7 @@ func (db *database) migrate(ctx context.Context) error {
 	// report a pending migration, because another daemon may have applied it.
 	db.migrating.Store(err != nil && !errors.Is(err, store.ErrDSN))
 	if err != nil && !isPermanent(err) {
-		db.log.Warn("PostgreSQL is not ready; this daemon runs no roles until then", "error", err)
+		db.log.Warn("PostgreSQL is not ready; this daemon runs no roles until it is ready", "error", err)
 	}
 	return err
 }
@@ -125,7 +125,7 @@ func (db *database) ready(context.Context) error {
 	}
 	ok, since := db.store.Writable()
 	if ok && db.migrating.Load() {
-		return store.ErrNotMigrated.Because("this build's migrations have not finished")
+		return store.ErrNotMigrated.Because("this binary's database migrations have not finished")
 	}
 	if ok {
 		db.reached.Store(true)

@@ -74,7 +74,7 @@ func (r *roleRuntime) stop(ctx context.Context) error {
 	release, cancel := context.WithTimeout(ctx, releaseBound)
 	defer cancel()
 	if err := r.service.Close(release); err != nil {
-		r.log.Warn("roles were not released; the leader will reassign them", "error", err)
+		r.log.Warn("this daemon could not give up its roles while stopping; the leader will reassign them", "error", err)
 	}
 	if _, leads := r.backend.Leadership(); leads {
 		if err := r.backend.StepDown(release, "the daemon stops"); err != nil {

@@ -147,7 +147,7 @@ func (d *demoRun) killAmidPromotion(ctx context.Context, v victim, n int) error 
 	}
 	switch {
 	case p.State != model.Published:
-		return fmt.Errorf("promotion %s is %s", p.ID, p.State)
+		return fmt.Errorf("promotion %s was not published; its state is %s", p.ID, p.State)
 	case !interrupted || p.Epoch == uint64(v.epoch):
 		return errMissed
 	}
@@ -222,7 +222,7 @@ func (d *demoRun) killAmidDeployment(ctx context.Context, v victim, n int) error
 	case err != nil:
 		return err
 	case t.Receipt == nil:
-		return fmt.Errorf("deployment %s is %s: %s", t.ID, t.State, t.Cause)
+		return fmt.Errorf("deployment %s has no receipt; its state is %s: %s", t.ID, t.State, t.Cause)
 	case t.Deployment.Epoch != v.epoch || t.Receipt.Epoch == v.epoch:
 		return errMissed
 	}

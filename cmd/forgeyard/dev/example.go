@@ -150,7 +150,8 @@ func (e *example) awaitBuild(ctx context.Context) (string, error) {
 		return e.build.State.Final(), err
 	})
 	if err == nil && (e.build.State != model.Succeeded || len(e.build.Releases) == 0) {
-		err = fmt.Errorf("the build is %s: %s; see: forgeyard build why %s", e.build.State, e.build.Reason, exampleName)
+		err = fmt.Errorf("the build did not succeed or made no release; its state is %s: %s; see: forgeyard build why %s",
+			e.build.State, e.build.Reason, exampleName)
 	}
 	if err != nil {
 		return "", err
@@ -165,7 +166,7 @@ func (e *example) awaitPromotion(ctx context.Context) (string, error) {
 		return p.State.Final(), err
 	})
 	if err == nil && p.State != release.Published {
-		err = fmt.Errorf("it is %s: %s", p.State, p.Reason)
+		err = fmt.Errorf("the promotion was not published; its state is %s: %s", p.State, p.Reason)
 	}
 	return fmt.Sprintf("%s -> %s in %s", exampleChannel, p.Version, filepath.Join(e.fleet.Downloads(), exampleName)), err
 }
@@ -178,7 +179,7 @@ func (e *example) awaitRollout(ctx context.Context) (string, error) {
 			return false, err
 		}
 		if r := env.Latest; r != nil && r.State.Final() {
-			return false, fmt.Errorf("the rollout is %s: %s; see: forgeyard env receipt %s", r.State, r.Reason, e.site.name)
+			return false, fmt.Errorf("the rollout did not go live; its state is %s: %s; see: forgeyard env receipt %s", r.State, r.Reason, e.site.name)
 		}
 		return env.Live != nil && !slices.ContainsFunc(env.Hosts, func(h service.HostStatus) bool { return !h.Current }), nil
 	})

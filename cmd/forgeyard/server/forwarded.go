@@ -53,7 +53,7 @@ func (p PublicName) admit(r *http.Request) (*http.Request, error) {
 	switch restricted := len(p.Addresses) > 0; {
 	case !isProved && restricted:
 		return r, errUnlisted.Because("the host cannot determine your address, and this domain allows only certain addresses").
-			Hinted("leave out the header X-Forwarded-For; if a balancer sends it, an admin must list that in trusted_proxies")
+			Hinted("leave out the header X-Forwarded-For; if a balancer sends it, an admin must list the balancer in trusted_proxies")
 	case !isProved:
 		return r, nil
 	case restricted && !slices.ContainsFunc(p.Addresses, func(listed netip.Prefix) bool { return listed.Contains(address) }):

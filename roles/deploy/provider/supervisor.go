@@ -48,15 +48,15 @@ func (s supervisor) call(ctx context.Context, verb string, r Request) (o Observa
 	}}
 	answer, err := transport.RoundTrip(request)
 	if err != nil {
-		return o, fmt.Errorf("the supervisor's %s: %w", verb, err)
+		return o, fmt.Errorf("the %s request to the supervisor failed: %w", verb, err)
 	}
 	defer answer.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(answer.Body, 4*maxOutput))
 	if err != nil {
-		return o, fmt.Errorf("the supervisor's %s: %w", verb, err)
+		return o, fmt.Errorf("the %s request to the supervisor failed: %w", verb, err)
 	}
 	if answer.StatusCode != http.StatusOK {
-		return o, fmt.Errorf("the supervisor's %s: %s", verb, bytes.TrimSpace(text))
+		return o, fmt.Errorf("the %s request to the supervisor failed: %s", verb, bytes.TrimSpace(text))
 	}
 	err = json.Unmarshal(text, &o)
 	return o, err

@@ -45,7 +45,7 @@ func findManifest(layout fs.FS) (v1.Manifest, error) {
 		}
 		name = BlobPath(index.Manifests[i].Digest)
 	}
-	return v1.Manifest{}, fmt.Errorf("the layout has no image for %s", runtime.GOARCH)
+	return v1.Manifest{}, fmt.Errorf("the OCI image layout has no image for %s", runtime.GOARCH)
 }
 
 // sharedLayers returns the largest number of base layers that the image m shares with any one of the given images.

@@ -139,7 +139,7 @@ func (r *Runtime) WhyUnenforced() string { return r.engine.why }
 func (r *Runtime) CheckOperatorLimits() error {
 	for _, arg := range r.runArgs {
 		if !r.Enforces(controllerOf(arg)) {
-			return fmt.Errorf("the limit %s of --container-args cannot be enforced: %s. Or leave the limit out", arg, r.engine.why)
+			return fmt.Errorf("the limit %s of --container-args cannot be enforced: %s. Or remove the limit from --container-args", arg, r.engine.why)
 		}
 	}
 	return nil

@@ -84,7 +84,7 @@ func (r *Runtime) CheckRestart(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	if err := exec.CommandContext(ctx, "systemctl", "is-active", "--quiet", "docker.service").Run(); err != nil {
-		return fmt.Errorf("systemd does not run docker.service: %w", err)
+		return fmt.Errorf("the systemd unit docker.service is not active: %w", err)
 	}
 	return nil
 }

@@ -17,10 +17,11 @@ type Expectation struct {
 }
 
 // ErrNoSnapshot says that there is nothing to restore.
-var ErrNoSnapshot = errors.New("the repository has no complete snapshot")
+var ErrNoSnapshot = errors.New("the backup repository has no complete snapshot")
 
 // ErrForked means that the repository has several rival histories of snapshots, and an operator must choose one.
-var ErrForked = errors.New("the snapshots have more than one history, which happens after a trial restore or when a lost server has run again")
+var ErrForked = errors.New("the backup snapshots have diverged into more than one history, " +
+	"which happens after a trial restore or when a lost server has run again")
 
 // Choose returns the newest snapshot of the fleet's history. It fails if the choice is ambiguous, and the operator must then name a snapshot.
 func (l Listing) Choose(e Expectation) (Snapshot, error) {
@@ -60,7 +61,7 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	}
 	switch {
 	case len(rivals) > 0:
-		return Snapshot{}, fmt.Errorf("%w: the history recorded in this fleet's database ends with %s, and the rest with %s",
+		return Snapshot{}, fmt.Errorf("%w: the backup history recorded in this fleet's database ends with %s, but the repository's other snapshots end with %s",
 			ErrForked, describeAll(own[:1]), describeAll(rivals))
 	case e.Restored || !found:
 		return newest, nil
@@ -72,7 +73,8 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 // recorded. An unrecorded snapshot is unsafe, because its host may have died before tagging it as incomplete.
 func confirmed(newest, last Snapshot) (Snapshot, error) {
 	if newest.ID != last.ID && newest.Move == 0 && newest.Origin.Fleet != "" {
-		return Snapshot{}, fmt.Errorf("the backup of the newest snapshot, %s, did not finish, so files may be missing; the last one that finished is %s",
+		return Snapshot{}, fmt.Errorf("the newest snapshot, %s, is from a backup that did not finish, so files may be missing; "+
+			"the last backup that finished is %s",
 			newest.ShortID(), last.ShortID())
 	}
 	return newest, nil
@@ -90,7 +92,7 @@ func (l Listing) chooseWithoutHistory(now, history Origin) (Snapshot, error) {
 		byCopy = history.Fleet != "" || candidates[0].Origin.Generation >= now.Generation || len(candidates[0].Origin.After) > 0
 	}
 	if len(candidates) != 1 || byCopy {
-		return Snapshot{}, fmt.Errorf("%w: the newest snapshot of each history is %s", ErrForked, describeAll(candidates))
+		return Snapshot{}, fmt.Errorf("%w: the newest snapshot of each backup history is %s", ErrForked, describeAll(candidates))
 	}
 	return candidates[0], nil
 }

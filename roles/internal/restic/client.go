@@ -30,7 +30,7 @@ const (
 	idsPerCall = 1000
 )
 
-var errStalled = errors.New("the copy has made no progress for a minute")
+var errStalled = errors.New("restic's backup has made no progress for a minute")
 
 // Access holds what is needed to open a backup repository, and names whose snapshots to work on.
 type Access struct {
@@ -88,7 +88,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	began := time.Now()
 	said, err := run(ctx, call)
 	if err == nil && said.problem != "" {
-		err = fmt.Errorf("restic has left a file out: %s", said.problem)
+		err = fmt.Errorf("restic has left a file out of the backup: %s", said.problem)
 	}
 	switch leftOut := output.id != "" && (exitCode(err) == incomplete || said.problem != ""); {
 	case leftOut && (contents.Partial || said.onlyVanished()):

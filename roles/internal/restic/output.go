@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-var errSilent = errors.New("the repository does not answer")
+var errSilent = errors.New("the backup repository does not answer")
 
 // lineWriter calls its callback for each non-empty line that is written to it. Long lines are truncated.
 type lineWriter struct {

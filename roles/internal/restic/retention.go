@@ -39,7 +39,7 @@ type Outcome struct {
 func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retention) (Outcome, error) {
 	listing, err := r.List(ctx)
 	if err != nil {
-		return Outcome{}, fmt.Errorf("the snapshot %s cannot be confirmed: %w", taken.ShortID(), err)
+		return Outcome{}, fmt.Errorf("cannot confirm that the snapshot %s is in the backup repository: %w", taken.ShortID(), err)
 	}
 	if _, found := listing.Find(taken.ID); !found {
 		return Outcome{}, fmt.Errorf("restic has reported the snapshot %s, but the repository does not have it", taken.ShortID())

@@ -42,7 +42,7 @@ func TestRestoreDefaultsToTheLatestSnapshotOnlyIfUnambiguous(t *testing.T) {
 	}{
 		"the clock was set back":                  {[]Snapshot{a, b}, "b", false, "^b"},
 		"a move has left a newer one":             {[]Snapshot{a, moved}, "a", false, "^b"},
-		"a backup that did not finish":            {[]Snapshot{a, b}, "a", false, "b, did not finish"},
+		"a backup that did not finish":            {[]Snapshot{a, b}, "a", false, "b, is from a backup that did not finish"},
 		"an earlier release":                      {[]Snapshot{at("a", "", 0, 0), at("b", "", 0, 1)}, "a", false, "^b"},
 		"an earlier keeper took the last":         {[]Snapshot{a, at("b", "", 0, 1)}, "b", false, "^b"},
 		"the last one is missing":                 {[]Snapshot{a}, "b", false, "b, is missing"},
@@ -52,10 +52,10 @@ func TestRestoreDefaultsToTheLatestSnapshotOnlyIfUnambiguous(t *testing.T) {
 		"another fleet's is older":                {[]Snapshot{a, at("x", "theirs", 9, -1)}, "a", false, "^a"},
 		"a new fleet":                             {[]Snapshot{at("a", "", 0, 0), foreign}, "", false, "^x"},
 		"a restored database":                     {[]Snapshot{a, foreign}, "gone", true, "more than one history"},
-		"a restored database, and a copy":         {[]Snapshot{a, copied}, "a", true, "database ends with a .* the rest with c"},
+		"a restored database, and a copy":         {[]Snapshot{a, copied}, "a", true, "database ends with a .* other snapshots end with c"},
 		"a restored database, and a later backup": {[]Snapshot{a, b, foreign}, "a", true, "^b"},
 		"only a copy has taken any":               {[]Snapshot{copied}, "", false, "more than one history"},
-		"a new fleet, and two others":             {[]Snapshot{foreign, at("y", "third", 2, 0)}, "", false, "of each history is y .* and x"},
+		"a new fleet, and two others":             {[]Snapshot{foreign, at("y", "third", 2, 0)}, "", false, "of each backup history is y .* and x"},
 		"an empty repository":                     {nil, "", false, "no complete snapshot"},
 	} {
 		s, err := Listing{Complete: c.has}.Choose(Expectation{Origin: ours, Last: c.last, Restored: c.restored})

@@ -68,7 +68,7 @@ func (a *ambient) RetrieveWithCredContext(cc *credentials.CredContext) (credenti
 		return v, err
 	}
 	if v, err = a.role.RetrieveWithCredContext(cc); err != nil {
-		return v, fmt.Errorf("no AWS access key is set, and the role's credentials could not be fetched: %w", err)
+		return v, fmt.Errorf("no AWS access key is set, and the IAM role's credentials could not be fetched: %w", err)
 	}
 	return v, nil
 }

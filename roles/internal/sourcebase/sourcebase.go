@@ -63,7 +63,7 @@ func Decompress(r io.Reader) (*zstd.Decoder, error) {
 }
 
 // ErrWhole means that an archive is a whole source tree and not a set of changes, because it does not begin with a Header.
-var ErrWhole = errors.New("the source archive lacks the header that marks it as changes to an earlier tree")
+var ErrWhole = errors.New("the source archive is a whole tree, not a set of changes: it has no header that names a base")
 
 // Changes is an open archive of the files that differ from a base. Its header has already been read.
 type Changes struct {

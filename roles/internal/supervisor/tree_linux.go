@@ -20,7 +20,7 @@ import (
 // becomeSubreaper makes this process adopt its orphaned descendants, and keeps its children from inheriting its file descriptors.
 func becomeSubreaper() error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
-		return fmt.Errorf("supervisor: become the reaper of orphans: %w", err)
+		return fmt.Errorf("supervisor: become the subreaper for orphaned processes: %w", err)
 	}
 	if _, err := os.Stat(childrenFile(os.Getpid(), os.Getpid())); err != nil {
 		return fmt.Errorf("supervisor: the kernel does not list children (CONFIG_PROC_CHILDREN): %w", err)

@@ -34,7 +34,8 @@ func CheckValue(name, value string) error {
 		return ErrInvalid.Because("the value of %s is empty", name).
 			Hinted("check the command that should have produced the value; to take a secret away: forgeyard secret remove")
 	case len(value) > MaxValue:
-		return ErrInvalid.Because("the value of %s has more than %d bytes", name, MaxValue).Hinted("encrypt the file, and store only its key")
+		return ErrInvalid.Because("the value of %s has more than %d bytes", name, MaxValue).
+			Hinted("keep the value in an encrypted file, and store only the encryption key as a secret")
 	case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
 		return ErrInvalid.Because("the value of %s is not text", name).Hinted("store binary data in base64")
 	}

@@ -15,7 +15,7 @@ import (
 func ChangeAddress(ctx context.Context, dir, address string) error {
 	ip := net.ParseIP(address)
 	if ip == nil || ip.IsUnspecified() {
-		return errSetup.Because("%q is not an IP address of one interface", address).Hinted("give one without a port, such as 10.0.0.31")
+		return errSetup.Because("%q is not the IP address of a specific network interface", address).Hinted("give one without a port, such as 10.0.0.31")
 	}
 	probe, err := net.ListenTCP("tcp", &net.TCPAddr{IP: ip})
 	if err != nil {
@@ -37,7 +37,8 @@ func ChangeAddress(ctx context.Context, dir, address string) error {
 	}
 	switch {
 	case err != nil:
-		return errSetup.Wrap(err, "the keeper has not confirmed the address").Hinted("upgrade a keeper of an earlier Forgeyard release first, or restart it")
+		return errSetup.Wrap(err, "the keeper has not confirmed the address").
+			Hinted("if the keeper runs an earlier Forgeyard version, upgrade it first; otherwise restart it")
 	case answer.Error != "":
 		return errSetup.Because("the keeper has refused the address: %s", answer.Error).Hinted("fix the cause, and repeat the command")
 	}

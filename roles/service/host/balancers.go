@@ -78,7 +78,7 @@ func (b *balancers) reload(file string, proxy *front.Front) {
 		err = proxy.SetBalancers(now)
 	}
 	if err != nil {
-		b.log.Error("the proxy keeps its settings, because the load balancer settings file cannot be used; correct or delete it", "file", file, "err", err)
+		b.log.Error("the load balancer settings file cannot be used, so the proxy keeps its settings; correct or delete the file", "file", file, "err", err)
 		return
 	}
 	b.log.Info("the proxy has new settings", "trusted_proxies", now.TrustedProxies, "proxy_protocol", now.ProxyProtocol)

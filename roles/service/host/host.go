@@ -130,7 +130,7 @@ func privateAddress(cfg KeeperConfig) (string, error) {
 	address, err := netip.ParseAddr(cmp.Or(cfg.PrivateAddress, cfg.Bind))
 	switch {
 	case cfg.PrivateAddress != "" && (err != nil || address.IsUnspecified()):
-		return "", errSetup.Because("--private-address: %q is not an IP address of one interface", cfg.PrivateAddress).
+		return "", errSetup.Because("--private-address: %q is not the IP address of a specific network interface", cfg.PrivateAddress).
 			Hinted("give one without a port, such as 10.0.0.31")
 	case cfg.PrivateAddress != "" || address.IsPrivate() || address.IsLoopback():
 		return address.String(), nil

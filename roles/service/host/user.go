@@ -34,11 +34,11 @@ func ChangeUser(c UserChange) (user string, namespace bool, err error) {
 	case errors.Is(err, machine.ErrRunning):
 		return "", false, errUser.Because("%s is running on this host", c.Environment).Hinted("stop it first: forgeyard env stop %s --wait", c.Environment)
 	case errors.Is(err, machine.ErrHarmful):
-		return "", false, errUser.Wrap(err, "%s could not access its files after this change", c.Environment).
+		return "", false, errUser.Wrap(err, "%s would lose access to its files after this change", c.Environment).
 			Hinted("leave its user as it is; if the host has Podman and you want --namespace, run env restart once, and then try again")
 	case errors.Is(err, fs.ErrNotExist):
 		return "", false, errUser.Because("the keeper of %s has recorded no user for %s", c.Dir, c.Environment).
-			Hinted("check --dir; a user is recorded only by a keeper of this Forgeyard release that runs with --users, when the environment first runs")
+			Hinted("check --dir; a keeper records the user when the environment first runs, but only with --users and this Forgeyard version")
 	case errors.Is(err, fs.ErrPermission):
 		return "", false, errUser.Wrap(err, "only root can read or change the user of %s", c.Environment).Hinted("run the command with sudo")
 	case err != nil:

@@ -122,16 +122,16 @@ func (b Backup) check() error {
 	case b.Repository == "":
 		return errors.New("repository: give the address of a restic repository, like " + example)
 	case strings.HasPrefix(b.Repository, "https:"), strings.HasPrefix(b.Repository, "http:"):
-		return errors.New("repository: begin the address with its kind, like " + example)
+		return errors.New("repository: begin the address with its kind of storage, like " + example)
 	case !hasKind || kind == "local":
-		return errors.New("repository: a folder of the host would be lost with the host, and no other environment's user could read it; " +
+		return errors.New("repository: backups in a local folder would be lost with the host, and no other environment could read them; " +
 			"use a bucket or restic's rest-server, like " + example)
 	case !repositoryPattern.MatchString(b.Repository):
-		return fmt.Errorf("repository: %.20q is not one of s3, rest, b2, azure and swift followed by an address; write it like %s", kind, example)
+		return fmt.Errorf("repository: %.20q must be a repository kind (s3, rest, b2, azure or swift), followed by an address; write it like %s", kind, example)
 	case placeholder.MatchString(b.ShownRepository()):
 		return errors.New("repository: variables and placeholders are not expanded; write the address out, like " + example)
 	case bucketAsServer.MatchString(b.Repository):
-		return errors.New("repository: restic needs the server before the bucket, and s3://BUCKET names none; write it like " + example)
+		return errors.New("repository: restic needs the server before the bucket, and s3://BUCKET names no server; write it like " + example)
 	case loginInAddress.MatchString(b.Repository):
 		return errors.New("repository: everybody who may read the environment would see the password in this address; " +
 			"use the secrets RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD")
@@ -146,7 +146,7 @@ func (b Backup) check() error {
 			return fmt.Errorf("secrets[%d]: give the name of one of restic's credentials, such as RESTIC_PASSWORD or AWS_ACCESS_KEY_ID", i)
 		}
 		if slices.Contains(variables, variable) {
-			return fmt.Errorf("secrets[%d]: restic would get %s twice", i, variable)
+			return fmt.Errorf("secrets[%d]: restic would get the variable %s twice, because an earlier secret also sets it", i, variable)
 		}
 		variables = append(variables, variable)
 	}
@@ -213,7 +213,7 @@ func (s Service) CheckBackupFits(settings Settings) error {
 func (s Service) CheckSecretsApart(settings Settings) error {
 	for i, name := range s.Secrets {
 		if slices.Contains(settings.Backup.Secrets, name) {
-			return fmt.Errorf("secrets[%d]: %s belongs to the backup of %s, and must not reach the service; name the backup's secret BACKUP_%s",
+			return fmt.Errorf("secrets[%d]: %s belongs to the backup of %s, and must not reach the service; rename the backup's secret to BACKUP_%s",
 				i, name, settings.Name, ResticVariable(name))
 		}
 	}

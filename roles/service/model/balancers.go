@@ -68,7 +68,7 @@ func (b Balancers) ProxyProtocolRanges() (ranges []netip.Prefix, err error) {
 			return nil, err
 		}
 		if prefix.Bits() == 0 {
-			return nil, fmt.Errorf("%s would let every visitor forge their IP address", entry)
+			return nil, fmt.Errorf("%s covers all addresses, which would let every visitor forge their IP address", entry)
 		}
 		ranges = append(ranges, prefix)
 	}

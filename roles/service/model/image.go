@@ -21,7 +21,7 @@ func (s Service) checkImage() error {
 	switch {
 	case s.Image == "":
 	case !runs.ValidImage(s.Image) && (!fs.ValidPath(path.Clean(s.Image)) || path.Clean(s.Image) == "."):
-		return fmt.Errorf("image: %.140q is neither a folder or an archive of the release, nor a name like ghcr.io/acme/shop:1.4", s.Image)
+		return fmt.Errorf("image: %.140q must be a folder or an archive in the release, or an image name like ghcr.io/acme/shop:1.4", s.Image)
 	case s.Unpack != "":
 		return errors.New("unpack: a container sees only its image; copy the files in with the Dockerfile")
 	case len(s.Writable) > 0:
@@ -99,7 +99,7 @@ func (s Service) checkImageSource(files []File) error {
 	case s.Image == "" || s.hasLayout(files):
 	case fileNamed(files, path.Clean(s.Image)) != nil:
 		return fmt.Errorf("image: the release has %s as a plain file, not as an image; make it with podman save or docker save, "+
-			"and release it again with this file's name ending in .yaml, .yml or .json", s.Image)
+			"and release it again with a service file whose name ends in .yaml, .yml or .json", s.Image)
 	case !runs.ValidImage(s.Image) || !strings.Contains(path.Base(s.Image), ":"):
 		return fmt.Errorf("image: the release has no OCI layout or archive %.140q; it has %s. An image from a registry needs a tag, like ghcr.io/acme/shop:1.4",
 			s.Image, FileNames(files))

@@ -107,7 +107,7 @@ func (s Service) checkOverridesFit(settings Settings) error {
 		case s.Image == "":
 			return fmt.Errorf("image: %s has limits, which apply only to containers; add an image, or remove the limits", settings.Name)
 		case !has && (len(s.Processes) > 0 || name != Web):
-			return fmt.Errorf("processes: %s has limits for %s, which the service lacks; a service without `processes` has only the process `web`",
+			return fmt.Errorf("processes: %s has limits for %s, but the service has no such process; a service without `processes` has only the process `web`",
 				settings.Name, name)
 		}
 	}

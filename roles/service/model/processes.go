@@ -239,11 +239,12 @@ func (s Service) checkTasks() error {
 // checkPlacement checks that the service's named processes are consistent with an environment's settings.
 func (s Service) checkPlacement(settings Settings) error {
 	if len(s.Processes) > 0 && !s.HasWeb() && len(s.Static) == 0 && settings.Public() {
-		return fmt.Errorf("processes: %s takes requests, but the service has no process named web to receive them", settings.Name)
+		return fmt.Errorf("processes: the environment %s takes requests, but the service has no process named web to receive them", settings.Name)
 	}
 	for _, name := range names(settings.Count) {
 		if _, has := s.Processes[name]; !has {
-			return fmt.Errorf("processes: %s has a count for %s, which the service lacks; add the process, or remove the count", settings.Name, name)
+			return fmt.Errorf("processes: %s has a count for %s, but the service has no such process; add the process, or remove the count",
+				settings.Name, name)
 		}
 	}
 	return nil

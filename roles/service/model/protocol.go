@@ -41,7 +41,7 @@ func (s Service) checkProtocol() error {
 	case protocol == ProtocolTCP && health.ChecksFrontPage():
 		return errors.New("protocol: a tcp service has no pages; remove health.front_page")
 	case protocol == ProtocolTCP && len(s.Static) > 0:
-		return errors.New("protocol: the proxy serves no files at the port of a tcp service; remove `static`")
+		return errors.New("protocol: a tcp service cannot serve static files; remove `static`")
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ func (s Service) checkProxy() error {
 	case p != (Proxy{}) && protocol == ProtocolTCP:
 		return fmt.Errorf("proxy: these settings are for HTTP, and the service's protocol is %s", protocol)
 	case p.ErrorPage != "" && (path.Clean(p.ErrorPage) != p.ErrorPage || !slices.ContainsFunc(s.Mounts(), holdsPage)):
-		return fmt.Errorf("proxy.error_page: %.80q is not a path that static serves; write it like /assets/502.html, with static: {/assets/: public/assets}",
+		return fmt.Errorf("proxy.error_page: %.80q is not a path that `static` serves; write it like /assets/502.html, with static: {/assets/: public/assets}",
 			p.ErrorPage)
 	case p.CacheControl != "" && len(s.Static) == 0:
 		return fmt.Errorf("proxy.cache_control: this field applies to static files, and the service has none; add a folder like static: dist")

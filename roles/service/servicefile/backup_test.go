@@ -26,7 +26,7 @@ func TestBackupSettingsAreParsedAndValidated(t *testing.T) {
 		repository + "secrets: RESTIC_PASSWORD}\nhome: false":         "remove home: false",
 		"backup: {repository: /mnt/backups}":                          "would be lost with the host",
 		"backup: {repository: 'https://s3.example.org/b'}":            "begin the address with its kind",
-		"backup: {repository: 'sftp:me@example.org:/b'}":              "is not one of s3",
+		"backup: {repository: 'sftp:me@example.org:/b'}":              "must be a repository kind",
 		"backup: {repository: 'rest:https://me:secret@example.org/'}": "would see the password",
 		"uses: {db: shop/production}":                                 "cannot use itself",
 		"uses: {my_db: db/production}":                                "cannot be a host name",

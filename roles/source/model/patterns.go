@@ -156,8 +156,8 @@ func (f Filter) validate() error {
 		return e == ManualEvent || e == TagEvent && len(f.Tags) > 0 || (e == PushEvent || e == ScheduleEvent) && len(f.Branches) > 0
 	}
 	if len(f.Events) > 0 && len(f.Branches)+len(f.Tags) > 0 && !slices.ContainsFunc(f.Events, hasRef) {
-		return fmt.Errorf("events: %v never occurs with these refs; branches go with push and schedule, "+
-			"tags with tag, and a pull request's targets belong in on.pull_request.branches", f.Events)
+		return fmt.Errorf("events: %v never occurs with these branches or tags; branches apply to the events push and schedule, "+
+			"and tags to the event tag; a pull request's target branches belong in on.pull_request.branches", f.Events)
 	}
 	return nil
 }

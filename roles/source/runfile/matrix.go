@@ -137,7 +137,7 @@ func (e *expander) substitute(v ron.Value, c combination, keys []string) (_ ron.
 		})
 	}
 	if e.size > maxExpanded {
-		return v, v.Errorf("with its matrices expanded, the file is too large for a run; move long scripts into the source")
+		return v, v.Errorf("with its matrices expanded, the file is too large for a run; move long scripts into their own files in the source tree")
 	}
 	v.Items, v.Fields = slices.Clone(v.Items), slices.Clone(v.Fields)
 	for i := 0; i < len(v.Items) && err == nil; i++ {

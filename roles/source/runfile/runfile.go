@@ -34,7 +34,7 @@ func Read(path string, r io.Reader) (File, error) {
 		return File{}, fmt.Errorf("the run's file cannot be read: %w", err)
 	}
 	if len(src) > MaxSize {
-		return File{}, fmt.Errorf("%s: a run file may have at most 1 MiB (%d bytes); move long scripts into the source", path, MaxSize)
+		return File{}, fmt.Errorf("%s: a run file may have at most 1 MiB (%d bytes); move long scripts into their own files in the source tree", path, MaxSize)
 	}
 	text := userinput.Text(src)
 	if !isYAML(path, text) {
@@ -49,7 +49,7 @@ func Read(path string, r io.Reader) (File, error) {
 		return f, nil
 	}
 	if system := foreignSystem(text); system != "" {
-		return f, fmt.Errorf("%s: this is a file of %s, whose format Forgeyard does not read; docs/migrating.md maps its fields to those of a run",
+		return f, fmt.Errorf("%s: this is a file of %s, and Forgeyard cannot read that format; docs/migrating.md shows how to convert it",
 			path, system)
 	}
 	return f, err

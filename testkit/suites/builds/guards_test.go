@@ -54,7 +54,7 @@ func TestRecreatedRepositoryInheritsNoRights(t *testing.T) {
 		unconfirmed := w.push(trunk, nil)
 		w.Await("it waits for the forge", func() bool {
 			b := w.builds(unconfirmed)
-			return len(b) > 0 && strings.Contains(b[0].Reason, "does not confirm")
+			return len(b) > 0 && strings.Contains(b[0].Reason, "cannot read the id of the repository")
 		})
 		w.forge.with(func() { w.forge.down = false })
 		require.Empty(t, w.reaches(unconfirmed, model.Declined).Run)
@@ -76,8 +76,10 @@ func TestTriggersBehaveAsInOtherCISystems(t *testing.T) {
 		require.Equal(t, "main", w.repository(shop).DefaultBranch, "HEAD names none")
 		require.Empty(t, w.repository(shop).Error)
 
-		tree := w.repo.Commit("refs/unlisted", w.head, pushes.Files{buildFile: "on: {push: {branches: main, tags: '*'}, pull_request: {branches: main}}\n" + greedy}) + "^{tree}"
-		marked := w.repo.Git("-c", "user.name=test", "-c", "user.email=test@example.org", "commit-tree", "-p", w.head, "-m", "Prepare 1.1", "-m", "[Skip CI]", tree)
+		tree := w.repo.Commit("refs/unlisted", w.head, pushes.Files{buildFile: "on: {push: {branches: main, tags: '*'}, pull_request: " +
+			"{branches: main}}\n" + greedy}) + "^{tree}"
+		marked := w.repo.Git("-c", "user.name=test", "-c", "user.email=test@example.org",
+			"commit-tree", "-p", w.head, "-m", "Prepare 1.1", "-m", "[Skip CI]", tree)
 		require.Contains(t, w.point(trunk, marked, model.Filtered).Reason, "[Skip CI]")
 		w.tag("v1", marked, model.Succeeded)
 		queued := w.point("refs/heads/gh-readonly-queue/main/pr-7-"+w.head, marked, model.Succeeded)
@@ -111,7 +113,8 @@ func TestTriggersBehaveAsInOtherCISystems(t *testing.T) {
 		require.Equal(t, 3, posts(scheduled), "the push's summary, and the results of the first schedule")
 
 		w.grant(model.RightsRequest{Submodules: &[]string{"acme/gone"}})
-		lost := w.push(trunk, pushes.Files{buildFile: oneJob, "lib": pushes.Submodule(marked), ".gitmodules": "[submodule \"a\"]\npath = lib\nurl = ../gone.git\n"})
+		lost := w.push(trunk, pushes.Files{buildFile: oneJob, "lib": pushes.Submodule(marked), ".gitmodules": "[submodule \"a\"]\npath = lib\nurl " +
+			"= ../gone.git\n"})
 		<-time.After(time.Minute)
 		require.Contains(t, w.reaches(lost, model.Failed).Reason, `submodule "lib": it cannot be fetched`)
 	})

@@ -25,7 +25,8 @@ import (
 const withSecret = "run: [serve, print=PASSWORD, reject=PASSWORD]\nsecrets: [PASSWORD]" + probed
 
 func (w *world) store(value string) {
-	w.via.Call(http.MethodPost, "/v1/secrets", stored.SetRequest{Scope: stored.Scope{Environment: production}, Values: map[string]string{"PASSWORD": value}}, nil)
+	w.via.Call(http.MethodPost, "/v1/secrets",
+		stored.SetRequest{Scope: stored.Scope{Environment: production}, Values: map[string]string{"PASSWORD": value}}, nil)
 }
 
 // runWith waits until each host runs one process, whose secret has this value.
@@ -79,7 +80,7 @@ CREATE TRIGGER released BEFORE UPDATE ON forge.hosts FOR EACH ROW WHEN (NEW.name
 		w.via.Call(http.MethodPost, "/v1/environments/shop/staging/deploy", model.RolloutRequest{Version: one.Version}, &elsewhere)
 		require.Contains(t, w.ends(elsewhere, model.Reverted).Reason, "forgeyard secret set PASSWORD --env shop/staging")
 		require.Empty(t, secretFiles(stranger))
-		for host, want := range map[string]string{stranger.Name: "no order of this host", web[0].Name: "sesame"} {
+		for host, want := range map[string]string{stranger.Name: "not part of any revision assigned to this host", web[0].Name: "sesame"} {
 			// The error is ignored, because fetch reports even the normal end of the stream as an error.
 			answer, _ := w.fetch(pki.KindHost, host, production, bytes.NewBufferString("secrets:"+one.ID))
 			require.Contains(t, answer, want)

@@ -57,9 +57,9 @@ func TestReleaseDownloadsAreLimitedToHostsThatUseThem(t *testing.T) {
 		answer, _ := w.fetch(pki.KindHost, "web1", production, own.Digest)
 		require.Contains(t, answer, good)
 		answer, _ = w.fetch(pki.KindHost, "web1", production, other.Digest)
-		require.JSONEq(t, `{"error": "no order of this host names that file"}`, answer)
+		require.JSONEq(t, `{"error": "the requested file is not part of any revision assigned to this host"}`, answer)
 		answer, _ = w.fetch(pki.KindHost, "web9", production, own.Digest)
-		require.JSONEq(t, `{"error": "no order of this host names that file"}`, answer)
+		require.JSONEq(t, `{"error": "the requested file is not part of any revision assigned to this host"}`, answer)
 		answer, err = w.fetch(pki.KindAgent, "web1", production, own.Digest)
 		require.Empty(t, answer)
 		// Here the client refuses the stream itself. Package transport tests that the daemon also refuses a client that skips this check.

@@ -72,7 +72,7 @@ func checkBoltFile(path string) error {
 	// Bolt trusts a stored freelist and overwrites the pages in it. This node never stores one (see OpenBolt), so that
 	// bolt finds the free pages by walking the tree.
 	if newest.freelist != boltNoFreelist {
-		return errors.New("the file has a stored list of free pages, which Forgeyard never writes")
+		return errors.New("the bolt file has a stored list of free pages, but Forgeyard never writes such a list")
 	}
 	if need := newest.pages * newest.pageSize; uint64(info.Size()) < need {
 		return fmt.Errorf("the file is truncated: it has %d bytes, but its pages need %d", info.Size(), need)

@@ -256,7 +256,8 @@ func inspect(path string, exists bool, snapshots *Snapshots, high Mark, self clu
 	}
 	switch {
 	case c.empty() && high != (Mark{}):
-		return c, cluster.ErrStoreEmptied.Because("%s holds nothing, though this node had reached term %d and entry %d", path, high.Term, high.Applied)
+		return c, cluster.ErrStoreEmptied.Because("%s holds nothing, though this node had earlier reached Raft term %d and entry %d",
+			path, high.Term, high.Applied)
 	case c.Term < high.Term || held < high.Applied:
 		return c, ErrStoreBackwards.Because("%s is at term %d, entry %d, but this node had earlier reached term %d, entry %d",
 			path, c.Term, held, high.Term, high.Applied)
@@ -277,7 +278,7 @@ func newestSnapshot(snapshots *Snapshots, c *contents) (*fsm.State, error) {
 		state, err := snapshots.restore(found)
 		switch {
 		case errors.Is(err, fsm.ErrIncompatible):
-			return nil, cluster.ErrNewerBuild.Wrap(err, "a snapshot cannot be read by this build")
+			return nil, cluster.ErrNewerBuild.Wrap(err, "a Raft snapshot cannot be read by this Forgeyard version")
 		case refusedByKernel(err):
 			return nil, cluster.ErrStoreFailed.Wrap(err, "a snapshot cannot be read")
 		case err != nil:
@@ -285,7 +286,7 @@ func newestSnapshot(snapshots *Snapshots, c *contents) (*fsm.State, error) {
 			continue
 		}
 		if damage != nil {
-			snapshots.logger.Error("a snapshot is damaged; an older snapshot and the log are used instead",
+			snapshots.logger.Error("a Raft snapshot is damaged; an older snapshot and the log are used instead",
 				"code", cluster.ErrStoreCorrupt.Code, "error", damage, "used", found.Meta.ID)
 		}
 		c.Snapshot = found.Meta
@@ -293,7 +294,7 @@ func newestSnapshot(snapshots *Snapshots, c *contents) (*fsm.State, error) {
 		return state, nil
 	}
 	if damage != nil {
-		return nil, cluster.ErrStoreCorrupt.Wrap(damage, "no snapshot can be read")
+		return nil, cluster.ErrStoreCorrupt.Wrap(damage, "no Raft snapshot can be read")
 	}
 	return fsm.NewState(), nil
 }
@@ -305,7 +306,7 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 		return err
 	}
 	if owner := stable.owner(); owner != "" && owner != ownerOf(self) {
-		return cluster.ErrStoreForeign.Because("the log store was written by %s, but this is %s", owner, ownerOf(self))
+		return cluster.ErrStoreForeign.Because("the Raft log store was written by %s, but this node is %s", owner, ownerOf(self))
 	}
 	if c.Term, err = stable.GetUint64([]byte(KeyCurrentTerm)); err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return err

@@ -151,7 +151,7 @@ func (b Backups) Await(ctx context.Context, state model.FleetBackup) (model.Flee
 				}
 			} else if state.Served < request && time.Since(seen) > readyWithin {
 				if err == nil {
-					err = errors.New("no daemon is taking the backup")
+					err = errors.New("no daemon is taking the requested backup")
 				}
 				return state, errBackup.Wrap(err, "").Hinted("see: forgeyard cluster doctor")
 			}

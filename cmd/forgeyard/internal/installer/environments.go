@@ -159,7 +159,7 @@ func (s environments) act(ctx context.Context, name string, action service.Actio
 func (s environments) awaitLive(ctx context.Context, rollout string) error {
 	r, err := s.awaitRollout(ctx, rollout)
 	if err == nil && r.State != service.Live {
-		return fmt.Errorf("the %s has ended as %s: %s", r.Action, r.State, r.Reason)
+		return fmt.Errorf("the %s rollout did not go live; its final state is %s: %s", r.Action, r.State, r.Reason)
 	}
 	return err
 }

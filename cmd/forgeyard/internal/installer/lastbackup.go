@@ -82,7 +82,7 @@ func (m *Move) depart(ctx context.Context) (d plan.Departure, err error) {
 		}
 		if now.State != fsm.Normal && now.Reason != plan.MoveReason {
 			return plan.ErrBlocked.Because("the cluster is in maintenance (%s); nothing was changed", now.State).
-				Hinted("when that work is done: forgeyard cluster maintenance normal")
+				Hinted("when the maintenance is done, run: forgeyard cluster maintenance normal")
 		}
 		list, err := s.list(ctx)
 		if err != nil {
@@ -316,7 +316,7 @@ func (m *Move) Successor(ctx context.Context) (*plan.Successor, error) {
 func (m *Move) CheckBegun() error {
 	if m.last == nil {
 		return plan.ErrBlocked.Because("the folder %s has no final backup (--last) to undo", m.in.Folder.Dir).
-			Hinted("run the command with the folder in which forgeyard fleet backup --last has run")
+			Hinted("use the same fleet folder that you used for forgeyard fleet backup --last")
 	}
 	return nil
 }
@@ -342,7 +342,8 @@ func (m *Move) Resume(ctx context.Context) error {
 		return err
 	}
 	if _, err := m.backUpFleet(ctx); err != nil && ctx.Err() == nil {
-		m.in.Note("warning: the fleet's backup has failed, so a restore may still assume that this fleet has stopped: %s", explain(err))
+		m.in.Note("warning: the fleet's backup has failed, so a restore may use the earlier final backup, and assume that this fleet has stopped: %s",
+			explain(err))
 	}
 	var failure error
 	var left plan.Recovery
@@ -374,7 +375,7 @@ func (m *Move) Resume(ctx context.Context) error {
 		return err
 	}
 	return errHost.Because("the fleet runs again, but not all environments do: %s", explain(failure)).
-		Hinted("see: forgeyard env list; then run what is left: %s", strings.Join(append(left.Commands(), "forgeyard cluster doctor"), "; "))
+		Hinted("see: forgeyard env list; then run the remaining commands: %s", strings.Join(append(left.Commands(), "forgeyard cluster doctor"), "; "))
 }
 
 // allowChanges ends the cluster's maintenance mode, if the final backup of a move has turned it on.

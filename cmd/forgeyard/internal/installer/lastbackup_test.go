@@ -219,7 +219,8 @@ func TestFailedDatabaseRestoreBlocksOnlyDependentEnvironments(t *testing.T) {
 		w.broken["db/live"] = true
 		dir = filepath.Join(t.TempDir(), "fleet")
 		outcome, err := w.restoreWithData(t.Context(), dir)
-		require.ErrorContains(t, err, "db/live: the restore has ended as reverted: the bucket does not answer; shop/live: skipped, because it depends on db/live")
+		require.ErrorContains(t, err, "db/live: the restore rollout did not go live; its final state is reverted: the bucket does not answer; "+
+			"shop/live: skipped, because it depends on db/live")
 		w.requireServing("blog/live")
 		require.True(t, w.apps["shop/live"].maintenance)
 		require.Equal(t, []string{

@@ -29,7 +29,7 @@ func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 		case errors.Is(err, machine.ErrBusy): // Only a held lock is fatal. A command that needs this machine reports any other error itself.
 			unlock()
 			return nil, plan.ErrBlocked.Because("another command is changing this fleet, and holds the lock on %s; no machine was changed", host).
-				Hinted("repeat the command when that one has ended")
+				Hinted("repeat the command when the other command has finished")
 		}
 	}
 	return unlock, nil

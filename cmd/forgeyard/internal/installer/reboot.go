@@ -239,7 +239,7 @@ func (r *rebooter) finish(ctx context.Context) error {
 	}
 	if err != nil {
 		return errHost.Because("%s is not back in service after %s: %v", before.Host, limit, err).
-			Hinted("no further machine was rebooted. Look at this one, if necessary on your provider's console, and repeat the command to continue. "+
+			Hinted("no further machine was rebooted. Check this machine, if necessary on your provider's console, and repeat the command to continue. "+
 				"If it is lost: forgeyard fleet remove %s --lost", before.Host)
 	}
 	r.in.Note("%s: back in service after %s", before.Host, time.Since(began).Round(time.Second))

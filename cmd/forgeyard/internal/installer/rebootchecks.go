@@ -234,7 +234,7 @@ func (r *rebooter) checkEnvironments(ctx context.Context, before setup.Rebooting
 		expected := runsHere && e.HealthState() != "" && slices.Contains(before.Environments, e.Name)
 		catchingUp := !h.Current && !h.GaveUp && !h.Holds && h.Rejected == ""
 		if expected && (!h.Present || !h.Healthy || catchingUp) {
-			return fmt.Errorf("%s is not healthy on that machine: %s; see: forgeyard env status %[1]s", e.Name, cmp.Or(h.Problem, "it is starting"))
+			return fmt.Errorf("%s is not healthy on the rebooted machine: %s; see: forgeyard env status %[1]s", e.Name, cmp.Or(h.Problem, "it is starting"))
 		}
 	}
 	return err

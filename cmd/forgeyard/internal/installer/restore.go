@@ -116,8 +116,8 @@ func (r *Restore) resume(ctx context.Context) error {
 	sameSnapshot := strings.HasPrefix(id, r.opts.Snapshot) || strings.HasPrefix(r.opts.Snapshot, id)
 	sameMachines := len(r.opts.Replace) == 0 || maps.Equal(r.opts.Replace, r.progress.Replaced)
 	if !r.opts.Recovery.Holds(r.dir) || !sameSnapshot || !sameMachines {
-		return plan.ErrRestore.Because("%s has an unfinished restore of the snapshot %s, which began with other arguments", r.dir, id).
-			Hinted("repeat that command; " + beginAgain)
+		return plan.ErrRestore.Because("%s has an unfinished restore of the snapshot %s; that restore began with other arguments", r.dir, id).
+			Hinted("repeat the command with the original arguments; " + beginAgain)
 	}
 	r.in.Note("continuing the restore of the snapshot %s", id)
 	if err := r.reopen(r.dir); err != nil {
@@ -129,7 +129,7 @@ func (r *Restore) resume(ctx context.Context) error {
 	}
 	if r.began == setup.DaemonsRun {
 		if _, err := call(ctx, r.in, r.in.Folder.Hosts, API.Versions); err != nil {
-			return plan.ErrRestore.Wrap(err, "the daemons of that restore do not answer").Hinted("start them; " + beginAgain)
+			return plan.ErrRestore.Wrap(err, "the daemons of the unfinished restore do not answer").Hinted("start them; " + beginAgain)
 		}
 		return nil
 	}

@@ -159,7 +159,7 @@ func (r *Restore) fillBucket(ctx context.Context, from string) error {
 	}
 	if err != nil {
 		return plan.ErrRestore.Because("the artifact store was not copied into its bucket: %v", err).
-			Hinted("make sure that the keys may list, read, write and delete there, and repeat the command")
+			Hinted("make sure that the access keys may list, read, write and delete in the bucket, and repeat the command")
 	}
 	if damaged > 0 {
 		r.outcome.Notes = append(r.outcome.Notes, fmt.Sprintf("files of the artifact store that were damaged before the backup, and are left out: %d", damaged))

@@ -71,7 +71,7 @@ func (ro roster) unlist(ctx context.Context, name string, r setup.Role) error {
 		return false, err
 	})
 	if err != nil {
-		return fmt.Errorf("the fleet still lists %s: %w", name, err)
+		return fmt.Errorf("the fleet still lists %s, because its removal failed: %w", name, err)
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func (ro roster) trust(ctx context.Context, host string, quiet bool) error {
 
 func (ro roster) distrust(ctx context.Context, host string) error {
 	if err := ro.setTrust(ctx, host, false); err != nil {
-		return fmt.Errorf("%s: the machine's agent for trusted builds is still trusted: %w", host, err)
+		return fmt.Errorf("%s: the machine's agent is still trusted, because withdrawing its trust failed: %w", host, err)
 	}
 	return nil
 }

@@ -181,7 +181,7 @@ func (e *executor) fetchImage(ctx context.Context, from string) error {
 	if err != nil || setup.Digest(image) != e.plan.Image {
 		e.in.Note("fetching the daemons' current binary from %s", from)
 		if image, err = e.in.Machines.Run(ctx, from, machine.Fetch, nil); err != nil || setup.Digest(image) != e.plan.Image {
-			return errHost.Wrap(err, "%s: its binary cannot be fetched", from)
+			return errHost.Wrap(err, "%s: the daemons' current Forgeyard binary cannot be fetched from this machine", from)
 		}
 	}
 	return files.SetImage(image)

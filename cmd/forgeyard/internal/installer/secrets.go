@@ -45,7 +45,7 @@ func (in Installer) RotateSecretKey(ctx context.Context) (secret.Keys, error) {
 		return secret.Keys{}, err
 	}
 	if !in.Folder.SecretKeys().Exist() {
-		return secret.Keys{}, plan.ErrBlocked.Because("the folder has no %s", in.Folder.SecretKeys().File()).
+		return secret.Keys{}, plan.ErrBlocked.Because("the fleet folder has no %s", in.Folder.SecretKeys().File()).
 			Hinted("restore it from your backup; a fleet without a key gets one from forgeyard fleet apply")
 	}
 	e := executor{in: in}

@@ -89,7 +89,7 @@ func translatedAddress(name string, addresses []netip.Addr, own setup.OwnAddress
 		return address, errServer.Because("%s is not an address of this machine", name).Hinted("give --server a DNS name that points at this machine")
 	case len(addresses) == 0:
 		return address, errServer.Because("no DNS record was found for %s", name).
-			Hinted("create an A record with this machine's public address, and repeat the command when this prints it: getent hosts %s", name)
+			Hinted("create an A record with this machine's public address, and repeat the command once the name resolves; check with: getent hosts %s", name)
 	case len(foreign) == 0:
 		return address, nil
 	case own.MayBeTranslated(foreign):

@@ -53,7 +53,7 @@ func (a App) Check() error {
 	}
 	switch {
 	case a.SettingsFile() == serviceTemplate:
-		return errors.New("an environment named 'service' would need a second service.yaml")
+		return errors.New("the environment cannot be named 'service', because its settings file would collide with service.yaml")
 	case len(a.Domains) == 0:
 		return errors.New("--domain: the application needs at least one domain")
 	case a.Image == "":
@@ -96,10 +96,10 @@ func checkDescription(folder string, r Recipe, repository string) error {
 		content[f.Path] = f.Content
 	}
 	if _, err := servicefile.ReadEnvironment(settingsTemplate, bytes.NewReader(content[settingsTemplate])); err != nil {
-		return fmt.Errorf("the flags give an invalid %w", err)
+		return fmt.Errorf("these flags would generate an invalid %w", err)
 	}
 	if _, err := servicefile.ReadService(serviceTemplate, bytes.NewReader(content[serviceTemplate]), model.Service.ValidateAlone); err != nil {
-		return fmt.Errorf("the flags give an invalid %w", err)
+		return fmt.Errorf("these flags would generate an invalid %w", err)
 	}
 	return nil
 }

@@ -68,7 +68,7 @@ func (c CI) Check() error {
 	case (len(c.Servers) == 0) == (c.Console == ""):
 		return errors.New("give either --console with the console's public name, or --server with the machine of each daemon")
 	case c.Console != "" && (model.CheckDomain(c.Console) != nil || strings.HasPrefix(c.Console, "*")):
-		return fmt.Errorf("--console: %.80q is not a name in lower case, without a scheme and a port", c.Console)
+		return fmt.Errorf("--console: %.80q must be a domain name in lower case, without a scheme or a port", c.Console)
 	case !plainWord.MatchString(c.Branch) && (c.Branch != "" || c.System == GitHub):
 		return fmt.Errorf("--branch: %.80q is not the name of one branch", c.Branch)
 	case !plainWord.MatchString(c.Settings) && c.Settings != "":

@@ -91,7 +91,7 @@ func (p Patroni) Files(existing fs.FS) ([]File, error) {
 	once := func(name string, generate func() ([]byte, error)) (File, error) {
 		return secret(existing, name, func() ([]byte, error) {
 			if !firstRun {
-				return nil, errLostSecrets.Because("the folder has the files of an earlier run, but not %s/%s", secretsDir, name)
+				return nil, errLostSecrets.Because("the folder has the files of an earlier run of this command, but lacks the secret %s/%s", secretsDir, name)
 			}
 			return generate()
 		})

@@ -63,7 +63,7 @@ func (c *environmentCopy) settingsFile() (File, error) {
 		return File{}, err
 	}
 	if _, err := servicefile.ReadEnvironment(c.File(), bytes.NewReader(files[0].Content)); err != nil {
-		return File{}, fmt.Errorf("the flags give an invalid %w", err)
+		return File{}, fmt.Errorf("these flags would generate an invalid %w", err)
 	}
 	return File{Path: c.File(), Content: files[0].Content}, nil
 }

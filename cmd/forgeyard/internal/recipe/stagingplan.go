@@ -123,11 +123,12 @@ func (p *stagingPlanner) check() error {
 	isDomain := func(domain string) bool { return strings.EqualFold(domain, strings.TrimSuffix(p.in.Domain, ".")) }
 	switch {
 	case original.CopyOf != "":
-		return fmt.Errorf("--from: %s is a copy itself; name the file of %s", original.Name, original.CopyOf)
+		return fmt.Errorf("--from: %s is a copy itself; name the environment file of its original, %s", original.Name, original.CopyOf)
 	case path.Dir(p.in.Environment) != original.Project():
-		return fmt.Errorf("the argument ENV must be in the project %s, whose releases the copy runs; write it like %[1]s/staging", original.Project())
+		return fmt.Errorf("the argument ENV must be in the project %s, because the staging copy runs that project's releases; write it like %[1]s/staging",
+			original.Project())
 	case slices.ContainsFunc(original.Domains, isDomain):
-		return fmt.Errorf("--domain: %s belongs to %s; the copy needs a name of its own", p.in.Domain, original.Name)
+		return fmt.Errorf("--domain: %s belongs to %s; the staging copy needs a domain of its own", p.in.Domain, original.Name)
 	}
 	for _, name := range p.in.Shared {
 		if !runs.ValidSecretName(name) { // The error does not quote the name, because the user may have passed a secret's value by mistake.

@@ -27,7 +27,8 @@ func (s Store) check(folder string, r Recipe) error {
 		return err
 	}
 	if s.Application == s.Environment {
-		return errors.New("--app: the server needs an environment of its own, such as db/production or redis/production")
+		return errors.New("--app: the application cannot share the server's environment; " +
+			"the server needs an environment of its own, such as db/production or redis/production")
 	}
 	return checkDescription(folder, r, s.Repository)
 }

@@ -151,7 +151,7 @@ func (r Recovery) walk(archive []byte, visit func(name string, text []byte) erro
 		content, err = gzip.NewReader(content)
 	}
 	if err != nil {
-		return errRecoveryFile.Wrap(err, "the key of the recovery file does not open the snapshot's copy of the folder").
+		return errRecoveryFile.Wrap(err, "the key of the recovery file does not decrypt the fleet folder in this snapshot").
 			Hinted("use the recovery file from the time of this snapshot")
 	}
 	for files := tar.NewReader(content); ; {

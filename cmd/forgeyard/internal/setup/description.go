@@ -105,7 +105,7 @@ func CheckHosts(hosts []string) error {
 			return fmt.Errorf("%q is not a host name or an IP address of a machine", hosts[i])
 		}
 		if slices.ContainsFunc(hosts[:i], func(other string) bool { return Label(other) == Label(hosts[i]) }) {
-			return fmt.Errorf("%s is given twice", hosts[i])
+			return fmt.Errorf("the machine %s is given twice", hosts[i])
 		}
 	}
 	return nil
@@ -154,7 +154,7 @@ func readFolder(dir string) (Fleet, error) {
 	}
 	f := Fleet{Dir: dir}
 	if err := convertReleased(dir); err != nil {
-		return f, errFolder.Wrap(err, "%s cannot be converted from an earlier release's layout", dir)
+		return f, errFolder.Wrap(err, "%s cannot be converted from the layout of an earlier Forgeyard version", dir)
 	}
 	err := f.readDescription()
 	return f, err

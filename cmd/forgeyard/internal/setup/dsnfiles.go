@@ -20,7 +20,7 @@ func keepFiles(dir, role, dsn string) (string, error) {
 			if filepath.Base(path) == filepath.Base(kept) && exists(kept) { // The file is already a copy, and only the fleet's folder has moved.
 				return kept, nil
 			}
-			return "", errFolder.Wrap(err, "%s of the database URL cannot be read", option).
+			return "", errFolder.Wrap(err, "the file named by the option %s of the database URL cannot be read", option).
 				Hinted("give the path of that file on this machine; it is copied to the other machines")
 		}
 		return kept, replace(kept, content, 0o600)

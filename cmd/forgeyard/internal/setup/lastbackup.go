@@ -79,6 +79,6 @@ func refuseAfterLastBackup(dir string) error {
 			Hinted("finish it: forgeyard fleet backup --last; or start the sites again: forgeyard fleet backup --resume")
 	}
 	return errFolder.Because("the fleet in %s has taken its final backup and has stopped, so that it can move to another server", dir).
-		Hinted("work with the folder on the new server. To uninstall the old one: forgeyard fleet remove --here; " +
+		Hinted("work with the folder on the new server. To uninstall the old server: forgeyard fleet remove --here; " +
 			"to give up the move: forgeyard fleet backup --resume")
 }

@@ -118,7 +118,7 @@ func BorrowLocalAdmin(ctx context.Context) (url string, drop func() error, err e
 	}
 	drop = func() error {
 		if _, err := superuserSQL(context.WithoutCancel(ctx), dropSetupRole); err != nil {
-			return fmt.Errorf("the temporary role %s is still in PostgreSQL: %w", setupRole, err)
+			return fmt.Errorf("the temporary role %s could not be dropped, and is still in PostgreSQL: %w", setupRole, err)
 		}
 		return nil
 	}

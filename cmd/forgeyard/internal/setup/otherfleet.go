@@ -31,7 +31,8 @@ func CheckServerFolder(dir, name, owner string) error {
 	}
 	if owner != "" {
 		return errOtherFleet.Because("this machine is installed as %s, which is not a daemon of the fleet in the folder %s; nothing was changed", owner, dir).
-			Hinted("give that name with --server, and its folder with --out; if the folder is lost: forgeyard fleet restore RECOVERY-FILE --folder-only")
+			Hinted("give the machine's installed name with --server, and its fleet folder with --out; " +
+				"if the folder is lost: forgeyard fleet restore RECOVERY-FILE --folder-only")
 	}
 	if f.Hosts != nil && !f.Has(name, Daemon) {
 		return errOtherFleet.Because("%s is the folder of the fleet on %s; nothing was changed", dir, strings.Join(f.Hosts, ", ")).

@@ -114,7 +114,7 @@ func (r Recovery) CheckTarget(path string) error {
 	if errors.Is(err, fs.ErrNotExist) || err == nil && old.Key == r.Key && old.Address == r.Address {
 		return nil
 	}
-	return errRecoveryFile.Because("%s exists, and is not this fleet's recovery file for this repository", path).Hinted("name a new file")
+	return errRecoveryFile.Because("%s exists, and is not this fleet's recovery file for this backup repository", path).Hinted("name a new file")
 }
 
 // Write writes the recovery file.

@@ -97,7 +97,7 @@ func refuseHalfRestored(dir string) error {
 	p, err := ReadProgress(dir)
 	if p.Ticket != nil {
 		return errFolder.Because("the restore into %s has not finished", dir).
-			Hinted("repeat forgeyard fleet restore; to give it up, delete this folder, and go back to %s.before-* if there is one", dir)
+			Hinted("repeat forgeyard fleet restore; to abandon the restore, delete this folder, and go back to %s.before-* if there is one", dir)
 	}
 	return err
 }

@@ -128,7 +128,8 @@ func (d Database) Load(ctx context.Context, dir string, s fleetbackup.Snapshot) 
 		_, err = app.Exec(ctx, "SELECT FROM coordination.cluster; SELECT FROM forge.releases LIMIT 1; UPDATE forge.fleet_backup SET node = node")
 	}
 	if err != nil {
-		return errDatabase.Wrap(err, "the daemons' role cannot use the restored database").Hinted("it must be %s, or a member of that role", migrations.AppRole)
+		return errDatabase.Wrap(err, "the daemons' PostgreSQL role cannot use the restored database").
+			Hinted("it must be %s, or a member of that role", migrations.AppRole)
 	}
 	return nil
 }

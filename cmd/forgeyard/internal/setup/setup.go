@@ -89,7 +89,7 @@ func (f Init) Write(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	if err := convertReleased(f.Dir); err != nil {
-		return Result{}, errFolder.Wrap(err, "the fleet folder %s cannot be converted from an earlier release's layout", f.Dir)
+		return Result{}, errFolder.Wrap(err, "the fleet folder %s cannot be converted from the layout of an earlier Forgeyard version", f.Dir)
 	}
 	db, err := f.Database.prepare(ctx, f.Dir)
 	if err != nil {

@@ -75,7 +75,7 @@ func (p provider) gitHubPerson(ctx context.Context, c connection, tokens *oauth2
 	if who.groups == nil {
 		return who, errNoGroup.Because("%s is in no organisation or team that has a permission here; GitHub reports these memberships: %.300q",
 			who.name, memberOf).
-			Hinted("ask an owner of the organisation to approve this OAuth app, which otherwise sees no membership; " +
+			Hinted("ask an owner of the organisation to approve this OAuth app, because it cannot see memberships until then; " +
 				"api.oidc.groups names a team as ORGANISATION:SLUG")
 	}
 	return who, nil

@@ -30,7 +30,7 @@ var (
 		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-009", Message: "the generation cannot be used; nothing was changed",
 		Hint: "name a higher one, or leave --generation out",
 	}
-	errAskedTwice = errInUse.Because("somebody else asked at the same time whether the artifact store is in use; nothing was changed, so try again")
+	errAskedTwice = errInUse.Because("another process was also checking whether the artifact store is in use; nothing was changed, so try again")
 	errEmpty      = artifact.ErrUnavailable.Because("the artifact store has no marker file: is it mounted?")
 )
 

@@ -148,7 +148,7 @@ func change(run *runner.RunSpec, d guest.Decision) error {
 	for name, c := range d.Jobs {
 		i := slices.IndexFunc(run.Jobs, func(j runner.JobSpec) bool { return j.Name == name })
 		if i < 0 {
-			return fmt.Errorf("the module changes the job %.80q, which the run does not have", name)
+			return fmt.Errorf("the policy module tried to change the job %.80q, but the run has no such job", name)
 		}
 		job := &run.Jobs[i]
 		if c.Priority != nil {

@@ -38,8 +38,9 @@ var ErrSignature = &access.Fault{
 }
 
 var errContentType = &access.Fault{
-	Status: http.StatusUnsupportedMediaType, Code: "FY-API-011", Message: "the body must be JSON, or a form from a sender with a secret or a token",
-	Hint: "send Content-Type: " + jsonType + ", or " + formType + " with the JSON in the field payload",
+	Status: http.StatusUnsupportedMediaType, Code: "FY-API-011",
+	Message: "the body must be JSON; a form is accepted only from a sender with a secret or a token",
+	Hint:    "send Content-Type: " + jsonType + ", or " + formType + " with the JSON in the field payload",
 }
 
 // Authenticate implements access.Authenticator. A sender that knows a hook's secret may call only that hook.

@@ -238,7 +238,8 @@ func (a *API) abort(_ http.ResponseWriter, r *http.Request) (d model.TargetDocum
 		return d, err
 	}
 	if !accepted && t.AbortRequestedBy == "" {
-		return d, ErrNothingToDo.Because("deployment %s has already finished: %s", t.ID, t.State).Hinted("to undo the live one: forgeyard deploy rollback")
+		return d, ErrNothingToDo.Because("deployment %s has already finished: %s", t.ID, t.State).
+			Hinted("to undo the live deployment: forgeyard deploy rollback")
 	}
 	return document(t), nil
 }

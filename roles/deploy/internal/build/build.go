@@ -120,7 +120,7 @@ func readProject(dir string) (p project, err error) {
 		case seen[m.Name]:
 			return p, fmt.Errorf("%s: module %s is listed twice", path, m.Name)
 		case m.Name == bundle.DocsCatalog:
-			return p, fmt.Errorf("%s: %s is made from priv/docs and cannot be listed", path, m.Name)
+			return p, fmt.Errorf("%s: the module %s is generated from priv/docs and cannot be listed in this file", path, m.Name)
 		case m.Source == "":
 			return p, fmt.Errorf("%s: module %s has no source", path, m.Name)
 		}

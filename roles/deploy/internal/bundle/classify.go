@@ -54,7 +54,7 @@ func Classify(live, candidate Manifest, abi string) Classification {
 func CheckDirect(live, candidate Manifest, abi string) error {
 	for _, c := range []Classification{Classify(live, candidate, abi), candidate.Classification} {
 		if c.Class != Direct {
-			return fmt.Errorf("the bundle is classified as %s: %s", c.Class, strings.Join(c.Reasons, "; "))
+			return fmt.Errorf("running daemons cannot load the bundle, because it is classified as %s: %s", c.Class, strings.Join(c.Reasons, "; "))
 		}
 	}
 	return nil

@@ -132,7 +132,7 @@ func (m Manifest) check() error {
 	}
 	switch {
 	case m.Format != Format:
-		return fmt.Errorf("format %d is unknown; this build reads format %d", m.Format, Format)
+		return fmt.Errorf("format %d is unknown; this binary reads bundle format %d", m.Format, Format)
 	case !sourcePattern.MatchString(m.SourceSHA):
 		return fmt.Errorf("source_sha %.80q is not a full SHA of 40 or 64 lower-case hex digits", m.SourceSHA)
 	case m.Classification.Class != Direct && m.Classification.Class != Structural:

@@ -37,7 +37,7 @@ func (a *Artifact) Load(ctx context.Context, l loader.Loader) (loader.Generation
 func (a *Artifact) Docs() (pages map[string]string, err error) {
 	if data, ok := a.Code[DocsCatalog]; ok {
 		if err := json.Unmarshal(data, &pages); err != nil {
-			return nil, fmt.Errorf("module %s is not a JSON object of pages: %w", DocsCatalog, err)
+			return nil, fmt.Errorf("module %s must be a JSON object that maps each documentation page's path to its text: %w", DocsCatalog, err)
 		}
 	}
 	return pages, nil

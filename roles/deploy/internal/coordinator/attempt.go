@@ -149,11 +149,11 @@ func (a *attempt) checkVerified(got answer) error {
 	member, _ := a.cfg.Fleet.View().Member(got.Node)
 	switch r := got.Report; {
 	case r.Revision != a.target.Revision:
-		return fmt.Errorf("it runs revision %s, not the candidate", r.Revision.Short())
+		return fmt.Errorf("the node runs revision %s, not the candidate that is being deployed", r.Revision.Short())
 	case r.Incarnation != got.Incarnation || member.Build != "" && r.Build != member.Build:
-		return fmt.Errorf("process %s of build %q answered, but the membership lists another process", r.Incarnation, r.Build)
+		return fmt.Errorf("process %s (Forgeyard version %q) answered, but the membership lists another process", r.Incarnation, r.Build)
 	case r.Transaction != model.Verified:
-		return fmt.Errorf("its transaction is %q", r.Transaction)
+		return fmt.Errorf("the node has not verified the deployment; its transaction is %q", r.Transaction)
 	}
 	return nil
 }

@@ -130,7 +130,7 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 }
 
-var errPanicked = errors.New("the participant panicked")
+var errPanicked = errors.New("this node's deployment participant panicked")
 
 // onActor runs f on the participant actor. Once f has started, it runs to completion even if ctx is cancelled.
 func (n *Node) onActor(ctx context.Context, f func(context.Context) error) error {

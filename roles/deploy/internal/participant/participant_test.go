@@ -177,7 +177,7 @@ func TestNodePreparesAtMostFourDeploymentsAndAppliesOnlyOne(t *testing.T) {
 	for i := range maxPrepared {
 		requests = append(requests, r.prepared(fmt.Sprint(i)))
 	}
-	require.ErrorContains(t, r.call(Prepare, r.request("fifth")), "4 transactions are prepared")
+	require.ErrorContains(t, r.call(Prepare, r.request("fifth")), "4 deployment transactions are prepared")
 	require.NoError(t, r.call(Apply, requests[0]))
 	require.ErrorContains(t, r.call(Apply, requests[1]), "another deployment was applied")
 }

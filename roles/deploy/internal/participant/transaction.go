@@ -153,9 +153,9 @@ func (n *Node) begin(b Binding) (*transaction, error) {
 	case n.current.Identity.Revision != b.Prior:
 		return nil, ErrRefused.Because("this node runs revision %s, not %s", n.current.Identity.Revision.Short(), b.Prior.Short())
 	case !slices.ContainsFunc(b.Members, func(m model.Member) bool { return m.Node == self.Node && m.Incarnation == self.Incarnation }):
-		return nil, ErrRefused.Because("this process is not in the expected member set")
+		return nil, ErrRefused.Because("this process is not in the deployment's expected member set")
 	case len(n.open) >= maxPrepared:
-		return nil, ErrRefused.Because("%d transactions are prepared already", maxPrepared)
+		return nil, ErrRefused.Because("%d deployment transactions are prepared already on this node, which is the limit", maxPrepared)
 	case n.appliedTransaction() != nil:
 		return nil, ErrRefused.Because("another deployment has already been applied on this node")
 	case candidate == nil:
@@ -192,7 +192,7 @@ func (n *Node) apply(ctx context.Context, t *transaction) (err error) {
 		return err
 	}
 	if err := n.activate(ctx, t.candidate); err != nil {
-		return ErrRefused.Because("the candidate cannot be activated: %v", err)
+		return ErrRefused.Because("the new revision of the policy modules cannot be activated: %v", err)
 	}
 	n.setState(t, model.Verifying)
 	return nil

@@ -140,7 +140,7 @@ func (db DB) Promote(ctx context.Context, r Request) (t *model.Target, created b
 	_, err = db.Store.Exec(ctx, promoteSQL, id, i.Revision, i.Manifest, i.Repository, i.SourceSHA, i.BuildID,
 		r.Manifest.Names(), manifest, r.Rollback, r.Forced, r.By, r.Key, image)
 	if err != nil {
-		return nil, false, fmt.Errorf("store the target: %w", err)
+		return nil, false, fmt.Errorf("store the deployment request: %w", err)
 	}
 	t, err = first(db.targets(ctx, `WHERE t.id = $1 OR t.requested_by = $2 AND t.idempotency_key = $3`, id, r.By, r.Key))
 	if t == nil {

@@ -39,7 +39,7 @@ const (
 )
 
 var errNoProvider = errors.New(
-	"no rolling provider is configured; upgrade a fleet of forgeyard init with forgeyard fleet upgrade, or set deploy.provider on every daemon")
+	"no rolling provider is configured; if forgeyard init created this fleet, use forgeyard fleet upgrade; otherwise set deploy.provider on every daemon")
 
 // providerError wraps an error from a call to the provider. After any other error, the rolling deployment waits and retries the step.
 type providerError struct{ error }
@@ -91,7 +91,7 @@ func (t turn) advance(ctx context.Context) (time.Duration, error) {
 		if elapsed < t.cfg.StepTimeout {
 			return pause, nil
 		}
-		err = fmt.Errorf("not done after %s: %w", t.cfg.StepTimeout, err)
+		err = fmt.Errorf("the deployment step is not done after %s: %w", t.cfg.StepTimeout, err)
 	}
 	codes := map[model.Action]model.Code{
 		model.Stage: model.CodePrepare, model.Drain: model.CodePrepare, model.Replace: model.CodeApply, model.Undrain: model.CodeCommit,
@@ -186,7 +186,7 @@ func (t turn) request(image bundle.Digest) provider.Request {
 func (l *Strategy) checkManaged(ctx context.Context, r provider.Request, running bundle.Digest) error {
 	seen, err := l.cfg.Provider.Observe(ctx, r)
 	if err == nil && seen.Image != running.Hex() {
-		err = fmt.Errorf("the node runs image %s, but the provider sees a process that is %s %.12s", running.Short(), seen.State, seen.Image)
+		err = fmt.Errorf("the node runs image %s, but the provider sees a process that is %s, with image %.12s", running.Short(), seen.State, seen.Image)
 	}
 	return err
 }
@@ -246,7 +246,7 @@ func (t turn) replace(ctx context.Context) error {
 	case err != nil:
 		return wrapProviderError(err)
 	case seen.State == provider.Changing:
-		return errors.New("the provider is still changing the process")
+		return errors.New("the deployment provider is still changing the daemon's process")
 	case seen.Image == request.Image:
 		return nil
 	}
@@ -309,7 +309,7 @@ func checkServing(n model.NodeStatus) error {
 	case r == nil:
 		return errors.New(n.Error)
 	case r.Image == "":
-		return errors.New("it reports no image; set deploy.provider there")
+		return errors.New("the daemon reports no image; set deploy.provider in its configuration")
 	case r.Incarnation != n.Incarnation:
 		return errors.New("it has restarted, and the membership does not show that yet")
 	case r.NotServing != "":

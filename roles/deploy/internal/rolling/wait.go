@@ -23,8 +23,9 @@ func knownAction(a model.Action) bool {
 }
 
 func errUnknownAction(s model.RollingStep) error {
-	return waitError{fmt.Errorf("this build does not know the step %q of %s, and leaves it alone; "+
-		"move the leadership to a daemon of the newer build (forgeyard cluster transfer-leader), or run: forgeyard deploy abort", s.Action, s.Name)}
+	return waitError{fmt.Errorf("this binary does not know the step %q of %s, so the deployment waits; "+
+		"move the leadership to a daemon that runs the newer Forgeyard version (forgeyard cluster transfer-leader), or run: forgeyard deploy abort",
+		s.Action, s.Name)}
 }
 
 func errNoSpareVoter(s model.RollingStep, unsafe error) error {

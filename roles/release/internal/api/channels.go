@@ -148,7 +148,7 @@ func (a api) checkPublishers(ctx context.Context, names []string) error {
 	for _, name := range names {
 		if err := a.CheckPublisher(ctx, name); err != nil {
 			return model.ErrChannel.Because("publisher %s cannot be used: %v", name, err).
-				Hinted("publish to a directory, or to a bucket with conditional writes; the artifact store does not need them")
+				Hinted("publish to a directory, or to a bucket with conditional writes; only a publisher needs conditional writes, not the artifact store")
 		}
 	}
 	return nil

@@ -46,7 +46,7 @@ func (a api) delete(w http.ResponseWriter, r *http.Request) (int, any, error) {
 		return 0, nil, noRelease(project, version)
 	case found[0].Why != "":
 		return 0, nil, model.ErrNeeded.Because("release %s %s was not deleted: %s", project, version, found[0].Why).
-			Hinted("promote another release first; if only a rollback needs it, add --give-up-rollback")
+			Hinted("promote another release first; if this release is kept only for a rollback, add --give-up-rollback")
 	}
 	return http.StatusOK, deletion(project, found), nil
 }

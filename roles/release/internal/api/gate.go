@@ -46,7 +46,7 @@ func (a api) checkGate(ctx context.Context, n channelName, after string) (string
 		return "", model.ErrChannel.Because("there is no environment %s", after).Hinted("--after takes an environment, not a channel; see: forgeyard env list")
 	case follows[0] == n.String():
 		return "", model.ErrChannel.Because("the environment %s follows the channel %s, "+
-			"so it cannot be that channel's gate: a new version could never reach the environment before the channel",
+			"so it cannot be that channel's gate: each would wait for the other to get a new version first",
 			after, n).
 			Hinted("let that environment follow a channel of its own")
 	}

@@ -42,7 +42,7 @@ func (a api) promote(w http.ResponseWriter, r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	if _, err := ulid.ParseStrict(in.Overwrite); err != nil && in.Overwrite != "" {
-		return 0, nil, access.ErrBadRequest.Because("the field `overwrite` must be the id of the promotion that the publisher's channel pointer refers to")
+		return 0, nil, access.ErrBadRequest.Because("the field `overwrite` must be a promotion id: give the one in the publisher's channel pointer")
 	}
 	request := in.Version + " " + in.Overwrite
 	if in.Expect != nil {

@@ -82,7 +82,7 @@ type timedNotifier interface {
 func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.Pointer, x *publication, published time.Time) error {
 	notifier := c.cfg.Notifiers[x.Name]
 	if notifier == nil {
-		return errors.New("the coordinator's daemon has no such webhook in release.publishers")
+		return errors.New("the daemon that coordinates releases has no such webhook in release.publishers")
 	}
 	key := p.Promotion + "-" + x.Name
 	if inspector, ok := notifier.(model.Inspector); ok && x.State != model.Pending {

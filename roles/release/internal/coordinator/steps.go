@@ -136,7 +136,7 @@ func (a attempt) swap(publisher model.Publisher, p model.Pointer, old model.Revi
 }
 
 // errForeign marks the error for a channel pointer that this promotion may not replace.
-var errForeign = errors.New("the pointer is not replaced")
+var errForeign = errors.New("this promotion may not replace the channel's pointer")
 
 // readPointer reads the channel's pointer, and refuses one that this coordinator may not replace.
 func (a attempt) readPointer(publisher model.Publisher) (model.Pointer, model.Revision, error) {

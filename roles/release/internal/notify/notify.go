@@ -120,7 +120,7 @@ func (n Notifier) deliver(ctx context.Context, g cluster.RoleGuard, d delivery) 
 	if err := g.Check(); err != nil {
 		return err
 	}
-	failure := errors.New("the coordinator's daemon has no such receiver in notify.receivers")
+	failure := errors.New("the daemon that sends notifications has no such receiver in notify.receivers")
 	if i := slices.IndexFunc(n.Receivers, func(r Receiver) bool { return r.Name == d.Receiver }); i >= 0 {
 		failure = n.Receivers[i].send(ctx, d.Message, n.PublicURL)
 	}

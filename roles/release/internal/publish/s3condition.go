@@ -49,7 +49,7 @@ func (u unquoting) RoundTrip(r *http.Request) (*http.Response, error) {
 const probeBody = "{}\n"
 
 // errConditions marks a refusal because of how the server treats conditional writes.
-var errConditions = errors.New("the bucket is unsuitable")
+var errConditions = errors.New("the bucket is unsuitable for publishing")
 
 // CheckConditions returns an error if the server's conditional writes are not good enough to stop a replaced coordinator
 // from overwriting a pointer. It returns nil if they are, and also if that cannot be determined now.

@@ -170,7 +170,7 @@ func (a *attempt) secrets(ctx context.Context) (map[string]string, error) {
 	}
 	values, err := a.fleet.Secrets(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("its secrets cannot be fetched: %w", err)
+		return nil, fmt.Errorf("the job's secrets cannot be fetched: %w", err)
 	}
 	return values, overrideSecrets(values, a.SecretsDir, a.extras.Secrets, a.env["FORGEYARD_REPO"])
 }

@@ -27,7 +27,7 @@ func readSecrets(dir string, names []string) (map[string]string, error) {
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			return nil, fmt.Errorf("this agent has no secret %s: add a file of that name to its --secrets-dir, "+
-				"or give the job a label of the agents that have it", name)
+				"or give the job a label that selects the agents with this secret", name)
 		case err != nil:
 			return nil, fmt.Errorf("the secret %s cannot be used: %w", name, err)
 		}

@@ -187,7 +187,8 @@ func (s *service) awaitListener(ctx context.Context, sharesNetwork bool, output 
 func (c *Containers) publishedPort(ctx context.Context, first string, s *service) (int, error) {
 	port, err := c.runtime.PublishedPort(ctx, first, s.Port)
 	if err != nil {
-		return 0, fmt.Errorf("the port of the service %s is not published, as with --network none or host in --container-args; give the job an image: %w",
+		return 0, fmt.Errorf("the port of the service %s is not published, "+
+			"which happens if --container-args has --network none or --network host; give the job an image: %w",
 			s.name, err)
 	}
 	return port, nil

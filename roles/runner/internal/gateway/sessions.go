@@ -261,7 +261,7 @@ func admissible(agent string, h *wire.Hello) error {
 	case h.Protocol != wire.ProtocolVersion:
 		return fmt.Errorf("the agent uses protocol version %d, but this daemon supports only version %d", h.Protocol, wire.ProtocolVersion)
 	case agent == "" || h.Session == "" || len(h.Session) > 64 || len(h.Build) > model.MaxName:
-		return errors.New("agent id, session or build is malformed")
+		return errors.New("the agent's id, session or Forgeyard version is malformed")
 	case h.Slots < 1 || h.Slots > wire.MaxSlots:
 		return fmt.Errorf("the number of slots is %d, but must be between 1 and %d", h.Slots, wire.MaxSlots)
 	}

@@ -84,7 +84,7 @@ func (m *Manager) Open(ctx context.Context, o wire.Offer, extras model.Extras, w
 	}
 	if err := session.Configure(w.Path(workspace.Home)); err != nil {
 		session.Close()
-		return nil, fmt.Errorf("the credential for images cannot be written: %w", err)
+		return nil, fmt.Errorf("the job's credential for the image registry cannot be written: %w", err)
 	}
 	return j, nil
 }

@@ -127,7 +127,7 @@ func (u unpacking) unpackOnKeptBase(ctx context.Context) (artifact.Contents, err
 	had, err := u.withChanges(unpack)
 	if err != nil && !fetched && ctx.Err() == nil {
 		// Retry after any error: a damaged cached base can cause any failure before its digest has been checked.
-		u.cfg.Logger.Warn("a source's changes cannot be applied to its cached base archive; fetching that archive again", "lease", u.lease, "err", err)
+		u.cfg.Logger.Warn("the changed source files cannot be applied to the cached base archive; fetching that archive again", "lease", u.lease, "err", err)
 		renew = true
 		return u.withChanges(unpack)
 	}

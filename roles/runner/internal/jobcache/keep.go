@@ -33,7 +33,7 @@ func (m *Manager) Keep(all Held, w *workspace.Workspace, whole bool, log io.Writ
 		case c.layers && keepLayers == nil:
 			keepLayers = func() {
 				if err := m.keepLayers(c, w); err != nil {
-					m.cfg.Logger.Warn("a job's layer store could not be kept", "err", err)
+					m.cfg.Logger.Warn("a job's image layers could not be saved in the cache", "err", err)
 				}
 			}
 		default:

@@ -81,7 +81,7 @@ func (m *Manager) Restore(ctx context.Context, j model.Extras, w *workspace.Work
 		return all, nil
 	}
 	if err := all.inputs.SetTimes(ctx, restored); err != nil {
-		return all, fmt.Errorf("the times of the job's files cannot be set: %w", err)
+		return all, fmt.Errorf("the modification times of the job's files cannot be set: %w", err)
 	}
 	return all, nil
 }

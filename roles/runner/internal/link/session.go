@@ -140,7 +140,7 @@ func (s *session) handle(m wire.Message) error {
 			return err
 		}
 		if !s.answers.Post(answer) {
-			return errors.New("the daemon is not reading its messages")
+			return errors.New("the daemon is not reading this agent's messages")
 		}
 	case m.Start != nil:
 		return s.leases.Start(*m.Start, s.welcome.TTL)

@@ -38,7 +38,7 @@ func (a *API) replayedFromOtherCheckout(ctx context.Context, spec model.RunSpec,
 			return "", ErrKeyReused
 		}
 		if err != nil {
-			return "", fmt.Errorf("compare the source with that of run %s: %w", id, err)
+			return "", fmt.Errorf("compare the submitted source tree with that of run %s: %w", id, err)
 		}
 	}
 	if trees[0] != trees[1] {

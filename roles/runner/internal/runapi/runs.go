@@ -149,7 +149,7 @@ func (a *API) cancel(w http.ResponseWriter, r *http.Request) error {
 	}
 	run, err := Get(r.Context(), a.cfg.Store, id)
 	if err != nil {
-		return fmt.Errorf("the run is being cancelled, but cannot be read: %w", err)
+		return fmt.Errorf("the run is being cancelled, but its current state cannot be read: %w", err)
 	}
 	return writeRun(w, http.StatusOK, run)
 }

@@ -32,7 +32,7 @@ type Client struct {
 
 // WithTimeout returns a context in which several transfers share one Timeout.
 func (c Client) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, c.Timeout, errors.New("the time limit for inputs and outputs has passed"))
+	return context.WithTimeoutCause(ctx, c.Timeout, errors.New("the time limit for transferring the job's inputs and outputs has passed"))
 }
 
 // exchange is a function that sends or receives a transfer's data, once the daemon has accepted the request.

@@ -45,7 +45,7 @@ func CheckPorts(others []OtherPort, r model.Revision, secrets map[string]string)
 	for _, o := range others {
 		for _, name := range slices.Sorted(maps.Keys(all)) {
 			if o.namedBy(name, all) {
-				return fmt.Errorf("%s names the wrong port: %s", name, o)
+				return fmt.Errorf("the variable %s names the wrong port: %s", name, o)
 			}
 		}
 	}

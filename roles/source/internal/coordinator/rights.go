@@ -76,7 +76,7 @@ func (c *Coordinator) checkRightsNow(ctx context.Context, g cluster.RoleGuard, b
 	return b.withdrawn(plan)
 }
 
-var errOtherRepository = errors.New("the name now belongs to another repository than the one that was added")
+var errOtherRepository = errors.New("at the forge, this name now belongs to another repository, not the one that was added to Forgeyard")
 
 // identify returns the forge's ID of a repository. The ID matters because someone who registers the old name of a renamed
 // repository must not inherit its rights.
@@ -87,9 +87,9 @@ func (c *Coordinator) identify(ctx context.Context, f *forge.Forge, r repository
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if id, err = f.API.RepositoryID(ctx, r.Name); err != nil {
-		err = fmt.Errorf("the forge does not confirm which repository %s is: %w", r.Name, err)
+		err = fmt.Errorf("cannot read the id of the repository %s from the forge: %w", r.Name, err)
 	} else if known != "" && id != known {
-		err = fmt.Errorf("%w (id %s, not %s); if that one is yours, run forgeyard repo remove %s, add it again and grant its rights",
+		err = fmt.Errorf("%w (id %s, not %s); if the new repository is yours, run forgeyard repo remove %s, add it again and grant its rights",
 			errOtherRepository, id, known, r.Name)
 	}
 	c.identified.Store(r.ID, err == nil)

@@ -59,7 +59,7 @@ func (a *app) writeBundle(ctx context.Context, path string, r diagnosis.Report, 
 	}
 	_, err = archive.WriteTo(f)
 	if err = errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("write the bundle: %w", err)
+		return fmt.Errorf("write the diagnostic bundle: %w", err)
 	}
 	a.Note("wrote %s; add the daemons' logs yourself", path)
 	return nil

@@ -57,7 +57,7 @@ func drawSkew(p *shell.Painter, r features.Report) {
 		builds[m.Build] = true
 	}
 	if len(builds) > 1 {
-		p.Hanging(2, "%s: the members run %d builds; see: forgeyard cluster versions", p.Warn("version skew"), len(builds))
+		p.Hanging(2, "%s: the members run %d Forgeyard versions; see: forgeyard cluster versions", p.Warn("version skew"), len(builds))
 	}
 	for _, f := range r.Findings {
 		p.Hanging(2, "%s; %s", f.Summary, f.Fix)

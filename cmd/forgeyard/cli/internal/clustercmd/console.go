@@ -36,7 +36,8 @@ func (a *app) consoleCommand() *cobra.Command {
 				link.URL = strings.TrimSuffix(address, "/") + path
 			} else if path == link.URL {
 				link.URL = client.DefaultEndpoint + path
-				a.Note("the administration socket has no address for a browser; if the API is not at %s, add --address", client.DefaultEndpoint)
+				a.Note("the link uses the default address, because a browser cannot use the administration socket; if the API is not at %s, add --address",
+					client.DefaultEndpoint)
 			}
 			return a.Print(shell.Result{Doc: link, Names: []string{link.URL}, Draw: func(p *shell.Painter) {
 				p.Line("%s", link.URL)

@@ -139,7 +139,7 @@ func replaceFile(path string, content []byte) error {
 
 func replaceFileWith(path string, write func(io.Writer) error) error {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
-		return errors.New("it is not a regular file")
+		return errors.New("the destination is not a regular file")
 	}
 	return atomicfile.WriteFrom(path, 0o644, write)
 }

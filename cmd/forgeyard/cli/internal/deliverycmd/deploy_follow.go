@@ -123,7 +123,7 @@ func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, deta
 		a.Note("deployment %s: revision %s, %s", d.ID, d.Revision.Short(), numberOf(len(d.Modules), "module"))
 	}
 	if d.State == deploy.Built && !d.Forced && d.Image == "" {
-		a.Note("  %-9s every node fetches, verifies and compiles", "stage")
+		a.Note("  %-9s every node fetches, verifies and compiles the modules", "stage")
 	}
 	if d, err = a.followDeployment(c, d); err != nil {
 		return err
@@ -142,7 +142,7 @@ func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, deta
 		}
 		return errDeployFailed.Because("deployment %s %s: %s", d.ID, d.State, d.Cause)
 	}
-	return errDeployRefused.Because("deployment %s ended as %s: %s", d.ID, d.State, d.Cause)
+	return errDeployRefused.Because("deployment %s finished in the state %s: %s", d.ID, d.State, d.Cause)
 }
 
 // followDeployment prints each phase of a deployment as it is reached. It keeps polling through a failover, or the loss of the daemon that it polls.

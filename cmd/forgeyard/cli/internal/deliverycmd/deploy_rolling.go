@@ -114,7 +114,7 @@ func (a *app) inFlight(ctx context.Context, given []string) (string, error) {
 		return "", err
 	}
 	if s.Pending == nil {
-		return "", &shell.Refusal{Message: "no deployment is in progress", Hint: "to undo the live one: forgeyard deploy rollback"}
+		return "", &shell.Refusal{Message: "no deployment is in progress", Hint: "to undo the live deployment: forgeyard deploy rollback"}
 	}
 	return s.Pending.ID, nil
 }

@@ -62,7 +62,8 @@ func rolloutToCome(b model.Build) (model.Rollout, bool) {
 // requireLive returns an error unless the build's release is, or has been, live in every target environment.
 func requireLive(b model.Build) error {
 	if len(b.Rollouts) == 0 {
-		return errNotLive.Because("build %s has no release that an environment follows", buildName(b)).Hinted("see its warnings, and: forgeyard env list")
+		return errNotLive.Because("build %s has no release on a channel that an environment follows", buildName(b)).
+			Hinted("see the build's warnings, and run: forgeyard env list")
 	}
 	i := slices.IndexFunc(b.Rollouts, failedRollout)
 	if i < 0 {

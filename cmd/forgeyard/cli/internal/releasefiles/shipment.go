@@ -260,7 +260,7 @@ func (s *Shipment) locateImage(from Sources, written string) (field, source stri
 	}
 	switch {
 	case from.Pull && !namesRegistry(source):
-		return "", "", fmt.Errorf("--pull needs a name that begins with its registry, and %s does not", source)
+		return "", "", fmt.Errorf("--pull needs an image name that begins with its registry, and %s does not", source)
 	case from.From == Registry, from.From == "" && !from.Pull && !exists(source) && namesRegistry(source):
 		s.Pulled = source
 		return source, "", nil

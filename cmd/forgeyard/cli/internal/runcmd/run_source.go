@@ -57,7 +57,7 @@ func (a *app) uploadSource(ctx context.Context, c *client.Client, flags runFlags
 		return "", err
 	}
 	if want := sum.String(); doc.Digest != want {
-		return "", artifact.ErrMismatch.Because("the daemon stored the source as %s, not as %s", shell.Clean(doc.Digest), want)
+		return "", artifact.ErrMismatch.Because("the daemon stored the source archive with the digest %s, not the expected %s", shell.Clean(doc.Digest), want)
 	}
 	return doc.Digest, nil
 }

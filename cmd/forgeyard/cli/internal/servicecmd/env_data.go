@@ -42,7 +42,7 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 				return err
 			}
 			a.Note("the repository is ready; no backup can be read without RESTIC_PASSWORD, " +
-				"so set up forgeyard fleet backup, or keep a copy outside of the fleet")
+				"so set up forgeyard fleet backup, or keep a copy of the password outside of the fleet")
 		case accept:
 			if err := a.prepareBackup(ctx, name, model.BackupAcceptTask, "nothing was accepted"); err != nil {
 				return err
@@ -91,7 +91,8 @@ func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read Va
 	for _, wanted := range e.Settings.Backup.Secrets {
 		if hasSnapshot && model.ResticVariable(wanted) == "RESTIC_PASSWORD" {
 			if variables[wanted]+variables["RESTIC_PASSWORD"] != "" {
-				a.Note("%s has backups, so it keeps its stored password, and ignores the one in the file; to replace it, run: forgeyard secret set %s --env %s",
+				a.Note("%s has backups, so it keeps its stored password, and ignores the one in the file; "+
+					"to replace the stored password, run: forgeyard secret set %s --env %s",
 					name, wanted, name)
 			}
 			continue

@@ -151,7 +151,8 @@ func verdict(a *app, c model.Command) error {
 	case c.State == model.CommandSucceeded:
 		return nil
 	case c.ExitCode == nil || *c.ExitCode == 0:
-		return errCommand.Because("the command is %s: %s", c.State, c.Reason).Hinted("see: forgeyard env tasks %s --all", c.Environment)
+		return errCommand.Because("the command did not succeed; its state is %s: %s", c.State, c.Reason).
+			Hinted("see: forgeyard env tasks %s --all", c.Environment)
 	case c.Reason != fmt.Sprint("exit status ", *c.ExitCode):
 		a.Note("%s: %s", c.Host, c.Reason)
 	}
@@ -205,7 +206,7 @@ func (s session) copyOutput(ctx context.Context) (model.Command, error) {
 	case err != nil:
 		return model.Command{}, err
 	case dropped:
-		err = errCommand.Because("the command is %s, but some of its output is missing: nobody read it for a minute", out.Ended.State).
+		err = errCommand.Because("the command has finished (%s), but some of its output is missing: no client read the output for a minute", out.Ended.State).
 			Hinted("to see its last lines: forgeyard env tasks %s --log %s", s.Environment, s.ID)
 	}
 	return *out.Ended, err

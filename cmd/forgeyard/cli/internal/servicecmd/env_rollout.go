@@ -139,7 +139,7 @@ func (a *app) envAbortCommand() *cobra.Command {
 				}
 			}
 			if name := c.Flags().Arg(0); oldest.ID == "" {
-				return model.ErrState.Because("%s has no rollout in progress", name).Hinted("to go back from what is live: forgeyard env rollback %s", name)
+				return model.ErrState.Because("%s has no rollout in progress", name).Hinted("to roll back the live version: forgeyard env rollback %s", name)
 			}
 			return a.printRollout(c, oldest, wait, model.Reverted, model.Aborted)
 		}),

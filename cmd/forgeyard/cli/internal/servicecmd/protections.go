@@ -47,7 +47,7 @@ func withProtections(settings, stored model.Settings, kept []servicefile.Protect
 
 func (a *app) noteKept(omitted []servicefile.Protection) {
 	for _, p := range omitted {
-		a.Note("keeping %s, which the file omits; to remove it, set it to none there", p.Field)
+		a.Note("keeping %s, which the file omits; to remove that setting, set it to none in the file", p.Field)
 	}
 }
 

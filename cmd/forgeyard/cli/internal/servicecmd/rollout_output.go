@@ -79,7 +79,7 @@ func (m *migrationLog) showPage(ctx context.Context, r model.Rollout, host strin
 
 // notLive returns the error for a rollout that did not finish in the expected state.
 func notLive(r model.Rollout) error {
-	failure := errNotLive.Because("the rollout has ended as %s: %s", r.State, r.Reason)
+	failure := errNotLive.Because("the rollout finished in the state %s: %s", r.State, r.Reason)
 	if r.Receipt != nil && len(r.Receipt.Log) > 0 {
 		return failure.Hinted("see: %s%s", logsCommand(r), undoHints(r))
 	}

@@ -48,7 +48,7 @@ func CheckRecords(ctx context.Context, names []string) error {
 		_, err := net.DefaultResolver.LookupHost(ctx, name)
 		if failure, ok := errors.AsType[*net.DNSError](err); ok && failure.IsNotFound {
 			return ErrUnreachable.Because("no DNS record was found for %s; nothing was changed", name).
-				Hinted("create an A record with the server's public address, and repeat the command when this prints it: getent hosts %s", name)
+				Hinted("create an A record with the server's public address, and repeat the command once the name resolves; check with: getent hosts %s", name)
 		}
 	}
 	return nil

@@ -63,8 +63,9 @@ func (s *shipper) checkStillLive(ctx context.Context, kept string) error {
 	if next == nil || next.Version == "" || next.Version == kept || next.Version == s.version {
 		return nil
 	}
-	return model.ErrState.Because("version %s is replacing %s, whose image would be kept; nothing was changed", next.Version, kept).
-		Hinted("repeat the command when that rollout has ended; see: forgeyard env status %s", s.environment)
+	return model.ErrState.Because("version %s is replacing %s, so --keep-image would reuse the image of the replaced version; nothing was changed",
+		next.Version, kept).
+		Hinted("repeat the command when that rollout has finished; see: forgeyard env status %s", s.environment)
 }
 
 func (a *app) envServiceCommand() *cobra.Command {

@@ -46,7 +46,7 @@ func (s *shipper) promote(ctx context.Context) (model.Rollout, error) {
 		return model.Rollout{}, err
 	}
 	if p.State != release.Published {
-		return model.Rollout{}, errNotReached.Because("the promotion of %s to %s/%s has ended as %s: %s",
+		return model.Rollout{}, errNotReached.Because("the promotion of %s to %s/%s was not published; its final state is %s: %s",
 			s.version, s.project, s.channel, p.State, cmp.Or(p.Reason, "by "+p.CancelledBy)).Hinted("see: forgeyard release show %s", p.ID)
 	}
 	s.progress("the channel %s/%s has published %s", s.project, s.channel, s.version)

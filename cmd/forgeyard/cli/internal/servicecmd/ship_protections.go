@@ -41,7 +41,8 @@ func (s *shipper) awaitAccess(ctx context.Context, change string) error {
 	e, err := s.awaitConfirmation(ctx, s.environment, change, absent, awaitingRules)
 	s.warnOfKeptRules(e)
 	if e.PasswordMissing {
-		s.Note("warning: no password is accepted until you store it: forgeyard secret set %s --env %s", e.Settings.Access.PasswordSecret, e.Name)
+		s.Note("warning: the site's password is missing, so no password is accepted until you store it: forgeyard secret set %s --env %s",
+			e.Settings.Access.PasswordSecret, e.Name)
 	}
 	return err
 }

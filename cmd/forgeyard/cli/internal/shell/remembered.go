@@ -42,7 +42,7 @@ func (a *App) ForgetFleet(dir string) error {
 		return nil
 	}
 	if err := os.Remove(a.configPath("fleet")); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove the saved fleet: %w", err)
+		return fmt.Errorf("remove the saved path of the fleet folder: %w", err)
 	}
 	return nil
 }

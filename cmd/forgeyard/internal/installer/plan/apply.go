@@ -167,7 +167,7 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 		neverInstalled := h.machine.isEmpty() && f.Admissions[host] != setup.Refused
 		if h.machine.reached() && !h.machine.isOurs() && !neverInstalled {
 			p.Refusal = ErrBlocked.Because("the machine at %s is not %s; nothing was changed", host, h.machine.Owner).
-				Hinted("a move keeps the machine's disk; for a new machine, see forgeyard fleet add and forgeyard fleet restore")
+				Hinted("a move only changes the address of an existing machine; for a new machine, see forgeyard fleet add and forgeyard fleet restore")
 		}
 		// Restart the keeper. That disrupts little, because its old address is gone anyway. A restart also
 		// works for keepers of earlier Forgeyard versions.

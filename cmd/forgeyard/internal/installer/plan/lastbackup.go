@@ -99,7 +99,7 @@ func CheckStillStopped(environments []service.Environment, stops map[string]stri
 	for _, e := range environments {
 		started := e.Live != nil && (!IsStopped(e) || stops[e.Name] != "" && stops[e.Name] != e.Live.ID)
 		if started || e.Latest != nil && !e.Latest.State.Final() {
-			return ErrBlocked.Because("somebody has started %s meanwhile, so its last writes may have no backup", e.Name)
+			return ErrBlocked.Because("somebody has started %s again during the final backup, so its last writes may have no backup", e.Name)
 		}
 	}
 	return nil
@@ -186,14 +186,16 @@ func Retire(f RetirementFacts) (evidence string, _ error) {
 		return fmt.Sprintf("that name now leads to another machine, but the backups cannot be read to check that its restore has finished: %v; "+
 			"continue only if the sites on the new server show your data", f.NoRepository), nil
 	case f.Moved && f.NoRepository != nil:
-		return "", ErrBlocked.Because("the backup repository cannot be read to check whether another server has restored this fleet; nothing was changed: %v",
+		return "", ErrBlocked.Because("cannot check whether another server has restored this fleet, because the backup repository cannot be read; "+
+			"nothing was changed: %v",
 			f.NoRepository).
-			Hinted("repeat the command when the repository answers, or when %s leads to the new server", f.Host)
+			Hinted("repeat the command when the repository answers, or when %s resolves to the new server", f.Host)
 	case f.Moved && f.Successor == nil:
 		return "", ErrBlocked.Because("no other server has restored this fleet's final backup yet; nothing was changed").
 			Hinted("run forgeyard fleet restore on the new server first; to give up the move: forgeyard fleet backup --resume")
 	case f.Moved && !f.Successor.Finished:
-		return "", ErrBlocked.Because("%s, but the restore had not finished then, so this machine may have the only usable data; nothing was changed",
+		return "", ErrBlocked.Because("%s, but the restore had not finished at the time of that backup. This machine may have the only usable "+
+			"data; nothing was changed",
 			f.Successor).Hinted("finish the restore on the new server; once its sites work, run forgeyard fleet backup there, and repeat this command")
 	case f.Moved:
 		return f.Successor.String(), nil

@@ -112,7 +112,7 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 		r.Machines[m.Host] = "runs a daemon, which must be stopped before a restore"
 	case cause != "":
 		return ErrRestore.Because("%s: %s; nothing was changed", m.Host, cause).
-			Hinted("point that name at a new machine, or add --replace %s=NEW; with nothing after = the machine is left out", m.Host)
+			Hinted("point that name at a new machine, or add --replace %s=NEW; to restore without this machine, leave NEW empty", m.Host)
 	case m.State.Runs(setup.DaemonUnit):
 		return errFleetRunning(m.Host)
 	case m.State.Standby && f.Drill:
@@ -127,7 +127,7 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 			Hinted("use an empty machine, or uninstall Forgeyard there, and move the folder /var/lib/forgeyard-host away")
 	case m.isEmpty() && f.Platform != "" && f.Platform != m.State.Platform:
 		return ErrRestore.Because("%s cannot run the snapshot's binary, which was built for %s", m.Host, f.Platform).
-			Hinted("name one that it can run with --binary")
+			Hinted("use --binary to name a Forgeyard binary for that machine's platform")
 	case m.isEmpty():
 		r.Machines[m.Host] = "is empty, and will be installed"
 		r.Retire[m.Host] = m.Issued
@@ -206,7 +206,7 @@ func CheckDatabaseAgain(p setup.Progress, db setup.Target, logins string) error 
 	case db.String() == p.Database, loaded && db.Unchanged:
 	case loaded:
 		return ErrRestore.Because("the dump is already loaded into %s", p.Database).
-			Hinted("if the daemons need another address for that database, write it into both files in %s", logins)
+			Hinted("if the daemons need another address for that database, edit both connection URL files in %s", logins)
 	default:
 		return checkEmpty(db)
 	}
@@ -215,7 +215,8 @@ func CheckDatabaseAgain(p setup.Progress, db setup.Target, logins string) error 
 
 func errFleetRunning(host string) error {
 	return ErrRestore.Because("the fleet is alive: its daemon on %s is running", host).
-		Hinted("for a drill add --dry-run, and for a lost folder --folder-only; to replace the fleet, first run on each daemon: systemctl stop forgeyard")
+		Hinted("to test the restore, add --dry-run; to restore only a lost fleet folder, add --folder-only; " +
+			"to replace the fleet, first run on each daemon: systemctl stop forgeyard")
 }
 
 func checkEmpty(db setup.Target) error {
@@ -225,7 +226,7 @@ func checkEmpty(db setup.Target) error {
 			Hinted("name a new one with --database; if it has the fleet's newest data, see instead: forgeyard cluster recover quorum --help")
 	case db.Foreign:
 		return ErrRestore.Because("the database %s belongs to another PostgreSQL role; nothing was changed", db).
-			Hinted("name a new one with --database, or give its roles with --postgres-owner and --postgres-app")
+			Hinted("name a new database with --database, or give the existing database's roles with --postgres-owner and --postgres-app")
 	}
 	return nil
 }

@@ -78,7 +78,7 @@ func (f Facts) keepIdentities() error {
 		i := slices.IndexFunc(m.Files, func(file File) bool { return file.Path == nodeCertificatePath })
 		fromAFolder := m.isOurs() && m.State.Member && m.actionFor(nodeCertificatePath, false) == Update
 		if fromAFolder && i >= 0 && m.State.Node != machine.NodeOf(m.Files[i].Content) {
-			return ErrOutdated.Because("the daemon on %s was restored or replaced since this copy of the folder was made; nothing was changed", m.Host).
+			return ErrOutdated.Because("the daemon on %s was restored or replaced since this copy of the fleet folder was made; nothing was changed", m.Host).
 				Hinted(getCurrentCopy)
 		}
 	}

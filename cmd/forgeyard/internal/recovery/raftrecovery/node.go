@@ -66,7 +66,8 @@ func Open(cfg config.Config) (*Stopped, error) {
 		return nil, errDirectory.Wrap(err, "")
 	}
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok && int(stat.Uid) != os.Geteuid() {
-		return nil, errDirectory.Because("%s belongs to user %d, but this command runs as user %d, so the daemon could not open the files that it would write",
+		return nil, errDirectory.Because("%s belongs to user %d, but this command runs as user %d, "+
+			"so the daemon would be unable to open the files that this command writes",
 			cfg.DataDir, stat.Uid, os.Geteuid())
 	}
 	self := cluster.Identity{Cluster: identity.Subject().Cluster, Node: node, Incarnation: cluster.NewIncarnationID()}

@@ -83,7 +83,7 @@ func readExport(path, want string) (*fsm.State, error) {
 	}
 	state, err := fsm.DecodeSnapshot(content)
 	if err != nil {
-		return nil, errSnapshot.Wrap(err, "%s is damaged, or is not a snapshot that this build can read", path)
+		return nil, errSnapshot.Wrap(err, "%s is damaged, or is not a Raft snapshot that this Forgeyard version can read", path)
 	}
 	if got := digest(content); !strings.EqualFold(got, strings.TrimSpace(want)) {
 		return nil, errSnapshot.Because("%s has the SHA-256 %s, not %s", path, got, want)

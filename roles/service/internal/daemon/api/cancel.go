@@ -73,7 +73,7 @@ func (a API) cancel(r *http.Request, p place, id string) (int, model.Command, er
 			return 0, c, model.ErrState.Because("the command has not started yet").Hinted("cancel it once it runs; see: forgeyard env tasks %s --all", p.Name)
 		case late:
 			return 0, c, model.ErrState.Because("%s does not answer, so the command may still be running", c.Host).
-				Hinted("try again once the host is back. If it is lost, its removal ends the command: forgeyard host remove %s", c.Host)
+				Hinted("try again once the host is back. If the host is lost, remove it, which also ends the command: forgeyard host remove %s", c.Host)
 		}
 	}
 }

@@ -195,7 +195,7 @@ func readCertificate(name string, in model.CertificateRequest, now time.Time) (s
 			return "", model.Certificate{}, model.ErrCertificate.Because("the certificate is for %.300q, not for %s", leaf.DNSNames, name).
 				Hinted("store it under one of its names")
 		case now.After(leaf.NotAfter) || now.Before(leaf.NotBefore):
-			return "", model.Certificate{}, model.ErrCertificate.Because("the certificate is valid from %s to %s",
+			return "", model.Certificate{}, model.ErrCertificate.Because("the certificate has expired or is not valid yet: it is valid from %s to %s",
 				leaf.NotBefore.Format(minute), leaf.NotAfter.Format(minute)).Hinted("give one that is valid now")
 		}
 		return text, record.Describe(name, pair.Leaf, pair.Certificate), nil

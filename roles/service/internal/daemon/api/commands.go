@@ -111,7 +111,8 @@ func (a API) requestCommand(r *http.Request, task string, in record.CommandReque
 	case len(found) == 0 && refusal != nil:
 		return 0, model.Command{}, refusal
 	case len(found) == 0:
-		return 0, model.Command{}, model.ErrState.Because("the task %s has just been started", task).Hinted("see: forgeyard env tasks %s", p.Name)
+		return 0, model.Command{}, model.ErrState.Because("the task %s has just been started, and cannot run twice at once", task).
+			Hinted("see: forgeyard env tasks %s", p.Name)
 	case found[0].Environment != p.Name || found[0].Task != task || !slices.Equal(found[0].Run, in.Run):
 		return 0, model.Command{}, model.ErrKeyReused.Because("idempotency key %q belongs to a different request, the command %s", key, found[0].ID)
 	}
@@ -129,7 +130,8 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 	task := store.Text(r.PathValue("task"), 64)
 	mayDelete := access.CallerOf(r.Context()).MayOn(access.EnvExec, nameOf(r))
 	if deletes := task == model.BackupCheckTask || task == model.BackupAcceptTask; deletes && !mayDelete {
-		return 0, model.Command{}, access.ErrDenied.Because("%s lets the fleet delete backups, so it also needs the permission %s", task, access.EnvExec)
+		return 0, model.Command{}, access.ErrDenied.Because("the task %s lets the fleet delete backups, so running it also needs the permission %s",
+			task, access.EnvExec)
 	}
 	return a.requestCommand(r, task, record.CommandRequest{Extra: task == model.BackupTask && !mayDelete}, func(p place) (string, error) {
 		if model.IsBackupTask(task) && p.Settings.Backup == nil {
@@ -201,7 +203,7 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 			func(c record.Command) bool { return c.Task != "" || !slices.Contains(present, c.Host) }); {
 		case len(present) == 0 && slices.ContainsFunc(p.Hosts, stopping):
 			return "", model.ErrState.Because("the host of %s that would run the command is stopping", p.Name).
-				Hinted("repeat the command when it is back; see: forgeyard env status %s", p.Name)
+				Hinted("repeat the command when the host is back; see: forgeyard env status %s", p.Name)
 		case len(present) == 0 && in.Host != "":
 			return "", model.ErrState.Because("%s is absent, or does not run the live revision of %s", in.Host, p.Name).
 				Hinted("see: forgeyard env status %s", p.Name)
@@ -218,8 +220,9 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 		}
 		var host string
 		if host, note = p.execHost(able); !slices.Contains(able, host) { // Do not fall back to another host, because its volumes hold different files.
-			return "", model.ErrState.Because("%s has the oldest volumes of %s, and cannot run a command now", host, p.Name).
-				Hinted("wait for it, or name another host with --host")
+			return "", model.ErrState.Because("%s has the oldest volumes of %s, so commands run there by default, but it cannot run a command now",
+				host, p.Name).
+				Hinted("wait for that host, or name another host with --host")
 		}
 		return host, nil
 	})

@@ -226,7 +226,8 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 	}
 	if hosts := slices.Concat(s.Select(old.Live.Selector)); len(hosts) > 1 {
 		return model.ErrState.Because("an environment with a backup must run on one host, but %s runs on %s", settings.Name, record.Names(hosts)).
-			Hinted("choose the host whose volumes to keep using; the others then stop: forgeyard env home %s HOST", settings.Name)
+			Hinted("choose the host with the volumes that you want to use; the service then stops on the other hosts: forgeyard env home %s HOST",
+				settings.Name)
 	}
 	return nil
 }

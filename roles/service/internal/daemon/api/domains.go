@@ -103,7 +103,7 @@ func (a API) checkOwners(ctx context.Context, s record.Snapshot, settings model.
 		switch {
 		case had.Environment == wire.ConsoleSite, had.Environment == "" && name == a.Console:
 			return model.ErrDomain.Because("%s is the name of the fleet's console", name).
-				Hinted("give the application another name, because its pages could act for whoever has signed in there")
+				Hinted("give the application another domain; on the same domain, its pages could act as anyone who is signed in to the console")
 		case had.Environment != "" && had.Environment != settings.Name:
 			return model.ErrDomain.Because("%s belongs to %s", name, nameFor(ctx, had.Environment)).Hinted("take it out of that environment's domains first")
 		case who.May(access.EnvManage):
@@ -123,7 +123,7 @@ func checkPorts(ctx context.Context, s record.Snapshot, settings model.Settings)
 		ports, named := wire.PortsOf(h), len(settings.Domains) > 0
 		clash := func(listener, listen, namer string) error {
 			return model.ErrDomain.Because("on %s, the listen address %s of %s uses a port that the domains of %s need", h.Name, listen, listener, namer).
-				Hinted("choose another `listen` address, or use `domains` instead; the old port is closed by the next deployment")
+				Hinted("choose another `listen` address, or use `domains` instead; the old port is closed by the next rollout")
 		}
 		if named && ports.Takes(settings.Listen) {
 			return clash(settings.Name, settings.Listen, settings.Name)

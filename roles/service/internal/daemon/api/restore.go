@@ -139,7 +139,7 @@ func (a API) mayChangeHome(p place, what string) error {
 		return err
 	case p.Settings.HomeIsOff():
 		return model.ErrState.Because("%s has home: false, so each host has volumes of its own", p.Name).
-			Hinted("remove that line, and set the environment again")
+			Hinted("remove that line from the environment's file, and run forgeyard env set again")
 	// A running rollout blocks the change, unless it is only the automatic restart after a dependency's address has changed. That restart just delays it.
 	case p.Running != nil && p.Running.RequestedBy != record.ByAddress,
 		slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool { return r.Restore != nil }):
@@ -206,7 +206,7 @@ func (p place) lacksAddress(host, ip string) bool {
 func (p place) refuseAbandoned() error {
 	if r := p.Reports[p.Home.Host]; p.judged().HomeGaveUp() {
 		return model.ErrState.Because("%s could not start %s, and still serves %s", p.Home.Host, p.Live.Revision.Version, r.Version).
-			Hinted("keep that version first: forgeyard env rollback %s --to %s", p.Name, r.Version)
+			Hinted("first roll back to the version that is still served: forgeyard env rollback %s --to %s", p.Name, r.Version)
 	}
 	return nil
 }
@@ -234,7 +234,7 @@ func (p place) chooseTarget(named string, labels []string) (string, error) {
 // requireOldHomeOff refuses to change the home host while the old home is disconnected, unless the caller has confirmed that the old home is powered off.
 func (p place) requireOldHomeOff(to string, confirmed bool) error {
 	if old := p.Home.Host; p.Waits(to) && !p.Host(old).Present && !confirmed {
-		return model.ErrOldHome.Because("%s is absent, and may still run %s", old, p.Name)
+		return model.ErrOldHome.Because("the old home %s is absent, and may still run %s", old, p.Name)
 	}
 	return nil
 }

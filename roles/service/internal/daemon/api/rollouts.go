@@ -119,7 +119,7 @@ func (p place) refuseHold() error {
 	}
 	return model.ErrState.Because("%s runs %s, which the database lacks: the fleet has no record of that rollout",
 		host, cmp.Or(p.Reports[host].Version, "nothing")).
-		Hinted("choose what is to run: forgeyard env deploy %s VERSION", p.Name)
+		Hinted("choose the version to run: forgeyard env deploy %s VERSION", p.Name)
 }
 
 // version returns the version of the release that a rollout request should deploy.
@@ -137,7 +137,7 @@ func (p place) version(given string) (string, error) {
 		return p.Served.Revision.Version, nil
 	}
 	if given == "" && p.Publication.RolledBack {
-		return "", model.ErrState.Because("%s is not running, and its channel points to %s, which was rolled back, so you must name the version to deploy",
+		return "", model.ErrState.Because("%s is not running, and its channel points to %s, which was rolled back; name the version to deploy",
 			p.Name, p.Published).
 			Hinted("see: forgeyard env history %s", p.Name)
 	}
@@ -156,7 +156,7 @@ func (a API) deploy(ctx context.Context, p place, given string) (record.Request,
 	revision, err := a.Releases.Revision(ctx, p.Settings, version)
 	if err == nil && given == "" && p.Served != nil && model.FilesDigest(revision.Files) != p.Served.FilesDigest {
 		err = model.ErrState.Because("the release %s was deleted since it ran in %s, and has been created again with other files", version, p.Name).
-			Hinted("name the version that is to run; see: forgeyard release list %s", p.Settings.Project())
+			Hinted("name the version to deploy; see: forgeyard release list %s", p.Settings.Project())
 	}
 	if present, absent := p.Select(p.Settings.Hosts); err == nil && present == nil && absent == nil {
 		err = model.ErrState.Because("%s", record.Obstacle(p.Settings.Hosts, nil, nil, 0)).Hinted("see: forgeyard host list")
@@ -303,8 +303,8 @@ func (a API) abort(_ http.ResponseWriter, r *http.Request) (int, model.Rollout, 
 	}
 	access.Describe(ctx, "environment/"+doc.Environment, "rollout "+id)
 	if doc.AbortedBy == "" {
-		err = model.ErrState.Because("rollout %s has already ended as %s", id, doc.State).
-			Hinted("to go back from what is live: forgeyard env rollback %s", doc.Environment)
+		err = model.ErrState.Because("rollout %s has already finished, in the state %s", id, doc.State).
+			Hinted("to roll back the live version: forgeyard env rollback %s", doc.Environment)
 	}
 	return http.StatusOK, doc, err
 }

@@ -23,7 +23,8 @@ func (p place) checkMayChangeVariables(who access.Caller) error {
 	if who.MayOn(access.ReleaseCreate, access.Project(project)) || who.MayOn(access.EnvManage, p.Name) || who.MayOn(access.EnvExec, p.Name) {
 		return nil
 	}
-	return access.ErrDenied.Because("a variable can run code in the service, so a change also needs the permission %s:%s, or else %s or %s for %s",
+	return access.ErrDenied.Because("a variable can be used to run code in the service, so changing one also needs the permission %s:%s, "+
+		"or else %s or %s for %s",
 		access.ReleaseCreate, project, access.EnvManage, access.EnvExec, p.Name)
 }
 
@@ -36,14 +37,15 @@ func (p place) checkSecretVariables(who access.Caller, in model.VariableRequest)
 			return access.ErrDenied.Because("a secret variable also needs the permission %s:env/%s", access.SecretManage, p.Name)
 		case p.Settings.Backup != nil && slices.Contains(p.Settings.Backup.Secrets, name):
 			return model.ErrInvalid.Because("%s belongs to the backup of %s, and must not reach the service", name, p.Name).
-				Hinted("choose another name, or name the backup's secret BACKUP_%s", model.ResticVariable(name))
+				Hinted("choose another name, or rename the backup's secret to BACKUP_%s", model.ResticVariable(name))
 		case isNew && p.Settings.Access != nil && p.Settings.Access.PasswordSecret == name:
 			return model.ErrInvalid.Because("the secret %s holds the password of the site", name).
 				Hinted("choose another name, or change the password with: forgeyard secret set %s --env %s", name, p.Name)
 		case isNew && value == "":
 			return model.ErrInvalid.Because("the value of %s is empty", name).Hinted("check the command that should have produced the value")
 		case len(value) > maxSecretBytes:
-			return model.ErrInvalid.Because("the value of %s has more than %d bytes", name, maxSecretBytes).Hinted("encrypt the file, and store only its key")
+			return model.ErrInvalid.Because("the value of %s has more than %d bytes", name, maxSecretBytes).
+				Hinted("keep the value in an encrypted file, and store only the encryption key as a secret")
 		}
 	}
 	return nil
@@ -68,8 +70,8 @@ func (p place) checkVariables(in model.VariableRequest) (warnings []string, err 
 		case !exists:
 			warnings = append(warnings, fmt.Sprintf("%s has no variable %s", p.Name, name))
 		case !stored && v.Source != model.FromCommand:
-			return nil, model.ErrInvalid.Because("%s comes from %s", name, files[v.Source]).
-				Hinted("remove it there, and then apply that file: service.yaml with ship, and the settings with env set and env deploy")
+			return nil, model.ErrInvalid.Because("the variable %s comes from %s, so it cannot be unset with this command", name, files[v.Source]).
+				Hinted("remove it there, and then apply the change: use `ship` for service.yaml, or `env set` and `env deploy` for the settings")
 		case files[v.Overrides] != "":
 			warnings = append(warnings, fmt.Sprintf("%s still defines %s", files[v.Overrides], name))
 		}

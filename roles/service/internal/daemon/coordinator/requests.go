@@ -64,7 +64,7 @@ const wasLiveSQL = record.RolloutsSQL + `
 func (r *run) follow(ctx context.Context, g cluster.RoleGuard, e record.Environment, seen int64) error {
 	request, err := r.followRequest(ctx, g, &e)
 	if err != nil {
-		r.Logger.Warn("the release of the channel that an environment follows cannot be read, and will be tried again", "environment", e.Name, "err", err)
+		r.Logger.Warn("cannot read the current release of an environment's channel; will retry", "environment", e.Name, "err", err)
 		return err
 	}
 	request.ID, request.By, request.Channel, request.Unless = ulid.Make().String(), record.ByFollow, e.Channel, &seen

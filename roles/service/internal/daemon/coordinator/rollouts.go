@@ -185,7 +185,7 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 	for _, x := range step.Rollouts {
 		if x.State.Final() {
 			r.rollouts.WithLabelValues(string(x.State)).Inc()
-			r.Logger.Info("a rollout has ended", "environment", e.Name, "rollout", x.ID,
+			r.Logger.Info("a rollout has finished", "environment", e.Name, "rollout", x.ID,
 				"version", x.Revision.Version, "state", x.State, "reason", x.Progress.Reason)
 		}
 	}

@@ -26,7 +26,7 @@ SELECT EXISTS (
   SELECT FROM ` + orderedRolloutsSQL + `
    WHERE (o.host, o.environment) = ($1, $2) AND r.revision->'files' @> jsonb_build_array(jsonb_build_object('digest', $3::text)))`
 
-var errNotAssigned = errors.New("no order of this host names that file")
+var errNotAssigned = errors.New("the requested file is not part of any revision assigned to this host")
 
 func (g *Gateway) serveFetch(ctx context.Context, host string, f wire.Fetch, s *transport.Stream) error {
 	body, err := g.open(ctx, host, f)

@@ -32,7 +32,7 @@ func newKey() (*ecdsa.PrivateKey, string) {
 func parseKey(text string) (*ecdsa.PrivateKey, error) {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil {
-		return nil, errors.New("a stored key is missing")
+		return nil, errors.New("a stored private key is missing")
 	}
 	return x509.ParseECPrivateKey(block.Bytes)
 }
@@ -48,7 +48,7 @@ func (a *attempt) keep(ctx context.Context, chain, key string, info *acme.Renewa
 		err = pair.Leaf.VerifyHostname(strings.Replace(a.Name, "*", "any", 1))
 	}
 	if err != nil {
-		return refusal{fmt.Errorf("the authority's certificate cannot be used: %w", err)}
+		return refusal{fmt.Errorf("the certificate issued by the ACME authority cannot be used: %w", err)}
 	}
 	leaf, directory := pair.Leaf, a.Issuance.Directory
 	next := record.Issuance{

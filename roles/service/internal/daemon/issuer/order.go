@@ -200,7 +200,7 @@ func (s session) validate(ctx context.Context, o acme.Order) (posted string, err
 		switch {
 		case z.Status != acme.StatusPending:
 		case i < 0:
-			return posted, refusal{errors.New("the authority does not offer to validate this name over HTTP; use tls: own")}
+			return posted, refusal{errors.New("the ACME authority does not offer to validate this domain over HTTP; use tls: own")}
 		case z.Challenges[i].Status == acme.StatusPending && z.Challenges[i].URL != posted:
 			// A refusal means that the previous coordinator has already posted the challenge. The ACME order's state shows the
 			// result.
@@ -225,7 +225,7 @@ func (s session) whyInvalid(ctx context.Context, o acme.Order) error {
 	if o.Error != nil {
 		return *o.Error
 	}
-	return errors.New("the authority has rejected the order without giving a reason")
+	return errors.New("the ACME authority has rejected the certificate order without giving a reason")
 }
 
 func (s session) finalize(ctx context.Context, o acme.Order, text string) (acme.Order, error) {
@@ -240,7 +240,7 @@ func (s session) finalize(ctx context.Context, o acme.Order, text string) (acme.
 	o, err = s.client.FinalizeOrder(ctx, s.account, o, request)
 	if isFinal(err) { // The previous coordinator may have sent the same request first. In that case the ACME order must be kept despite the refusal.
 		if now, unread := s.client.GetOrder(ctx, s.account, acme.Order{Location: s.Issuance.Order}); unread != nil || now.Status != acme.StatusReady {
-			return o, fmt.Errorf("the order was not finalized: %s", reasonOf(err))
+			return o, fmt.Errorf("the ACME order was not finalized: %s", reasonOf(err))
 		}
 	}
 	return o, err

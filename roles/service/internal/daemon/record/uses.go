@@ -224,7 +224,7 @@ func (s Snapshot) address(used UsedEnvironment) (string, error) {
 	environment := used.Name
 	ip, port, err := net.SplitHostPort(used.Listen)
 	if err != nil {
-		return "", fmt.Errorf("%s has no listen; give it one like %s:5432, and deploy it", environment, model.PrivateAddress)
+		return "", fmt.Errorf("%s has no listen address; give it one like %s:5432, and deploy it", environment, model.PrivateAddress)
 	}
 	if parsed := net.ParseIP(ip); parsed != nil && !parsed.IsUnspecified() {
 		return used.Listen, nil

@@ -134,7 +134,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 		return result, errors.New("the backup was stored, but " + problem)
 	}
 	if c.killed != "" {
-		return result, fmt.Errorf("the snapshot %s may lack the last writes, so no snapshot is deleted: %s", result.Taken.ID, c.killed)
+		return result, fmt.Errorf("the snapshot %s may lack the last writes, so no older snapshot is deleted: %s", result.Taken.ID, c.killed)
 	}
 	return result, err
 }
@@ -212,7 +212,7 @@ func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string)
 	case after.Incomplete:
 		_, _ = fmt.Fprintln(job.Log, "== warning: the keeper may not look into the volumes, so it cannot tell whether the dump has written anything")
 	default:
-		return fmt.Errorf("the dump has written nothing new into %s, so nothing was uploaded; let it write to a file there, and not to its output",
+		return fmt.Errorf("the dump has written nothing new into %s, so nothing was uploaded; make backup.dump write to a file there, not to standard output",
 			strings.Join(paths, " or "))
 	}
 	return nil

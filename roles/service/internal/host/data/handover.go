@@ -80,7 +80,7 @@ func (h *handover) obstacle(o wire.Handover, base *wire.Instance, refusal string
 			return nil
 		}
 		if killed := h.Runner.KilledSince(h.stopping); killed != "" {
-			return errors.New("the files may lack the last writes: " + killed)
+			return errors.New("the environment's files may lack the last writes: " + killed)
 		}
 	}
 	if base == nil || refusal != "" {

@@ -61,7 +61,7 @@ func (b *Backups) advance(f Facts) (paused bool) {
 	switch p := b.pause; {
 	case p == nil:
 	case f.Changing && b.paused():
-		p.cancel(errors.New("a rollout needed the service, which was stopped for the copy"))
+		p.cancel(errors.New("the backup was cancelled, because it had stopped the service and a rollout needed the service"))
 	case f.Changing, f.Writing:
 	case !b.paused() && f.Base != nil && f.Base.Revision.ID != p.revision:
 		p.cancel(otherRevision{f.Base.Revision})

@@ -74,7 +74,7 @@ func chooseSnapshot(listing restic.Listing, id string, settings wire.Repository)
 	case errors.Is(err, restic.ErrNoSnapshot):
 		return s, fmt.Errorf("the repository %s has no complete snapshot of %s", settings.ShownRepository(), settings.Of)
 	case errors.Is(err, restic.ErrForked):
-		return s, fmt.Errorf("%w; repeat the command with the snapshot that you want after the environment's name", err)
+		return s, fmt.Errorf("%w; choose a snapshot, and repeat the command with its id after the environment's name", err)
 	case err != nil:
 		return s, fmt.Errorf("%w; name the snapshot that you want, and %s", err, howToList(settings))
 	}
@@ -98,7 +98,7 @@ func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *r
 	if err != nil || shrunk == "" {
 		return err
 	}
-	return fmt.Errorf("%s; name the snapshot that you want, such as %s from before that or the newest, %s, and %s",
+	return fmt.Errorf("%s; name the snapshot that you want, such as %s from before the data shrank, or the newest, %s, and %s",
 		shrunk, cmp.Or(settings.Sound.ID, "one"), newest.ShortID(), howToList(settings))
 }
 
@@ -108,7 +108,7 @@ func checkFits(s model.Snapshot, rev model.Revision, named bool) error {
 	case s.Dump && !loads:
 		return fmt.Errorf("the snapshot %s is a dump, and this version's service.yaml has no backup.load; restore it with --version %s", s.ID, s.Version)
 	case otherFiles && loads && !named:
-		return fmt.Errorf("the newest snapshot, %s, is not a dump: it holds the files of version %s, which %s may not read; "+
+		return fmt.Errorf("the newest snapshot, %s, is not a dump: it holds the files of version %s, which version %s may be unable to read; "+
 			"add --version %[2]s, or name the snapshot to restore it anyway", s.ID, s.Version, rev.Version)
 	}
 	return nil
@@ -157,7 +157,7 @@ func (r Restores) Fetch(ctx context.Context, o wire.Rollout, chosen model.Snapsh
 		fetched, err = volumes.CheckFetched(dir)
 	}
 	if i := slices.IndexFunc(needed, func(name string) bool { return !slices.Contains(fetched, name) }); err == nil && i >= 0 {
-		err = fmt.Errorf("the snapshot %s has no volume %s, so the service would start on an empty one; restore it with --version %s",
+		err = fmt.Errorf("the snapshot %s has no volume %s, so the service would start on an empty volume; restore the snapshot with --version %s",
 			chosen.ID, needed[i], cmp.Or(chosen.Version, "VERSION"))
 	}
 	return chosen, err

@@ -112,7 +112,8 @@ func (l *Listeners) sync() (delayed []routes.PortName, err error) {
 		default:
 			p, failed := l.Network.Listen(string(name), net.JoinHostPort(l.Bind, strconv.Itoa(listener.port)))
 			if failed != nil {
-				err = fmt.Errorf("the port of its domains cannot be opened: %w; free it, or move it with the keeper's --%s-port", failed, name)
+				err = fmt.Errorf("the port for the environment's domains cannot be opened: %w; free the port, or choose another with the keeper's --%s-port",
+					failed, name)
 			} else {
 				l.open[name] = p
 			}

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrLink says that a path is a symbolic link, or passes through one.
-var ErrLink = errors.New("it is a symbolic link, or passes through one")
+var ErrLink = errors.New("the path is a symbolic link, or passes through one")
 
 // OpenWithoutLinks opens a folder below dir, and fails with ErrLink instead of following a symlink in the path.
 // The keeper is root, so it changes a service's files only relative to a folder that it has opened like this.

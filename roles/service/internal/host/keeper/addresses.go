@@ -53,7 +53,7 @@ func (a *addresses) current() string {
 // change sets the host's private address, and waits until the environments have opened their ports on it.
 func (a *addresses) change(address string, all []*environment) error {
 	if ip, err := netip.ParseAddr(address); err != nil || ip.IsUnspecified() {
-		return fmt.Errorf("%.60q is not an IP address of one interface", address)
+		return fmt.Errorf("%.60q is not the IP address of a specific network interface", address)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

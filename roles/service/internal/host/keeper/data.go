@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-var errVolumesChange = errors.New("it was stopped for a restore or a move")
+var errVolumesChange = errors.New("it was stopped because the environment's volumes are being restored or moved")
 
 // dataFacts collects the state of the environment that data.Guard needs for its decisions.
 func (e *environment) dataFacts() data.Facts {

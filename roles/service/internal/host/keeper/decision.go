@@ -304,7 +304,7 @@ func (d *decision) judgeWatch() {
 	}
 	switch {
 	case why != "" && w.prior == nil:
-		d.log.Warn("the new revision failed while it was monitored after the rollout, and there is no earlier revision to switch back to",
+		d.log.Warn("the new revision failed during the watch period after its rollout, and there is no earlier revision to switch back to",
 			"version", u.Revision.Version, "why", why)
 		d.WatchFailure = why
 		d.endWatch()

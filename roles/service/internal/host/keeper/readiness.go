@@ -80,7 +80,8 @@ func (h *host) balancerWait() (wait time.Duration) {
 		wait, err = model.ParseBalancerWait(strings.TrimSpace(strings.TrimPrefix(string(text), "\ufeff")))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		h.Logger.Error("the file with the load balancer wait time cannot be used, so the host uses the default; correct or delete it", "file", file, "err", err)
+		h.Logger.Error("the file with the load balancer wait time cannot be used, so the host uses the default time; correct or delete the file",
+			"file", file, "err", err)
 	}
 	return wait
 }

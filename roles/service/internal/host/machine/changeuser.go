@@ -120,9 +120,9 @@ var ErrHarmful = errors.New("nothing was changed")
 func (r userRecord) refusal(account, namespace bool) error {
 	switch {
 	case namespace && r.Subordinate == 0 && !r.Mappable:
-		return fmt.Errorf("%w: only Podman as root gives containers a user namespace, and this keeper has not started the environment with it", ErrHarmful)
+		return fmt.Errorf("%w: a user namespace needs Podman running as root, and this keeper has not started the environment that way", ErrHarmful)
 	case account && r.isSubordinate(r.UID):
-		return fmt.Errorf("%w: the environment's containers have a user namespace, in which no account of the host exists", ErrHarmful)
+		return fmt.Errorf("%w: the environment's containers run in a user namespace, so they cannot use an account of the host", ErrHarmful)
 	}
 	return nil
 }

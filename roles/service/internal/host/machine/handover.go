@@ -62,9 +62,9 @@ func (m *Machine) CheckSuccessor(ctx context.Context) error {
 	cmd.Env = []string{childmode.FormatsVariable + "=1"}
 	out, err := cmd.Output()
 	if err != nil {
-		return fmt.Errorf("%s does not run: %w", path, err)
+		return fmt.Errorf("the new binary %s does not run: %w", path, err)
 	} else if !strings.Contains(string(out), estateFormat+"\n") {
-		return fmt.Errorf("%s cannot take over running services; restart the keeper to use it", path)
+		return fmt.Errorf("the new binary %s cannot take over running services; restart the keeper to use it", path)
 	}
 	return nil
 }
@@ -134,7 +134,7 @@ func (m *Machine) Resume() error {
 	m.running.mu.Unlock()
 	err := m.front.Resume()
 	for key, s := range left {
-		m.log.Warn("killing a process of the keeper's previous binary that is no longer needed", "process", key)
+		m.log.Warn("killing an unneeded process inherited from the keeper's previous binary", "process", key)
 		err = errors.Join(err, s.orders.Close(), s.output.Close(), s.reports.Close())
 		_, _ = s.process().Wait() // Wait for the supervisor, which kills the process and then exits.
 	}

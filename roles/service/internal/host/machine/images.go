@@ -72,7 +72,7 @@ func (m *Machine) LoadImage(ctx context.Context, i process.Image) (digest string
 	if i.Layout != "" {
 		facts, err = r.Load(ctx, i.Layout, ownName(recordOf(i)), neighbours(i.Records))
 	} else if facts, i.Digest, err = r.Pull(ctx, i.Name, i.Digest); err != nil {
-		err = fmt.Errorf("%w; if the registry needs a login that this host lacks, use your own with forgeyard ship --pull", err)
+		err = fmt.Errorf("%w; if the registry needs a login that this host lacks, pull the image with your own login: forgeyard ship --pull", err)
 	}
 	if name := ownName(recordOf(i)); err == nil && !slices.Contains(facts.RepoTags, name+":latest") {
 		unlock := container.LockNames(ctx)

@@ -36,7 +36,7 @@ func keepInnerVolumes(spec *container.Spec, c process.Command, image v1.ImageCon
 				spec.HideVolumes = true
 				continue
 			} else if err != nil {
-				return fmt.Errorf("the image declares VOLUME %.200s inside the volume %s, and Docker cannot be given that folder: %w; "+
+				return fmt.Errorf("the image declares VOLUME %.200s inside the volume %s, and that folder cannot be prepared for Docker: %w; "+
 					"make it a plain folder, or use Podman", declared, name, err)
 			}
 			for ; inner != "."; inner = path.Dir(inner) {
@@ -67,7 +67,7 @@ func makeInnerFolder(volume, inner string) error {
 	case err == nil && info.Mode()&fs.ModeSymlink != 0:
 		return folder.ErrLink
 	case err == nil && !info.IsDir():
-		return errors.New("it is a file")
+		return errors.New("the path is a file, not a folder")
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}

@@ -175,7 +175,9 @@ func containerName(task supervisor.Task) string {
 	return filepath.Base(filepath.Dir(task.Container.Lifeline))
 }
 
-func notSupervised(err error) error { return fmt.Errorf("start its supervisor: %w", err) }
+func notSupervised(err error) error {
+	return fmt.Errorf("start the command's supervisor process: %w", err)
+}
 
 // stopWith tells a supervisor to stop its command when ctx is cancelled. It kills a supervisor that fails to do so in time.
 func stopWith(ctx context.Context, orders io.Writer, p *os.Process, grace time.Duration, ended <-chan struct{}) (cancel func() bool) {
@@ -197,7 +199,7 @@ func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process,
 		if err == nil {
 			err = io.EOF
 		}
-		return fmt.Errorf("its supervisor process exited unexpectedly: %w", err)
+		return fmt.Errorf("the command's supervisor process exited unexpectedly: %w", err)
 	}
 	_ = p.Kill() // All descendants of the supervisor have exited, so kill it instead of waiting for it to exit.
 	_ = wait()   // Wait for the rest of the output.

@@ -75,10 +75,10 @@ func chooseRuntime(used string, installed func(program string) bool, hasOwnImage
 	}
 	switch inDocker, err := hasOwnImages(container.Docker); {
 	case err != nil:
-		return "", fmt.Errorf("this host may have run its images with Docker, which does not answer: %w; "+
+		return "", fmt.Errorf("cannot choose a container runtime: this host may have used Docker before, but Docker does not answer: %w; "+
 			"start Docker, or name the runtime with the keeper's --container-runtime", err)
 	case inDocker && podmanErr != nil: // The host may have switched from one runtime to the other.
-		return "", fmt.Errorf("this host may have run its images with Podman, which does not answer: %w; "+
+		return "", fmt.Errorf("cannot choose a container runtime: this host may have used Podman before, but Podman does not answer: %w; "+
 			"repair Podman, or name the runtime with the keeper's --container-runtime", podmanErr)
 	case inDocker:
 		return container.Docker, nil

@@ -106,7 +106,7 @@ func (u *users) separate(ctx context.Context, f folder.Folder) error {
 		_, err = finishChange(f, r)
 	}
 	if err != nil {
-		return fmt.Errorf("it needs a user of its own, and its files cannot be converted: %w", err)
+		return fmt.Errorf("the environment needs a user of its own, but its files cannot be transferred to that user: %w", err)
 	}
 	return nil
 }

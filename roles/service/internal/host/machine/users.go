@@ -233,7 +233,7 @@ func (u *users) prepare(f folder.Folder, how isolation) (account, error) {
 	r := stored.follow(found)
 	switch {
 	case stored.Changing != nil:
-		err = errors.New("a change of its user was interrupted; repeat forgeyard host user on this host")
+		err = errors.New("a change of the environment's user was interrupted; repeat forgeyard host user on this host")
 	case r.UID == 0 && how == ownNamespace:
 		r.Subordinate, err = u.freeNamespace()
 		r.owner = owner{r.Subordinate, r.Subordinate}
@@ -243,7 +243,8 @@ func (u *users) prepare(f folder.Folder, how isolation) (account, error) {
 	switch {
 	case err != nil, how == plainProcess:
 	case how == hostNamespace && r.Subordinate != 0:
-		err = errors.New("its files have the ids of a user namespace, which only Podman as root provides; start the keeper with --container-runtime podman")
+		err = errors.New("the environment's files are owned by the ids of a user namespace, which needs Podman running as root; " +
+			"start the keeper with --container-runtime podman")
 	case how == hostNamespace || r.HostIDs:
 		r.HostIDs, r.Exposed, r.Mappable = true, true, how == ownNamespace
 	case r.Subordinate == 0:

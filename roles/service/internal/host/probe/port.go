@@ -71,7 +71,8 @@ func (t Target) visitorAnswers() int64 {
 }
 
 // ErrNoRoute says that the container runtime's forwarding of a published port does not work.
-var ErrNoRoute = errors.New("connections to its published port do not reach the container; a reload of the firewall may have removed the runtime's rules")
+var ErrNoRoute = errors.New("connections to the published port do not reach the container; " +
+	"a reload of the firewall may have removed the container runtime's rules")
 
 // tcpContainerInterval is the default health.interval of a TCP service in a container, once it has been
 // healthy for health.steady. It is long, because databases log each connection that closes without a login.
@@ -167,7 +168,7 @@ func (p *portProbe) connect(ctx context.Context) error {
 }
 
 // ErrNotClosed says that a Ping has reached the process's port, and the process has not closed the connection.
-var ErrNotClosed = errors.New("the process accepts no connection, or does not close it")
+var ErrNotClosed = errors.New("the process did not accept the probe's connection, or did not close it")
 
 // noAnswer is the error of a probe that received no HTTP status.
 type noAnswer struct{ error }

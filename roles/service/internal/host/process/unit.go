@@ -226,7 +226,7 @@ func (u *Unit) describe(why error) string {
 func (u *Unit) activate(ctx context.Context) error {
 	r, s := u.cfg.Runner, u.Revision.Service
 	if err := r.Folder.Link(u.Revision.ID); err != nil {
-		return fmt.Errorf("the link `current` cannot be moved: %w", err)
+		return fmt.Errorf("the symlink `current` cannot be pointed at this revision: %w", err)
 	}
 	if !u.cfg.Inherited.takeHealthy(u.Key()) && len(s.Activate) > 0 {
 		if err := r.RunToEnd(ctx, u.Revision, Activate, s.Activate, time.Duration(s.Timeout), &u.tail); err != nil {
@@ -246,7 +246,7 @@ func (u *Unit) activate(ctx context.Context) error {
 var errExitZero = errors.New("exit status 0")
 
 // errInterrupted means that the keeper stopped a process that had not failed.
-var errInterrupted = errors.New("the keeper is stopping it")
+var errInterrupted = errors.New("the keeper is stopping the process")
 
 // runProcess runs the process once, and returns when it and all its descendants have exited. It
 // returns true if the process is a worker that exited normally, which is not a failure.

@@ -84,7 +84,8 @@ func (s *Store) Values(rev model.Revision) (map[string]string, error) {
 		value, err := s.Files.Read(s.Environment, name)
 		if _, named := rev.Stored.Versions[name]; named && errors.As(err, new(missingFile)) {
 			if value, err = stored[name], unread; err == nil && value == "" {
-				err = fmt.Errorf("the fleet no longer has the value of %s for this instance; set it, and restart the environment", name)
+				err = fmt.Errorf("the fleet no longer has the value of the secret %s that this instance uses; "+
+					"set the secret again, and restart the environment", name)
 			}
 		}
 		if err != nil {
@@ -119,7 +120,7 @@ func (s *Store) Fetch(ctx context.Context, stored model.StoredSecrets) error {
 		case err == nil:
 			return s.write(stored.Instance, values)
 		case uplink.IsPermanent(err):
-			return fmt.Errorf("its stored secrets cannot be fetched: %w", err)
+			return fmt.Errorf("the environment's stored secrets cannot be fetched: %w", err)
 		}
 		if err := pause.Sleep(ctx); err != nil {
 			return err

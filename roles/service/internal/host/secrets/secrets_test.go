@@ -44,7 +44,7 @@ func TestInstanceSecretsComeFromFilesOrTheFleet(t *testing.T) {
 		"the operator's file wins": {daemon: daemon{values: stored}, file: "by hand", want: "by hand"},
 		"after an outage":          {daemon: daemon{[]error{uplink.ErrLost, uplink.Refusal{Temporary: true}}, stored}, want: "stored"},
 		"refused":                  {daemon: daemon{[]error{uplink.Refusal{Reason: "no order"}}, stored}, fails: "cannot be fetched: no order"},
-		"the value is gone":        {daemon: daemon{values: map[string]string{}}, fails: "no longer has the value of TOKEN"},
+		"the value is gone":        {daemon: daemon{values: map[string]string{}}, fails: "no longer has the value of the secret TOKEN"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -95,7 +95,7 @@ func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
 			if !artifact.LinkStaysInside(name, plain.Linkname) {
 				outer[name] = plain.Linkname
 				if len(outer) > maxOuterLinks || len(name)+len(plain.Linkname) > 8192 {
-					return fmt.Errorf("it has more than %d links that lead out of it, or one that is too long", maxOuterLinks)
+					return fmt.Errorf("the archive has more than %d symbolic links that point outside it, or one such link is too long", maxOuterLinks)
 				}
 				continue
 			}
@@ -121,7 +121,8 @@ func linkOutwards(tree string, links map[string]string) error {
 			err = root.Symlink(target, name)
 		}
 		if err != nil {
-			return fmt.Errorf("its link %.200q leads out of the tree, so no other entry may lie at or below it: %w", name, err)
+			return fmt.Errorf("the archive's symbolic link %.200q leads out of the tree, so no other entry may have that path or a path below it: %w",
+				name, err)
 		}
 	}
 	return nil

@@ -125,7 +125,7 @@ func (s Job) Stage(ctx context.Context) (err error) {
 func (s Job) room(needed int64) (int64, error) {
 	free, err := s.DiskFree(s.Scratch)
 	if err == nil && free-spareDisk <= needed {
-		err = fmt.Errorf("the disk of %s is too full: %d MiB are free, and the release needs %d MiB with the reserve",
+		err = fmt.Errorf("the disk of %s is too full: %d MiB are free, and the release needs %d MiB, including the space that must stay free",
 			s.Revisions, free>>20, (needed+spareDisk)>>20+1)
 	}
 	return free - spareDisk, err
@@ -149,7 +149,7 @@ func (s Job) unpack(ctx context.Context, tree string) error {
 	}
 	err = unpackFile(ctx, s.downloaded(s.Revision.Files[i]), tree, artifact.Limits{Bytes: room, File: room, Entries: 1_000_000})
 	if errors.Is(err, artifact.ErrLimit) {
-		return fmt.Errorf("unpack %s: the disk has room for %d MiB: %w", name, room>>20, err)
+		return fmt.Errorf("unpack %s: the archive exceeds a limit (the disk has room for %d MiB): %w", name, room>>20, err)
 	} else if errors.Is(err, syscall.ENOSPC) {
 		return fmt.Errorf("unpack %s: %w", name, err)
 	} else if err != nil {
@@ -255,7 +255,8 @@ func Verify(ctx context.Context, dir string, rev model.Revision) error {
 	// Skip the image's blobs, because the runtime has verified its own copy.
 	used.Files = slices.DeleteFunc(slices.Clone(rev.Files), func(f model.File) bool { return isBlob(rev, f) })
 	if changed := damaged(ctx, dir, used); changed != nil {
-		return fmt.Errorf("the file %s has changed since it was staged; a service writes to $FORGEYARD_DATA, or names the folder as writable", changed[0].Name)
+		return fmt.Errorf("the file %s has changed since it was staged; make the service write to $FORGEYARD_DATA, or list the folder under `writable`",
+			changed[0].Name)
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func (s Job) makeWritable(tree string) error {
 		case errors.Is(err, folder.ErrLink):
 			return fmt.Errorf("writable: %s is a symbolic link, or passes through one; name the folder that the link leads to", dir)
 		case err != nil:
-			return fmt.Errorf("writable: %s cannot be a folder of the revision: %w", dir, err)
+			return fmt.Errorf("writable: %s cannot be created as a folder in the revision's files: %w", dir, err)
 		}
 	}
 	return nil
@@ -60,7 +60,7 @@ func (s Job) linkVolumes(tree string) error {
 			err = os.Symlink(folder.Folder(up).Volumes(name), filepath.Join(tree, at))
 		}
 		if err != nil {
-			return fmt.Errorf("volumes.%s: %s cannot be a folder of the revision: %w", name, at, err)
+			return fmt.Errorf("volumes.%s: %s in the revision's files cannot be linked to the volume: %w", name, at, err)
 		}
 	}
 	return nil

@@ -57,7 +57,7 @@ func newStream(life context.Context, request model.ExecRequest, stop func(error)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if !s.closed || request.Terminal != nil {
-			stop(errors.New("its caller disconnected"))
+			stop(errors.New("the command's caller disconnected"))
 		}
 	})
 	return s

@@ -25,7 +25,7 @@ func (s *Set) Transfer(ctx context.Context, t wire.Transfer, conn io.ReadWriter)
 	found, ok := s.streams.Load(t.Command)
 	switch {
 	case !ok:
-		return errors.New("no such command runs here")
+		return errors.New("no such command runs on this host")
 	case t.Size > 0:
 		return found.(*stream).receiveInput(ctx, t, conn)
 	}

@@ -34,7 +34,7 @@ func readJournal(f folder.Folder) (j journal, err error) {
 		return j, nil
 	}
 	if err == nil && (json.Unmarshal(text, &j) != nil || j.Rollout == "") {
-		err = fmt.Errorf("%s is damaged, so the host cannot tell which volumes are in place; the earlier ones are below %s", f.Swap(), f.SetAside())
+		err = fmt.Errorf("%s is damaged, so the host cannot tell which volumes are in place; the volumes that were set aside are in %s", f.Swap(), f.SetAside())
 	}
 	return j, err
 }
@@ -63,7 +63,8 @@ func CheckSwap(f folder.Folder) error {
 	}
 	for _, path := range paths {
 		if info, err := os.Lstat(path); err == nil && (!info.IsDir() || device(info) != device(own)) {
-			return fmt.Errorf("%s is a link or a disk of its own, which a restore cannot replace; mount that disk at %s instead", path, f)
+			return fmt.Errorf("%s is a symbolic link or the mount point of a separate disk, which a restore cannot replace; mount that disk at %s instead",
+				path, f)
 		}
 	}
 	return nil

@@ -74,6 +74,6 @@ func TestVolumeFolderCannotBeASymlink(t *testing.T) {
 		require.NoError(t, os.Symlink(t.TempDir(), filepath.Join(dir, path)))
 		_, err := CheckFetched(dir)
 		require.ErrorContains(t, err, "is not a folder")
-		require.ErrorContains(t, CheckSwap(folder.Folder(dir)), "is a link")
+		require.ErrorContains(t, CheckSwap(folder.Folder(dir)), "is a symbolic link")
 	}
 }

@@ -110,7 +110,7 @@ func (gate *Gate) knownGuard(ctx context.Context) *guard {
 func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor client) bool {
 	switch a, m := g.Access, g.Maintenance; {
 	case g.Unknown:
-		w.Note("503 for a request, because the host has not received the environment's access or maintenance settings yet")
+		w.Note("answered a request with 503, because the host has not received the environment's access or maintenance settings yet")
 		w.Local = true
 		http.Error(w, http.StatusText(http.StatusServiceUnavailable), http.StatusServiceUnavailable)
 	case a != nil && !visitor.in(g.admitted) && a.Password == nil:
